@@ -450,6 +450,7 @@ NAMES: Final = {
     "harness.checkers.scope:Acting": "harness.checkers.scope:KeyedWorkload",
     "harness.checkers.scope:hardly_tested": "harness.checkers.scope:barely_tested",
     "harness.checkers.ttl:AbsentForEver": "harness.redis.checkers.ttl:TimesToLive",
+    "harness.checkers.ttl:AbsentForEver": "harness.redis.checkers.ttl:ExpiryTimes",
     "harness.checkers:UNKNOWN": "harness.checkers.verdict:UNKNOWN",
     "harness.checkers:Valid": "harness.checkers.verdict:Valid",
     "harness.checkers:Verdict": "harness.checkers.verdict:Verdict",

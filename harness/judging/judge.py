@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from harness.checkers.coverage import Coverage
-from harness.checkers.datatypes.expiry import ByTrueTime, has_wrong_clocks
+from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
 from harness.checkers.durability.acknowledged import (
     AcknowledgedOnly,
     Measurement,
@@ -19,15 +19,15 @@ from harness.checkers.durability.acknowledged import (
 from harness.checkers.durability.interference import UnrecordedTraffic, excuse_interference
 from harness.checkers.durability.wait import WaitDurability
 from harness.checkers.guarantees import apply_guarantees
-from harness.checkers.health.availability import Availability, Recovers, hardly_served
+from harness.checkers.health.availability import Availability, Recovers, low_availability_warning
 from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
 from harness.checkers.health.exit_code import ExitCode
-from harness.checkers.health.performance import Performance, unsent
-from harness.checkers.replication.divergence import SameConsumers, SameCopies
-from harness.checkers.replication.replies import AnsweredByReplica, RepliesOfTheRightKind
-from harness.checkers.replication.routes import TrueRoutes
-from harness.checkers.replication.slots import OneOwner
-from harness.checkers.replication.split_brain import OnePrimary
+from harness.checkers.health.performance import Performance, rate_warning
+from harness.checkers.replication.divergence import ConsumersMatchPrimary, ReplicasMatchPrimary
+from harness.checkers.replication.replies import AnsweredByReplica, WellFormedReplies
+from harness.checkers.replication.routes import CorrectTopology
+from harness.checkers.replication.slots import SlotOwnership
+from harness.checkers.replication.split_brain import NoSplitBrain
 from harness.checkers.scope import (
     barely_tested,
     bypassed_disks,
@@ -118,7 +118,7 @@ def judge(
         why = f"the faults may have exceeded the target's fault tolerance: {why}"
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
     caveats = [*barely_tested(scope, record), *unaffected_clocks(recorded)]
-    low_availability = hardly_served(checked["availability"], faults=bool(record.faults))
+    low_availability = low_availability_warning(checked["availability"], faults=bool(record.faults))
     # A script blocks its few clients on purpose, so low availability does not weaken its result.
     caveats += (
         [] if low_availability is None or isinstance(workload, Scripted) else [low_availability]
@@ -140,7 +140,11 @@ def _true_time_checker(
 ) -> dict[str, Checker]:
     """Return the `true-time` measurement if the workload uses expiry and faults changed clocks."""
     checker = workload_checkers.get("ttl") or workload_checkers.get("exclusive")
-    return {"true-time": ByTrueTime(checker)} if checker and has_wrong_clocks(recorded) else {}
+    return (
+        {"true-time": WithoutClockTolerance(checker)}
+        if checker and has_clock_faults(recorded)
+        else {}
+    )
 
 
 def _guarantee_notes(guarantees: Mapping[str, Promise], valid: Valid) -> Iterator[str]:
@@ -166,15 +170,15 @@ def _generic_checkers(
     broken = recorded.events.of(InvariantBroken)
     return {
         **({"invariants": Invariants()} if asked.invariants or broken else {}),
-        "replies": RepliesOfTheRightKind(),
+        "replies": WellFormedReplies(),
         # A recorded application may read from replicas on purpose.
         **({} if spec.is_recorded else {"demoted": AnsweredByReplica()}),
-        **({} if isinstance(workload, Scripted) else {"copies": SameCopies()}),
-        **({"consumers": SameConsumers()} if _has_consumer_groups(recorded) else {}),
+        **({} if isinstance(workload, Scripted) else {"copies": ReplicasMatchPrimary()}),
+        **({"consumers": ConsumersMatchPrimary()} if _has_consumer_groups(recorded) else {}),
         **({"others": UnrecordedTraffic()} if recorded.events.of(OthersSeen) else {}),
-        **({"slots": OneOwner()} if recorded.events.of(SlotsSeen) else {}),
-        **({"routes": TrueRoutes()} if recorded.events.of(RoutesSeen) else {}),
-        **({"one-primary": OnePrimary()} if recorded.events.of(RivalsSeen) else {}),
+        **({"slots": SlotOwnership()} if recorded.events.of(SlotsSeen) else {}),
+        **({"routes": CorrectTopology()} if recorded.events.of(RoutesSeen) else {}),
+        **({"one-primary": NoSplitBrain()} if recorded.events.of(RivalsSeen) else {}),
         **({"waited": wait_checker} if waited else {}),
         "crashes": Crashes(),
         "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
@@ -232,7 +236,7 @@ def _notes(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Itera
         )
     random_rate = spec.world is not None and "rate" in spec.world.drawn
     if spec.rate not in (0, Spec().rate) and not random_rate:  # a workload may lower the default
-        slower = unsent(recorded, spec.rate)
+        slower = rate_warning(recorded, spec.rate)
         if slower is not None:
             yield slower
     if spec.bug is not None:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.checkers.health.availability import GAP_NS
+from harness.checkers.health.availability import MIN_OUTAGE_NS
 from harness.history import sentences
 from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
 from harness.history.record import Results
@@ -123,7 +123,7 @@ def _outages(results: Results) -> Iterator[Lane]:
                 _period(each["from"], each["to"], "outage", told, "unavailable")
                 for each in claim.evidence["windows"]
             ]
-            nothing = f"none of {GAP_NS / 1e9:g} s or longer"
+            nothing = f"none of {MIN_OUTAGE_NS / 1e9:g} s or longer"
             yield Lane(name="outages", periods=periods, nothing=nothing)
 
 

@@ -17,7 +17,7 @@ import msgspec
 
 from harness.checkers.durability.loss_groups import Term
 from harness.checkers.health.performance import series
-from harness.checkers.replication.sessions import Place
+from harness.checkers.replication.sessions import SourceResult
 from harness.history.names import key_names
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord, Scope, Verdict
@@ -84,7 +84,7 @@ class Document(msgspec.Struct, kw_only=True):
     events: list[EventRow]
     nodes: list[str]
     terms: list[Term]
-    ladder: list[Place]
+    ladder: list[SourceResult]
     next: list[Advice]
 
     def embedded(self) -> Document:
@@ -139,7 +139,7 @@ def document(
         nodes=nodes,
         terms=terms,
         ladder=[
-            msgspec.convert(place, Place)
+            msgspec.convert(place, SourceResult)
             for claim in results.claims.values()
             for place in claim.evidence.get("ladder", ())
         ],

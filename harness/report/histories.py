@@ -9,7 +9,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.health.performance import ENOUGH, series
+from harness.checkers.health.performance import MIN_OPS_PER_WINDOW, series
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import Witness, holds, witness_size
 from harness.history.moments import are_real
@@ -92,5 +92,7 @@ def _part(shown: Shown, folder: str) -> Mapping[str, Any]:
         "evidence": evidence_rows(details),
         "tables": evidence_tables(details),
         "counts": counts,
-        "still": charts.still(series(pairs)) if timed and len(pairs) >= ENOUGH else None,
+        "still": charts.still(series(pairs))
+        if timed and len(pairs) >= MIN_OPS_PER_WINDOW
+        else None,
     }

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from harness.checkers.consistency.checker import implied
-from harness.checkers.replication.sessions import RUNGS, Place
+from harness.checkers.replication.sessions import ALL_MODELS, SourceResult
 from harness.history.files import uncollected
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord
@@ -72,18 +72,18 @@ def _where(record: RunRecord) -> dict[str, str]:
     return {name: text for name, text in rows.items() if text}
 
 
-def ladder(places: Sequence[Place]) -> list[tuple[str, list[str]]]:
+def ladder(places: Sequence[SourceResult]) -> list[tuple[str, list[str]]]:
     """Return a row for each model that was judged somewhere, the strongest first: its name, and
     `holds`, `violated`, `unknown` or nothing for each place."""
-    rows = [(model, [_word(model, place) for place in places]) for model in RUNGS]
+    rows = [(model, [_word(model, place) for place in places]) for model in ALL_MODELS]
     return [(model, words) for model, words in rows if any(words)]
 
 
-def _word(model: str, place: Place) -> str:
+def _word(model: str, place: SourceResult) -> str:
     if model in place.broke:
         return "violated"
     if model in place.unknown:
         return "unknown"
     # The strongest one implies all others.
-    held = model in place.held or RUNGS[0] in place.held
+    held = model in place.held or ALL_MODELS[0] in place.held
     return "holds" if held or any(model in implied(each) for each in place.held) else ""

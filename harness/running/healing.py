@@ -8,7 +8,7 @@ from collections import Counter
 
 import msgspec
 
-from harness.checkers.health.availability import USUAL_S
+from harness.checkers.health.availability import DEFAULT_RECOVERY_LIMIT_S
 from harness.environments.protocol import CanCutClients, CanPartition, Environment
 from harness.errors import EnvironmentFailed, Unfinished
 from harness.generators import Generator, TimeLimit
@@ -59,7 +59,7 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
                 await run.target.restart(process)
     except EnvironmentFailed as e:
         return Settled(), str(e)
-    most_s = run.spec.max_recovery_s or USUAL_S
+    most_s = run.spec.max_recovery_s or DEFAULT_RECOVERY_LIMIT_S
     settled, error = await await_recovery(run, began_at, most_s, run.tried)
     left = ", ".join(ended.fault for ended in run.nemesis.healing())
     if left and error is not None:

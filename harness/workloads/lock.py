@@ -13,7 +13,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.lock import Exclusion, FencingTokens, LinearizableLeases
+from harness.checkers.datatypes.lock import FencingTokens, LinearizableLeases, MutualExclusion
 from harness.checkers.verdict import Checker
 from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
@@ -92,7 +92,7 @@ class Lock(KeyedWorkload):
     def claims(self) -> dict[str, Checker]:
         return {
             "fencing": FencingTokens(),
-            "exclusive": Exclusion(self.lease_ms),
+            "exclusive": MutualExclusion(self.lease_ms),
             "linearizable": LinearizableLeases(self.lease_ms),
         }
 

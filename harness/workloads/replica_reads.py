@@ -17,8 +17,8 @@ from harness.checkers.replication.replica_reads import (
     Converged,
     GrowingPrefixes,
     LostReads,
+    NodeReadValues,
     Staleness,
-    ValuesOfNodes,
 )
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
@@ -147,7 +147,7 @@ class ReplicaReads(ListWorkload):
             "converged": Converged(self.options.nodes),
             "replica-prefixes": GrowingPrefixes(judged=promised),
             "sessions": ModelsByNode(prefixes=promised),
-            "node-values": ValuesOfNodes(),
+            "node-values": NodeReadValues(),
             "seen-then-gone": LostReads(),
             "staleness": Staleness(),
             "loss": LossInSeconds(self),

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.linearizability import Linearizable
-from harness.checkers.replication.replica_reads import ValuesOfNodes
+from harness.checkers.replication.replica_reads import NodeReadValues
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
@@ -103,7 +103,7 @@ class Sessions(ListWorkload):
         return {
             "linearizable": Linearizable(ListAppend(), by_name=True),
             "sessions": ModelsByNode(prefixes="replica-prefixes" in self.options.promises),
-            "node-values": ValuesOfNodes(),
+            "node-values": NodeReadValues(),
             "loss": LossInSeconds(self),
         }
 

@@ -15,7 +15,7 @@ from harness.checkers.linearizability.checker import OPEN, Entry, Linearizable
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.judging.violations import violations
 from harness.models.lease import Lease
-from harness.redis.checkers.ttl import TimesToLive
+from harness.redis.checkers.ttl import ExpiryTimes
 from harness.registry import load
 from tests.cli.test_check import checked, jsonl
 from tests.judging.test_first_screen import history, row
@@ -71,7 +71,7 @@ def test_increments_are_lost_only_if_no_later_sum_has_them(last, id) -> None:
 def test_an_expiring_key_is_lost_only_if_no_later_read_returns_it(last, id) -> None:
     reads = [("read", "ok", [0, None], [0, value]) for value in (None, last)]
     recorded = one_by_one(("set", "ok", [0, 9000], [0, 9000]), *reads)
-    ids = [v.id for v in judged(recorded, {"ttl": TimesToLive().check(recorded)}).violations]
+    ids = [v.id for v in judged(recorded, {"ttl": ExpiryTimes().check(recorded)}).violations]
     assert set(ids) - {"key-reappeared"} == {id}
 
 

@@ -11,7 +11,7 @@ from harness.checkers.accesses import accesses
 from harness.checkers.datatypes import counter, lock
 from harness.checkers.findings import Findings
 from harness.checkers.linearizability.checker import Linearizable
-from harness.checkers.replication.divergence import SameCopies
+from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.history.events import Compared, Difference, FaultBegan, Primaries
@@ -77,9 +77,10 @@ ALONE = {"wrong": 0, "did": "wrote 1"}
 @pytest.mark.parametrize(
     ("type", "rows", "fields", "told"),
     [
-        (blocking_order.TURN, [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES], {"value": 1},
+        (blocking_order.OVERTAKEN, [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES],
+         {"value": 1},
          "A blocked client served out of order on key 0: n1 delivered 1 to one client"),
-        (blocking_order.VAIN, [row("pop", None, 1, 9), PUSHES[0]],
+        (blocking_order.NOT_WOKEN, [row("pop", None, 1, 9), PUSHES[0]],
          {"first": 1, "wrong": 0, "value": 1},
          "A missed wakeup on key 0: a blocking pop at n1 timed out, although element 1 arrived"),
         (messages.MISSED, [LISTENS, PUBLISHES], {**HEARD, "window": None},
@@ -176,7 +177,7 @@ def test_copies_that_differ_are_told_without_what_they_hold() -> None:
     long = f"set {list(range(99))}"
     differs = Difference(key="s0", node="n2", primary="n1", at_node=long, at_primary="nothing")
     recorded = history([], (1, Compared(differences=[differs], count=1)))
-    headline = judged(recorded, {"copies": SameCopies().check(recorded)}).headline
+    headline = judged(recorded, {"copies": ReplicasMatchPrimary().check(recorded)}).headline
     assert headline is not None
     assert headline.endswith("replica n2 did not match the primary n1")
 

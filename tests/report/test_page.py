@@ -11,7 +11,7 @@ from selenium.webdriver import Chrome
 
 from harness.checkers.durability.loss_groups import KeyGroup, Term
 from harness.checkers.linearizability.checker import check
-from harness.checkers.replication.sessions import Place
+from harness.checkers.replication.sessions import SourceResult
 from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
@@ -204,8 +204,10 @@ def test_the_viewer_is_checked_with_the_types_of_the_document() -> None:
 
 
 def test_a_model_that_another_one_implies_held_too() -> None:
-    held = Place(where="n1", held=["causal-convergence"], broke={"sequential": "x"}, unknown=[])
-    asked = Place(where="n2", held=[], broke={}, unknown=["causal"])
+    held = SourceResult(
+        where="n1", held=["causal-convergence"], broke={"sequential": "x"}, unknown=[]
+    )
+    asked = SourceResult(where="n2", held=[], broke={}, unknown=["causal"])
     rows = dict(ladder([held, asked]))
     assert rows["sequential"] == ["violated", ""]
     assert rows["causal"] == ["holds", "unknown"]

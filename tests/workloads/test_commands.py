@@ -168,7 +168,7 @@ def test_a_reply_of_no_known_kind_is_a_violation_where_the_server_has_the_models
     ops = [Op(0, 0, "ok", 0, "write", [0, [words, reply]]) for words, reply in replies]
     claim = LinearizableCommands(CommandModel.of(server))
     assert claim.check(recorded(ops)).valid is valid
-    assert bool(claim.unlike) is valid
+    assert bool(claim.unexplained) is valid
 
 
 def recorded(ops: Sequence[Op]) -> Recorded:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import redis.exceptions as rx
 
-from harness.redis.checkers.pubsub import Heard
+from harness.redis.checkers.pubsub import SubscriptionResult
 from harness.redis.workloads.subscriber import GOODBYE, Listener
 
 SHARDED = "SSUBSCRIBE a"
@@ -44,10 +44,10 @@ class Node:
         self.closed = True
 
 
-def listen(node: Any, monkeypatch: pytest.MonkeyPatch) -> dict[str, Heard]:
+def listen(node: Any, monkeypatch: pytest.MonkeyPatch) -> dict[str, SubscriptionResult]:
     monkeypatch.setattr("harness.redis.workloads.subscriber.SLACK_S", 30)
 
-    async def listened() -> dict[str, Heard]:
+    async def listened() -> dict[str, SubscriptionResult]:
         listener = Listener(node, "k", ["SUBSCRIBE", "SSUBSCRIBE"], lambda _, text: int(text))
         return await listener.listen(0.01)
 

@@ -1,4 +1,4 @@
-"""Transfers between accounts, and the list of those that took effect."""
+"""Checkers for the bank workload: transfers between accounts, and each bank's list of transfers."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from harness.history.sentences import counted
 from harness.models.bank import Bank
 from harness.violations import TYPES
 
-NUMBER = "number"  # of a transfer, in its bank
-TRANSFERS = "transfers"  # the numbers that a read returns beside the balances
+NUMBER = "number"  # field of a transfer: its unique number within its bank
+TRANSFERS = "transfers"  # field of a read: the numbers of the applied transfers
 
 
 ORDER = TYPES["transfers-reordered"]
@@ -27,16 +27,21 @@ BALANCES = TYPES["wrong-balance"]
 
 
 class ListedTransfers:
-    """The claim that a read lists every transfer that was acknowledged before it, once, and none
-    that failed: the list is checked as a set, to which a transfer adds its number. All reads list
-    them in one order, and the balances are those after the listed ones."""
+    """Checks each read's list of applied transfers, and the balances that follow from it.
+
+    The list is checked as a set to which each transfer adds its number: a read must list every
+    transfer acknowledged before it exactly once, and no failed transfer. All reads must list the
+    transfers in the same order, and return the balances that result from the listed transfers.
+    """
 
     def __init__(self, initial: Mapping[int, int] | None = None) -> None:
-        """`initial`: the first balances; None: balances are not compared with the list."""
+        """`initial` holds the opening balances. If it is None, balances are not checked."""
         self._initial = initial
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        history = History(op if op.process == NEMESIS else _listed(op) for op in recorded.history)
+        history = History(
+            op if op.process == NEMESIS else _as_set_op(op) for op in recorded.history
+        )
         verdict = SetAccounting("transfer ").check(Recorded(history, fenced=recorded.fenced))
         if verdict.valid is False:
             return verdict
@@ -50,8 +55,11 @@ class ListedTransfers:
 
 
 class _TransferList:
-    """The list of the transfers of one bank: transactions append to it, or read it. So their
-    isolation is judged as that of others, and the longest read tells the order of all."""
+    """The list of applied transfers of one bank.
+
+    Transfers append to the list and reads return it, so it is checked for isolation like a
+    list-append history. The longest read gives the order of the transfers.
+    """
 
     def __init__(self, bank: Hashable, pairs: Sequence[Pair], findings: Findings) -> None:
         self._bank = bank
@@ -59,50 +67,50 @@ class _TransferList:
         self._pairs = pairs
         self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"
                        and TRANSFERS in p.value[1]]  # fmt: skip
-        self._asked = {p.invoke.value[1][NUMBER]: p for p in pairs if p.invoke.f != "read"}
+        self._by_number = {p.invoke.value[1][NUMBER]: p for p in pairs if p.invoke.f != "read"}
         self._longest = max(self._reads, key=lambda p: len(p.value[1][TRANSFERS]), default=None)
 
     def check(self, initial: Mapping[int, int] | None) -> None:
         if self._longest is None:
             return
         numbers = self._longest.value[1][TRANSFERS]
-        if any(number not in self._asked for number in numbers):
+        if any(number not in self._by_number for number in numbers):
             return
-        judged = Levels([_of_list(p) for p in self._pairs]).judge("strict-serializable")
-        if judged.valid is False:
-            involved = [p for p in self._pairs if p.invoke.index in judged.operations]
-            rows = [(p, _name(p)) for p in involved]
-            self._findings.report(ORDER, rows, key=self._bank, cycle=judged.why)
+        isolation = Levels([_as_list_append(p) for p in self._pairs]).judge("strict-serializable")
+        if isolation.valid is False:
+            involved = [p for p in self._pairs if p.invoke.index in isolation.operations]
+            rows = [(p, _describe(p)) for p in involved]
+            self._findings.report(ORDER, rows, key=self._bank, cycle=isolation.why)
         elif initial is not None:
-            self._check_balances([self._asked[number] for number in numbers], initial)
+            self._check_balances([self._by_number[number] for number in numbers], initial)
 
     def _check_balances(self, transfers: Sequence[Pair], initial: Mapping[int, int]) -> None:
         balances = {str(account): balance for account, balance in initial.items()}
         after = [dict(balances)]
         for p in transfers:
-            asked = p.invoke.value[1]
-            accounts = str(asked["from"]), str(asked["to"])
-            balances[accounts[0]] -= asked["amount"]
-            balances[accounts[1]] += asked["amount"]
+            request = p.invoke.value[1]
+            accounts = str(request["from"]), str(request["to"])
+            balances[accounts[0]] -= request["amount"]
+            balances[accounts[1]] += request["amount"]
             after.append(dict(balances))
-            told = p.value[1].get("balances") if p.type == "ok" else None
-            if told is not None:
-                self._compare(p, dict(zip(accounts, told, strict=True)), balances)
+            returned = p.value[1].get("balances") if p.type == "ok" else None
+            if returned is not None:
+                self._compare(p, dict(zip(accounts, returned, strict=True)), balances)
         for read in self._reads:
             seen = {name: n for name, n in read.value[1].items() if name != TRANSFERS}
             self._compare(read, seen, after[len(read.value[1][TRANSFERS])])
 
-    def _compare(self, pair: Pair, seen: Mapping[str, int], right: Mapping[str, int]) -> None:
+    def _compare(self, pair: Pair, seen: Mapping[str, int], expected: Mapping[str, int]) -> None:
         for account, balance in seen.items():
-            if balance != right[account]:
+            if balance != expected[account]:
                 self._findings.report(
-                    BALANCES, [(pair, _name(pair))], key=self._bank, wrong=pair, value=balance,
-                    account=account, expected=right[account],
+                    BALANCES, [(pair, _describe(pair))], key=self._bank, wrong=pair, value=balance,
+                    account=account, expected=expected[account],
                 )  # fmt: skip
 
 
-def _of_list(pair: Pair) -> Pair:
-    """Return what a transfer or a read did to the list of transfers, as a transaction."""
+def _as_list_append(pair: Pair) -> Pair:
+    """Return a transfer or a read as a list-append transaction on the list of transfers."""
 
     def steps(op: Op) -> Op:
         _, value = op.value
@@ -114,14 +122,14 @@ def _of_list(pair: Pair) -> Pair:
     return Pair(steps(pair.invoke), None if pair.done is None else steps(pair.done))
 
 
-def _name(pair: Pair) -> str:
+def _describe(pair: Pair) -> str:
     if pair.invoke.f != "read":
         return f"transfer {pair.invoke.value[1][NUMBER]}"
     return f"read {counted(len(pair.value[1][TRANSFERS]), 'transfer')}"
 
 
-def _listed(op: Op) -> Op:
-    """Return a transfer as an add of its number, and a read as one of the numbers."""
+def _as_set_op(op: Op) -> Op:
+    """Return a transfer as a set `add` of its number, and a read as a read of that set."""
     bank, value = op.value
     if op.f == "read":
         return replace(op, value=[bank, None if value is None else value[TRANSFERS]])
@@ -130,11 +138,11 @@ def _listed(op: Op) -> Op:
 
 
 class LinearizableBank:
-    """The claim that transfers and reads of all balances are linearizable.
+    """Checks that transfers and reads of all balances are linearizable.
 
-    The last read of a bank tells which transfers took effect, so that those of unknown outcome need
-    not be tried in every combination. The numbers are left out of the search: transfers that are
-    equal otherwise are alike.
+    A bank's final read shows which transfers took effect, so the search need not try every
+    combination of the indeterminate ones. Transfer numbers are removed before the search, so that
+    it can treat otherwise equal transfers as interchangeable.
     """
 
     def __init__(self, initial: Mapping[int, int]) -> None:
@@ -149,18 +157,18 @@ class LinearizableBank:
                 took_effect[bank] = set(seen.get(TRANSFERS, ()))
         pairs = []
         for p in recorded.primary_pairs:
-            bank, asked = p.invoke.value
-            unsure = p.type == "info" and p.invoke.f != "read" and bank in took_effect
-            if not unsure or asked[NUMBER] in took_effect[bank]:
-                done = None if p.done is None else _plain(p.done)
-                pairs.append(Pair(_plain(p.invoke), done))
+            bank, request = p.invoke.value
+            indeterminate = p.type == "info" and p.invoke.f != "read" and bank in took_effect
+            if not indeterminate or request[NUMBER] in took_effect[bank]:
+                done = None if p.done is None else _as_model_op(p.done)
+                pairs.append(Pair(_as_model_op(p.invoke), done))
         columns = columns_of(pairs, independent=True)
         verdict = check_columns(columns, self._model, lambda: recorded.by_index)
         return if_observed(verdict, columns, self._model)
 
 
-def _plain(op: Op) -> Op:
-    """Return an operation as the model knows it."""
+def _as_model_op(op: Op) -> Op:
+    """Return an operation without the fields that the `Bank` model does not have."""
     bank, value = op.value
     if value is None:
         return op

@@ -1,4 +1,4 @@
-"""Counters: sums that are read and answered against the amounts that were added."""
+"""Checks the values of counters against bounds derived from their increments."""
 
 from __future__ import annotations
 
@@ -21,62 +21,74 @@ BACK = TYPES["counter-decreased"]
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
-    """A sum that an operation returned. `by`: the amount that it added itself."""
+class _Observation:
+    """A counter value that an operation returned. `added` is the operation's own increment."""
 
     pair: Pair
     value: int
-    by: int
+    added: int
 
-    def words(self) -> str:
-        did = f"added {self.by} and got" if self.by else "read"
+    def describe(self) -> str:
+        verb = f"added {self.added} and got" if self.added else "read"
         assert self.pair.done is not None
         return (
-            f"{process_of(self.pair)} {did} {self.value}{at_node(self.pair)} at "
+            f"{process_of(self.pair)} {verb} {self.value}{at_node(self.pair)} at "
             f"{seconds(self.pair.done.time)}"
         )
 
     def row(self) -> tuple[Pair, str]:
-        return self.pair, f"add {self.by}, sum {self.value}" if self.by else f"read {self.value}"
+        return (
+            self.pair,
+            f"add {self.added}, sum {self.value}" if self.added else f"read {self.value}",
+        )
 
 
 class _TooLow(NamedTuple):
-    """A sum below its bound `least`. `higher`: a higher sum that was seen before. `last_adds`: the
-    last add that each node had acknowledged."""
+    """A counter value below its lower bound.
 
-    seen: _Seen
-    least: int
-    higher: _Seen | None
+    Attributes:
+        seen: The value and its operation.
+        lower_bound: The least value that the operation could have returned.
+        higher: A higher value that was returned earlier, if any.
+        last_adds: The last increment that each node had acknowledged.
+    """
+
+    seen: _Observation
+    lower_bound: int
+    higher: _Observation | None
     last_adds: Mapping[str | None, Pair]
 
     def report(self, findings: Findings, key: Hashable, last_sufficient: int) -> None:
-        """The increments are lost only if no later sum reached its bound."""
+        """Report a stale read if a later value reached its lower bound, else lost increments."""
         wrong = self.seen.pair
         assert wrong.done is not None
         type = STALE if last_sufficient > wrong.done.index else LOW
         elsewhere = [add for node, add in self.last_adds.items() if node != wrong.done.node]
         if self.higher is not None or not elsewhere:
-            _report(findings, type, key, self.seen, self.higher, least=self.least)
+            _report(findings, type, key, self.seen, self.higher, least=self.lower_bound)
             return
         # The sum does not show which increments it lacks; those of another node are the likeliest.
         add = max(elsewhere, key=lambda p: p.invoke.index)
         findings.report(
             type, [(add, f"add {_amount(add)}"), self.seen.row()], key=key, first=add, wrong=wrong,
-            sum=self.seen.value, seen=self.seen.words(), least=self.least,
+            sum=self.seen.value, seen=self.seen.describe(), least=self.lower_bound,
         )  # fmt: skip
 
 
 class CounterAccounting:
-    """Accounts for `add` of positive amounts, completed with (amount, sum after it), and `read` of
-    the sum, by key.
+    """Checks `add` and `read` operations on independent counters.
 
-    At every instant the sum lies between that of the acknowledged adds and that of all adds invoked
-    by then that did not fail; it never decreases, and no two adds are answered the same sum.
+    An `add` of a positive amount completes with (amount, new value). A `read` returns the value. At
+    every instant, the value must lie between the sum of the acknowledged adds and the sum of all
+    invoked adds that did not fail. It never decreases, and no two adds return the same value.
     """
 
     def __init__(self, *, of_acknowledged: bool = False) -> None:
-        """`of_acknowledged`: a sum may be lower than one that was read before, which may have had
-        adds that nobody acknowledged."""
+        """Configure the check.
+
+        With `of_acknowledged`, a value may be lower than an earlier read, because that read may
+        have included unacknowledged adds.
+        """
         self._of_acknowledged = of_acknowledged
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -147,8 +159,10 @@ def _total(adds: list[Pair]) -> int:
 
 
 def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_count: bool) -> int:
-    """Report what is wrong with the sums of a counter; return their number. `reads_count`: a sum
-    must not be lower than what was read before."""
+    """Report the incorrect values of one counter, and return how many values were checked.
+
+    With `reads_count`, a value must not be lower than an earlier read.
+    """
     events: list[tuple[int, str, Pair]] = []
     for p in pairs:
         if p.invoke.f == "add" and p.type == "fail":
@@ -157,11 +171,12 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
         if p.type == "ok" and p.done is not None:
             events.append((p.done.index, "return", p))
     low = high = count = 0
-    # The lower bound, the highest sum seen, and the last add that each node acknowledged.
-    at_call: dict[int, tuple[int, _Seen | None, Mapping[str | None, Pair]]] = {}
+    # For each operation in flight, as of its invocation: the lower bound, the highest value seen,
+    # and the last add that each node had acknowledged.
+    at_call: dict[int, tuple[int, _Observation | None, Mapping[str | None, Pair]]] = {}
     last_adds: Mapping[str | None, Pair] = {}
-    highest: _Seen | None = None
-    answers: dict[int, _Seen] = {}
+    highest: _Observation | None = None
+    add_results: dict[int, _Observation] = {}
     too_low: list[_TooLow] = []
     last_sufficient = -1  # the latest invocation whose sum reached its lower bound
     for _, what, p in sorted(events, key=lambda event: event[0]):
@@ -170,7 +185,7 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
             at_call[p.invoke.index] = low, highest, last_adds
             high += _amount(p) if adds else 0
             continue
-        least, before, added = at_call.pop(p.invoke.index)
+        lower_bound, before, added = at_call.pop(p.invoke.index)
         assert p.done is not None
         value = p.done.value[1]
         own = _amount(p) if adds else 0
@@ -181,20 +196,20 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
         if value is None:
             continue
         count += 1
-        seen = _Seen(p, value, own)
-        if value < least + own:
+        seen = _Observation(p, value, own)
+        if value < lower_bound + own:
             higher = before if before is not None and value < before.value + own else None
-            too_low.append(_TooLow(seen, least + own, higher, added))
+            too_low.append(_TooLow(seen, lower_bound + own, higher, added))
         else:
             last_sufficient = max(last_sufficient, p.invoke.index)
             if value > high:
                 _report(findings, HIGH, key, seen, most=high)
-            elif adds and value in answers:
-                _report(findings, SAME, key, seen, answers[value])
+            elif adds and value in add_results:
+                _report(findings, SAME, key, seen, add_results[value])
             elif before is not None and value < before.value + own:
                 _report(findings, BACK, key, seen, before)
         if adds:
-            answers.setdefault(value, seen)
+            add_results.setdefault(value, seen)
         if (adds or reads_count) and (highest is None or value > highest.value):
             highest = seen
     for each in too_low:
@@ -206,8 +221,8 @@ def _report(
     findings: Findings,
     type: ViolationType,
     key: Hashable,
-    seen: _Seen,
-    earlier: _Seen | None = None,
+    seen: _Observation,
+    earlier: _Observation | None = None,
     **fields: Any,
 ) -> None:
     findings.report(
@@ -218,7 +233,7 @@ def _report(
         wrong=seen.pair,
         value=earlier and earlier.value,
         sum=seen.value,
-        seen=seen.words(),
-        earlier=earlier and earlier.words(),
+        seen=seen.describe(),
+        earlier=earlier and earlier.describe(),
         **fields,
     )

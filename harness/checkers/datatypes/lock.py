@@ -1,4 +1,4 @@
-"""Locks that expire: their fencing tokens, and that one owner holds them at a time."""
+"""Checkers for locks with leases: fencing tokens, mutual exclusion and linearizability."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NO_SUCCESSOR: Final = "no lock was acquired more than once, so there were no gra
 
 
 class Grant(NamedTuple):
-    """An acquired lock. `call`, `ret`: positions in the history."""
+    """A successful acquisition of a lock. `call` and `ret` are history indices."""
 
     call: int
     ret: int
@@ -62,10 +62,11 @@ def _report(
 
 
 class FencingTokens:
-    """Checks tokens of `acquire` of (owner, token or None), and of `read` of the last token.
+    """Checks that fencing tokens increase with every grant of a lock.
 
-    A grant that returned before another was invoked has the smaller token; no token is granted
-    twice; no grant has a larger token than the final read.
+    An `acquire` completes with (owner, token or None), and a `read` returns the last token. A grant
+    that returned before another was invoked must have the smaller token. No token is granted twice,
+    and no grant has a larger token than the final read.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -114,7 +115,7 @@ class FencingTokens:
     @staticmethod
     def _check_order(lock: Hashable, grants: list[Grant], findings: Findings) -> None:
         by_ret = sorted(grants, key=lambda g: g.ret)
-        before: Grant | None = None  # with the highest token, of those that returned before
+        before: Grant | None = None  # the highest token that was returned before this call
         i = 0
         tokens: dict[int, Grant] = {}
         for grant in sorted(grants, key=lambda g: g.call):
@@ -129,10 +130,12 @@ class FencingTokens:
             tokens.setdefault(grant.token, grant)
 
 
-class Exclusion:
-    """The claim that a lock is granted to nobody else before the earliest end of a lease, unless a
-    release of it was called. The earliest end: the call of the acquire, plus the lease, less the
-    clock error."""
+class MutualExclusion:
+    """Checks that a lock is not granted to another owner while a lease certainly holds.
+
+    A lease certainly holds until its release is invoked, or until the invocation of the acquire
+    plus the lease duration minus the clock error.
+    """
 
     def __init__(self, lease_ms: int) -> None:
         self._lease_ms = lease_ms
@@ -150,8 +153,8 @@ class Exclusion:
         for lock, of_lock in grants.items():
             ends = [deadline_of(g.pair, self._lease_ms, clocks).earliest for g in of_lock]
 
-            def lasted(i: int, other: Grant) -> bool:
-                """Whether the lease of grant i certainly lasted when the other one was granted."""
+            def still_held(i: int, other: Grant) -> bool:
+                """Return whether the lease of grant `i` certainly held when `other` was granted."""
                 release = released.get((lock, of_lock[i].owner))  # noqa: B023
                 over = release is not None and release.invoke.index < other.ret
                 done = other.pair.done
@@ -164,7 +167,7 @@ class Exclusion:
                         break
                     compared += 1
                     concurrent = second.call < first.ret
-                    if lasted(i, second) and (not concurrent or lasted(j, first)):
+                    if still_held(i, second) and (not concurrent or still_held(j, first)):
                         _report(findings, HELD, lock, first, second, lease_ms=self._lease_ms)
                         break
         count = sum(map(len, grants.values()))
@@ -194,7 +197,7 @@ class Exclusion:
 
 
 class LinearizableLeases:
-    """The claim that acquires, releases, reads and expiries of each lock are linearizable."""
+    """Checks that the acquires, releases, reads and expiries of each lock are linearizable."""
 
     def __init__(self, lease_ms: int) -> None:
         self._lease_ms = lease_ms

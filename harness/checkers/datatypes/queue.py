@@ -1,14 +1,14 @@
-"""Queues: every answer about an element against what is known of its push.
+"""Checks FIFO queues for lost, duplicated and reordered elements.
 
-Each element is pushed once, so that its push and its pop tell between which positions of the
-history it certainly was in the queue. A violation is a contradiction of these: of one element, of
-two that left in the wrong order, or of one that was inside when a pop found nothing. These are the
-conditions of native/linearizability/fifo.hpp (Henzinger, Sezgin & Vafeiadis 2013), and bounds for
-the lengths that pushes were answered.
+Each element is pushed once, so its push and its pop bound the part of the history in which it was
+certainly in the queue. A violation contradicts these bounds: for a single element, for two elements
+that left in the wrong order, or for an element that was in the queue when a pop found it empty.
+These are the conditions of native/linearizability/fifo.hpp (Henzinger, Sezgin & Vafeiadis 2013),
+plus bounds on the lengths that pushes return.
 
-They are checked here one by one, as a claim tells how many elements were lost, returned twice and
-so on, of which a search for an order would show the first. An element that is missing is not
-assigned to a pop of unknown outcome: only their numbers are compared.
+The conditions are checked separately here so that all violations are counted; a linearizability
+search would stop at the first. Missing elements are not matched to indeterminate pops: only their
+numbers are compared.
 """
 
 from __future__ import annotations
@@ -49,16 +49,16 @@ class _Element:
     reads: list[Pair]
 
     @property
-    def in_ret(self) -> int:
-        """Position by which it certainly was in the queue; OPEN if that is not known."""
+    def entered_by(self) -> int:
+        """The history index by which the element had certainly entered; OPEN if not known."""
         known = self.push is not None and self.push.type == "ok" and self.push.done is not None
         entered = self.push.done.index if known else OPEN  # type: ignore[union-attr]
         seen = (p.done.index for p in (*self.pops, *self.reads) if p.done is not None)
         return min([entered, *seen])
 
     @property
-    def out_call(self) -> int:
-        """Position until which it certainly was in the queue, if it was returned; else OPEN."""
+    def stayed_until(self) -> int:
+        """The history index until which it certainly stayed; OPEN if it was never returned."""
         if self.pops:
             return self.pops[0].invoke.index
         return max((p.invoke.index for p in self.reads), default=OPEN)
@@ -69,11 +69,12 @@ class _Element:
 
 
 class QueueAccounting:
-    """Accounts for `push` of unique elements at the end, completed with the element or (element,
-    length after it), `pop` of the first (None: there was none), and `read` of the remaining ones,
-    by key.
+    """Checks `push`, `pop` and `read` operations on independent FIFO queues.
 
-    Elements that nobody returned may have been popped by pops of unknown outcome, one each.
+    A `push` appends a unique element, and completes with the element or with (element, new length).
+    A `pop` returns the first element, or None. A `read` returns the remaining elements.
+
+    Each indeterminate pop may account for one element that no operation returned.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -170,7 +171,7 @@ class _Queue:
         self._findings.report(type, involved, key=self.key, **fields)
 
     def check_elements(self) -> None:
-        """Report elements that must not have been returned, or not so often."""
+        """Report elements that were returned twice, or without a push that can explain them."""
         for read in self._reads:
             for name, times in Counter(_result(read)).items():
                 if times > 1:
@@ -183,7 +184,7 @@ class _Queue:
             left = [(p, f"read {e.name} among the remaining elements")
                     for p in e.reads if e.pops and e.pops[0].done is not None
                     and p.invoke.index > e.pops[0].done.index]  # fmt: skip
-            rows = [*_pushed(e), *uses, *left]
+            rows = [*_push_rows(e), *uses, *left]
             first = min((*e.pops, *e.reads), key=lambda p: p.done.index if p.done else OPEN)
             shown = rows if uses else [*rows, (first, f"read {e.name}")]
             if e.push is None or first.done is None or e.push.invoke.index > first.done.index:
@@ -198,24 +199,24 @@ class _Queue:
         """Report elements that overtook one that was pushed before them."""
         pushed = sorted(
             (e for e in self.elements.values() if e.push is not None and e.returned),
-            key=lambda e: e.in_ret,
+            key=lambda e: e.entered_by,
         )
         entered = sorted(
             (e for e in pushed if e.pops), key=lambda e: e.push.invoke.index if e.push else 0
         )
-        last: _Element | None = None  # of those that entered before, the one that left last
+        last: _Element | None = None  # the last to leave, of those that entered before `e`
         i = 0
         for e in entered:
             assert e.push is not None
-            while i < len(pushed) and pushed[i].in_ret < e.push.invoke.index:
-                if last is None or pushed[i].out_call > last.out_call:
+            while i < len(pushed) and pushed[i].entered_by < e.push.invoke.index:
+                if last is None or pushed[i].stayed_until > last.stayed_until:
                     last = pushed[i]
                 i += 1
             out = e.pops[0].done
-            if last is not None and out is not None and last.out_call > out.index:
-                self._overtook(e, last)
+            if last is not None and out is not None and last.stayed_until > out.index:
+                self._report_overtaking(e, last)
         for read in self._reads:
-            before: _Element | None = None  # the one pushed last, of those further to the front
+            before: _Element | None = None  # the last pushed, of those nearer to the front
             for name in _result(read):
                 e = self.elements[name]
                 if e.push is None:
@@ -225,7 +226,7 @@ class _Queue:
                     and before.push is not None
                     and _acknowledged_before(e.push, before.push)
                 ):
-                    self._overtook(before, e, read)
+                    self._report_overtaking(before, e, read)
                 if (
                     before is None
                     or before.push is None
@@ -233,10 +234,10 @@ class _Queue:
                 ):
                     before = e
 
-    def _overtook(self, e: _Element, earlier: _Element, read: Pair | None = None) -> None:
+    def _report_overtaking(self, e: _Element, earlier: _Element, read: Pair | None = None) -> None:
         assert earlier.push is not None
         assert e.push is not None
-        rows = [*_pushed(earlier), *_pushed(e), *((p, f"pop {e.name}") for p in e.pops[:1]),
+        rows = [*_push_rows(earlier), *_push_rows(e), *((p, f"pop {e.name}") for p in e.pops[:1]),
                 *((p, f"pop {earlier.name}") for p in earlier.pops[:1])]  # fmt: skip
         if read is not None:
             rows.append((read, f"read {e.name} before {earlier.name}"))
@@ -248,25 +249,24 @@ class _Queue:
         )  # fmt: skip
 
     def check_empty_pops(self) -> None:
-        """Report pops of nothing while more elements were in the queue than pops of unknown
-        outcome can have taken."""
-        entered = sorted((e for e in self.elements.values() if e.in_ret != OPEN),
-                         key=lambda e: e.in_ret)  # fmt: skip
-        starts = [e.in_ret for e in entered]
+        """Report empty pops while the queue held more elements than indeterminate pops explain."""
+        entered = sorted((e for e in self.elements.values() if e.entered_by != OPEN),
+                         key=lambda e: e.entered_by)  # fmt: skip
+        starts = [e.entered_by for e in entered]
         for pop in self._empty:
             assert pop.done is not None
             inside = [
                 e
                 for e in entered[: bisect_left(starts, pop.invoke.index)]
-                if e.out_call > pop.done.index
+                if e.stayed_until > pop.done.index
             ]
             stayed = [e for e in inside if e.returned]
-            opened = bisect_left(self.open_pops, pop.done.index)
-            if stayed or len(inside) > opened:
+            open_pop_count = bisect_left(self.open_pops, pop.done.index)
+            if stayed or len(inside) > open_pop_count:
                 e = (stayed or inside)[0]
                 self._report(
                     EMPTY,
-                    *_pushed(e),
+                    *_push_rows(e),
                     (pop, "pop nothing"),
                     *((p, f"pop {e.name}") for p in e.pops[:1]),
                     *((p, f"read {e.name}") for p in e.reads[:1]),
@@ -274,12 +274,12 @@ class _Queue:
                     first=e.push,
                     wrong=pop,
                     inside=len(inside),
-                    open_pops=opened,
+                    open_pops=open_pop_count,
                 )
 
     def check_lengths(self) -> None:
-        """Report pushes that were answered more or fewer elements than there can have been."""
-        entered = sorted(e.in_ret for e in self.elements.values())
+        """Report pushes that returned a length outside the possible range."""
+        entered = sorted(e.entered_by for e in self.elements.values())
         called = sorted(p.invoke.index for p in self.pushes if p.type != "fail")
         left_call = sorted(p.invoke.index for e in self.elements.values() for p in e.pops[:1])
         left_ret = sorted(p.done.index for e in self.elements.values()
@@ -291,30 +291,33 @@ class _Queue:
             length = value[1]
             call, ret = p.invoke.index, p.done.index
             taken = bisect_left(left_call, ret) + bisect_left(self.open_pops, ret)
-            least = max(0, bisect_left(entered, call) - taken) + 1
-            most = bisect_left(called, ret) - bisect_left(left_ret, call)
-            if not least <= length <= most:
+            min_length = max(0, bisect_left(entered, call) - taken) + 1
+            max_length = bisect_left(called, ret) - bisect_left(left_ret, call)
+            if not min_length <= length <= max_length:
                 self._report(
                     LENGTH, (p, f"push {value[0]}, length {length}"), value=value[0], wrong=p,
-                    length=length, least=least, most=most,
+                    length=length, least=min_length, most=max_length,
                 )  # fmt: skip
 
     def check_losses(self) -> int:
-        """Report acknowledged elements that nobody returned, if there are more than pops of unknown
-        outcome can have taken; return how many were excused."""
+        """Report lost elements, and return the number that indeterminate pops excuse.
+
+        Acknowledged elements that no operation returned are lost if they outnumber the
+        indeterminate pops.
+        """
         missing = [e for e in self.elements.values()
                    if not e.returned and e.push is not None and e.push.type == "ok"]  # fmt: skip
-        opened = len(self.open_pops)
-        if len(missing) <= opened:
+        open_pop_count = len(self.open_pops)
+        if len(missing) <= open_pop_count:
             return len(missing)
         for e in missing:
             assert e.push is not None
             self._report(
                 LOST,
-                *_pushed(e),
+                *_push_rows(e),
                 *((p, f"read {counted(len(_result(p)), 'element')}, without {e.name}")
                   for p in self._reads[-1:]),
-                value=e.name, first=e.push, lost=[e.push], open_pops=opened,
+                value=e.name, first=e.push, lost=[e.push], open_pops=open_pop_count,
             )  # fmt: skip
         return 0
 
@@ -323,7 +326,7 @@ def _result(p: Pair) -> Any:
     return p.done.value[1] if p.done is not None else None
 
 
-def _pushed(e: _Element) -> list[tuple[Pair, str]]:
+def _push_rows(e: _Element) -> list[tuple[Pair, str]]:
     return [] if e.push is None else [(e.push, f"push {e.name}")]
 
 

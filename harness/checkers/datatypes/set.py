@@ -1,4 +1,4 @@
-"""Sets: every answer about an element against what is known of its add."""
+"""Checks grow-only sets for lost, stale, duplicated and unexpected elements."""
 
 from __future__ import annotations
 
@@ -26,18 +26,24 @@ MEMBER = TYPES["element-already-member"]
 FAILED = TYPES["failed-add-visible"]
 NEVER = TYPES["element-never-added"]
 KINDS = frozenset({LOST, UNREAD, STALE, GONE, TWICE, MEMBER, FAILED, NEVER})
-READ_ONLY = frozenset({UNREAD, GONE})  # of elements that were read, but not acknowledged
-MISSING = frozenset({LOST, UNREAD})  # in the end
+READ_ONLY = frozenset({UNREAD, GONE})  # types about elements that were read but not acknowledged
+MISSING = frozenset({LOST, UNREAD})  # types about elements that the final read lacks
 
 
 class SetAccounting:
-    """Accounts for `add` of unique elements, completed with the element or (element, whether it was
-    new), and `read` of all members, by key.
+    """Checks `add`, `read` and `contains` operations on independent sets.
 
-    An element must be in every read that is invoked after its add was acknowledged or after another
-    read returned it, once; it must be in none that returned before its add was invoked, or if its
-    add failed. An add must find its element absent. `noun`: told before each element. `without`:
-    kinds of violation that another claim is about. `judged`: whether the others make a run invalid.
+    An `add` inserts a unique element, and completes with the element or with (element, whether it
+    was new). It must find the element absent. A `read` returns all members.
+
+    An element must appear exactly once in every read invoked after its add was acknowledged, or
+    after another read returned it. It must not appear if its add failed, or in a read that returned
+    before its add was invoked.
+
+    Args:
+        noun: A prefix for elements in messages.
+        without: Kinds of violation to ignore, because another check covers them.
+        judged: Whether violations make the run invalid.
     """
 
     def __init__(
@@ -52,7 +58,7 @@ class SetAccounting:
         findings = Findings(recorded, self._without)
         adds: dict[Hashable, dict[Any, Pair]] = {}
         reads: dict[Hashable, list[Pair]] = {}
-        asked: list[Pair] = []
+        lookups: list[Pair] = []
         acknowledged = attempts = 0
         for p in recorded.primary_pairs:
             if p.invoke.f == "add":
@@ -66,11 +72,11 @@ class SetAccounting:
             elif p.invoke.f == "read" and p.type == "ok":
                 reads.setdefault(p.invoke.value[0], []).append(p)
             elif p.invoke.f == "contains" and p.done is not None and p.type == "ok":
-                asked.append(p)
-        for p in asked:
+                lookups.append(p)
+        for p in lookups:
             _check_absent(p, adds, final, findings, self._noun)
         for key in dict.fromkeys([*adds, *reads]):
-            of_key = _Key(key, adds.get(key, {}), reads.get(key, []), findings, self._noun)
+            of_key = _SetHistory(key, adds.get(key, {}), reads.get(key, []), findings, self._noun)
             of_key.check_members()
             of_key.check_absences(None if final is None else final.get(key))
         unread = (
@@ -134,8 +140,10 @@ def _check_absent(
     findings: Findings,
     noun: str,
 ) -> None:
-    """Report an element that was said to be absent after its add was acknowledged, unless the final
-    read lacks it, too, which is reported anyway."""
+    """Report a `contains` that missed an element whose add was already acknowledged.
+
+    If the final read lacks the element too, it is reported as lost instead.
+    """
     assert p.done is not None
     key, (element, present) = p.done.value
     add = adds.get(key, {}).get(element)
@@ -147,8 +155,8 @@ def _check_absent(
         findings.report(STALE, rows, key=key, value=element, first=add, wrong=p, label=noun)
 
 
-class _Key:
-    """The operations of one key. `adds`: by element. `reads`: in order of invocation."""
+class _SetHistory:
+    """The operations of one set. `adds` is keyed by element; `reads` is in invocation order."""
 
     def __init__(
         self,
@@ -163,21 +171,21 @@ class _Key:
         self._reads = reads
         self._findings = findings
         self._noun = noun
-        self._told: set[Any] = set()
+        self._reported: set[Any] = set()
 
     def check_members(self) -> None:
-        """Report what a read must not contain."""
+        """Report elements that a read must not contain."""
         for read in self._reads:
             assert read.done is not None
             members = read.done.value[1]
             unique = set(members)
             if len(unique) != len(members):
                 for element, times in Counter(members).items():
-                    if times > 1 and element not in self._told:
+                    if times > 1 and element not in self._reported:
                         self._report(TWICE, element, read, times=times)
-            for element in unique if not unique <= self._told else ():
+            for element in unique if not unique <= self._reported else ():
                 add = self._adds.get(element)
-                if element in self._told:
+                if element in self._reported:
                     continue
                 if add is None or add.invoke.index > read.done.index:
                     self._report(NEVER, element, read)
@@ -185,8 +193,8 @@ class _Key:
                     self._report(FAILED, element, read)
 
     def _report(self, type: ViolationType, element: Any, read: Pair, **fields: Any) -> None:
-        self._told.add(element)
-        rows = [*self._added(element), (read, self._did(read, "with", element))]
+        self._reported.add(element)
+        rows = [*self._add_rows(element), (read, self._describe_read(read, "with", element))]
         self._findings.report(
             type, rows, key=self._key, value=element, first=self._adds.get(element), wrong=read,
             label=self._noun, **fields,
@@ -198,9 +206,10 @@ class _Key:
         for read, missing, seen_by in self._missing():
             assert read.done is not None
             for element in missing:
-                self._told.add(element)
+                self._reported.add(element)
                 add, seen = self._adds.get(element), seen_by.get(element)
-                if seen is not None and not _precedes(seen, read):  # it proves nothing
+                # A concurrent read proves nothing.
+                if seen is not None and not _precedes(seen, read):
                     seen = self._last_read_with(element, read)
                 known = add is not None and add.type == "ok"
                 lost = left is not None and element not in left
@@ -208,9 +217,13 @@ class _Key:
                 self._findings.report(
                     kind,
                     [
-                        *self._added(element),
-                        *([] if seen is None else [(seen, self._did(seen, "with", element))]),
-                        (read, self._did(read, "without", element)),
+                        *self._add_rows(element),
+                        *(
+                            []
+                            if seen is None
+                            else [(seen, self._describe_read(seen, "with", element))]
+                        ),
+                        (read, self._describe_read(read, "without", element)),
                     ],
                     key=self._key,
                     value=element,
@@ -221,8 +234,12 @@ class _Key:
                 )
 
     def _missing(self) -> Iterator[tuple[Pair, list[Any], dict[Any, Pair]]]:
-        """Yield reads that lack elements which they had to return, with those elements that were
-        not told yet, and the reads that had returned elements before."""
+        """Yield (read, missing elements, last read of each element) for incomplete reads.
+
+        Elements that were already reported are left out.
+        """
+        # Sweep the history in order. Event 0 is an acknowledged add, 1 the invocation of a read,
+        # and 2 its completion. A read must contain what was required when it was invoked.
         events: list[tuple[int, int, Pair]] = []
         for add in self._adds.values():
             if add.type == "ok" and add.done is not None:
@@ -230,23 +247,23 @@ class _Key:
         for read in self._reads:
             assert read.done is not None
             events += [(read.invoke.index, 1, read), (read.done.index, 2, read)]
-        must: set[Any] = set()
-        owed: dict[int, set[Any]] = {}
+        required: set[Any] = set()
+        required_at_call: dict[int, set[Any]] = {}
         seen_by: dict[Any, Pair] = {}
-        for _, what, p in sorted(events, key=lambda event: event[0]):
+        for _, event_kind, p in sorted(events, key=lambda event: event[0]):
             assert p.done is not None
-            if what == 0:
-                must.add(p.invoke.value[1])
-            elif what == 1:
-                owed[p.invoke.index] = set(must)
+            if event_kind == 0:
+                required.add(p.invoke.value[1])
+            elif event_kind == 1:
+                required_at_call[p.invoke.index] = set(required)
             else:
                 members = set(p.done.value[1])
-                missing = owed.pop(p.invoke.index) - members - self._told
+                missing = required_at_call.pop(p.invoke.index) - members - self._reported
                 if missing:
                     yield p, sorted(missing), seen_by
-                for element in members - must:
+                for element in members - required:
                     if element in self._adds and self._adds[element].type != "fail":
-                        must.add(element)
+                        required.add(element)
                 for element in members:
                     seen_by[element] = p
 
@@ -255,11 +272,11 @@ class _Key:
         earlier = (read for read in reversed(self._reads) if _precedes(read, before))
         return next((read for read in earlier if element in read.value[1]), None)
 
-    def _added(self, element: Any) -> list[tuple[Pair, str]]:
+    def _add_rows(self, element: Any) -> list[tuple[Pair, str]]:
         add = self._adds.get(element)
         return [] if add is None else [(add, f"{self._noun or 'add '}{element}")]
 
-    def _did(self, read: Pair, how: str, element: Any) -> str:
+    def _describe_read(self, read: Pair, how: str, element: Any) -> str:
         assert read.done is not None
         return f"read {counted(len(read.done.value[1]), 'element')} {how} {self._noun}{element}"
 

@@ -1,4 +1,4 @@
-"""The levels of isolation that the transactions of a run had."""
+"""Measures the isolation level of a run's transactions."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ STRONGEST = "strict-serializable"
 
 
 class StrongestLevel:
-    """Measures the strongest level of isolation that held on the primary. It is not judged: that
-    transactions are linearizable, which says as much as the strongest level, is another claim.
-    Values are [group, steps], see `harness.checkers.isolation`."""
+    """Measures the strongest isolation level that held on the primary.
+
+    This does not decide the verdict: the check `linearizable` already requires the equivalent of
+    the strongest level. Values are [group, steps]; see `harness.checkers.isolation`.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         levels = Levels(recorded.primary_pairs, grouped=True)

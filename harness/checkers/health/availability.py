@@ -14,48 +14,55 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.topology import slot_of
 
-GAP_NS = 500_000_000
-IDLE_NS = 10**9  # without an attempt to write
-MOST = 0.5  # of the time
-WINDOWS_MAX = 1000  # that are told
-CUT = "…"  # ends a list of owners that was too long, perhaps within a word
-USUAL_S: Final = 60.0
+MIN_OUTAGE_NS = 500_000_000
+IDLE_NS = 10**9  # a pause this long between write attempts ends an outage
+LOW_AVAILABILITY = 0.5  # a run that was available for a smaller share of its time gets a warning
+MAX_STORED_OUTAGES = 1000  # stored in the evidence
+TRUNCATION_MARK = "…"  # ends a truncated list of slot owners, possibly in the middle of an entry
+DEFAULT_RECOVERY_LIMIT_S: Final = 60.0
 STALLED_SHARE: Final = 0.1  # of the time limit; a longer stall of the harness makes it unknown
 
 
 class Availability:
-    """Measures windows of at least half a second without a successful operation on the primary, and
-    the time from each healing to the next success. `most_s`: writes must not fail for longer, from
-    the first attempt to the next success, in the whole database or in any one shard. `reads`: kinds
-    of operation that can't write. `keys_of`: returns the keys of an operation. `steady`: clients
-    always have something to do; an application may not, and then only the time counts for which its
-    writes failed. `primary_part`: see `Workload`."""
+    """Measures outages of the primary, and the time from each healing to the next success.
+
+    An outage is a window of at least `MIN_OUTAGE_NS` in which no attempted operation succeeded.
+
+    Args:
+        max_outage_s: The longest allowed write outage, from the first attempt to the next success,
+            overall and in each shard. If None, outages are only measured.
+        reads: The read-only kinds of operation.
+        keys_of: Returns the keys of an operation.
+        steady: Clients send operations continuously. An application may be idle, so only the time
+            during which its writes failed counts.
+        primary_part: See `Workload`.
+    """
 
     def __init__(
         self,
-        most_s: float | None = None,
+        max_outage_s: float | None = None,
         reads: frozenset[str] = frozenset(),
         keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
         *,
         steady: bool = True,
         primary_part: Callable[[Pair], Pair | None] | None = None,
     ) -> None:
-        self._most_s = most_s
+        self._max_outage_s = max_outage_s
         self._reads = reads
         self._keys_of = keys_of
         self._steady = steady
         self._primary_part = primary_part or (lambda pair: pair)
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        owner = _owner(recorded)
+        owner = _shard_lookup(recorded)
 
         def shard_of(pair: Pair) -> str:
             keys = [] if owner is None else self._keys_of(pair.invoke)
             return owner(keys[0]) if owner is not None and keys else ""
 
         attempts = list(self._attempts(recorded))
-        measured = _measured(recorded, attempts, shard_of)
-        if self._most_s is None and self._steady:
+        measured = _measure(recorded, attempts, shard_of)
+        if self._max_outage_s is None and self._steady:
             return measured
         writes: dict[str, list[Pair]] = {}  # by shard; "" is the only one
         for p in attempts:
@@ -66,19 +73,21 @@ class Availability:
         longest_s = max(overall_s, by_shard_s.get(worst, 0.0))
         where = f"in {worst} " if worst and longest_s > overall_s else ""
         why = f"the longest write outage {where}lasted {longest_s:.3f} s"
-        if self._most_s is None:
-            apart = _apart(writes, [began.time for began, _ in recorded.events.faults()])
-            if apart:
+        if self._max_outage_s is None:
+            gap_ns = _longest_gap_across_fault(
+                writes, [began.time for began, _ in recorded.events.faults()]
+            )
+            if gap_ns:
                 why += (
                     "; the longest time between two successful writes that spans the start of a "
-                    f"fault was {apart / 1e9:.3f} s"
+                    f"fault was {gap_ns / 1e9:.3f} s"
                 )
             return Verdict(valid=True, judged=False, why=why)
-        if longest_s > self._most_s:
-            why += f", more than the {self._most_s:g} s that --max-unavailable allows"
-        valid: Valid = longest_s <= self._most_s if writes else UNKNOWN
-        if valid is True and "" in writes and CUT in _said(recorded):
-            valid = UNKNOWN  # a shard that failed may be hidden by another one
+        if longest_s > self._max_outage_s:
+            why += f", more than the {self._max_outage_s:g} s that --max-unavailable allows"
+        valid: Valid = longest_s <= self._max_outage_s if writes else UNKNOWN
+        if valid is True and "" in writes and TRUNCATION_MARK in _final_slot_owners(recorded):
+            valid = UNKNOWN  # a healthy shard may hide a failed one
             why += (
                 "; the verdict on --max-unavailable is unknown, because the cluster's slots are "
                 "split into too many ranges to measure the outages of each shard separately"
@@ -92,8 +101,7 @@ class Availability:
         return Verdict(valid=valid, why=why, evidence={**measured.evidence, **outages})
 
     def _attempts(self, recorded: Recorded) -> Iterator[Pair]:
-        """Yield the operations that were meant for the primary. Those that a replica answered
-        instead count as failed."""
+        """Yield the operations meant for the primary. Those served by a replica count as failed."""
         for pair in recorded.pairs:
             if pair.invoke.node is not None:
                 continue
@@ -109,27 +117,31 @@ class Availability:
 
         Neither implies the other. A healthy shard hides a failed one from the overall figure. And
         a workload that moves from key to key sees only a part of a long outage in each shard."""
-        everything = [p for its in writes.values() for p in its]
+        everything = [p for of_shard in writes.values() for p in of_shard]
         overall = _longest_failure(everything, end, end + 1 if self._steady else IDLE_NS) / 1e9
         if len(writes) <= 1:
             return overall, dict.fromkeys(writes, overall)
         # Even steady clients may have nothing to write in one of several shards.
-        return overall, {s: _longest_failure(its, end, IDLE_NS) / 1e9 for s, its in writes.items()}
+        return overall, {
+            s: _longest_failure(of_shard, end, IDLE_NS) / 1e9 for s, of_shard in writes.items()
+        }
 
 
-def _said(recorded: Recorded) -> str:
-    """Return who owns which slots, as a node named them in the end."""
+def _final_slot_owners(recorded: Recorded) -> str:
+    """Return the slot owners as a node reported them at the end of the run, or ""."""
     seen = recorded.events.of(SlotsSeen)
     return next((owners for owners in seen[-1].what.owners.values() if owners), "") if seen else ""
 
 
-def _owner(recorded: Recorded) -> Callable[[str], str] | None:
-    """Return a function that returns the shard of a key, or nothing for a slot that was not named;
-    None if there is only one shard."""
-    said, cut, _ = _said(recorded).partition(CUT)
+def _shard_lookup(recorded: Recorded) -> Callable[[str], str] | None:
+    """Return a function from a key to its shard; None if no slot owners were reported.
+
+    The function returns "" for a slot whose owner is not known.
+    """
+    owners, truncated, _ = _final_slot_owners(recorded).partition(TRUNCATION_MARK)
     ranges = []
-    for word in said.rpartition(" ")[0].split() if cut else said.split():
-        slots, _, shard = word.partition("=")
+    for entry in owners.rpartition(" ")[0].split() if truncated else owners.split():
+        slots, _, shard = entry.partition("=")
         first, _, last = slots.partition("-")
         ranges.append((int(first), int(last), shard))
 
@@ -141,9 +153,11 @@ def _owner(recorded: Recorded) -> Callable[[str], str] | None:
 
 
 def _longest_failure(writes: Sequence[Pair], end: int, idle_ns: int) -> int:
-    """Return the longest time from the first attempt after a success to the next success, or to the
-    end of the run. Attempts that fail with no success between them are one outage, however rare
-    they are; but if there was none for `idle_ns` after them, it ended with the last one."""
+    """Return the longest time from a first attempt to the next success or the run's end.
+
+    Failed attempts with no success between them form one outage, however far apart they are. If no
+    attempt follows them for `idle_ns`, the outage ends with the last failure.
+    """
     successes = sorted(p.done.time for p in writes if p.type == "ok" and p.done is not None)
     attempts = sorted(
         (p.invoke.time, end if p.done is None else p.done.time, p.type == "ok") for p in writes
@@ -157,13 +171,15 @@ def _longest_failure(writes: Sequence[Pair], end: int, idle_ns: int) -> int:
         waited = [(invoked, following) for invoked, _, ok in tried if ok]
         if failed:
             waited.append((failed[0][0], max(ended for _, ended in failed)))
-        longest = max(longest, _longest_of(waited, following, idle_ns))
+        longest = max(longest, _longest_merged_span(waited, following, idle_ns))
     return longest
 
 
-def _longest_of(spans: Sequence[tuple[int, int]], following: int, idle_ns: int) -> int:
-    """Return the length of the longest span, where those at most `idle_ns` apart are one, and the
-    last one goes on until `following` if that is as near."""
+def _longest_merged_span(spans: Sequence[tuple[int, int]], following: int, idle_ns: int) -> int:
+    """Return the length of the longest span, merging spans at most `idle_ns` apart.
+
+    The last span extends to `following` if that is within `idle_ns` too.
+    """
     longest, began, until = 0, -1, -1
     for first, last in [*sorted(spans), (following, following)]:
         if began < 0 or first - until > idle_ns:
@@ -173,12 +189,15 @@ def _longest_of(spans: Sequence[tuple[int, int]], following: int, idle_ns: int) 
     return longest
 
 
-def _apart(writes: Mapping[str, Sequence[Pair]], faults: Sequence[int]) -> int:
-    """Return the longest time from the last success before a fault to the next one, in any shard; 0
-    if there is none. A driver that waits for a primary sends nothing that could fail."""
+def _longest_gap_across_fault(writes: Mapping[str, Sequence[Pair]], faults: Sequence[int]) -> int:
+    """Return the longest gap between two successes of a shard that spans a fault's start.
+
+    This reveals outages without failures: a driver that waits for a primary sends nothing that
+    could fail. Returns 0 if there is no such gap.
+    """
     longest = 0
-    for its in writes.values():
-        successes = sorted(p.done.time for p in its if p.type == "ok" and p.done is not None)
+    for of_shard in writes.values():
+        successes = sorted(p.done.time for p in of_shard if p.type == "ok" and p.done is not None)
         for began in faults:
             after = bisect_right(successes, began)
             if 0 < after < len(successes):
@@ -186,18 +205,18 @@ def _apart(writes: Mapping[str, Sequence[Pair]], faults: Sequence[int]) -> int:
     return longest
 
 
-def _measured(
-    recorded: Recorded, pairs: Sequence[Pair], shard_of: Callable[[Pair], str]
-) -> Verdict:
-    """`pairs`: the operations that were meant for the primary. `shard_of`: returns the shard of an
-    operation, "" if there is only one."""
+def _measure(recorded: Recorded, pairs: Sequence[Pair], shard_of: Callable[[Pair], str]) -> Verdict:
+    """Return the availability measurement for the operations meant for the primary.
+
+    `shard_of` returns the shard of an operation, or "" if there is only one.
+    """
     times = sorted(p.done.time for p in pairs if p.type == "ok" and p.done is not None)
     if not times:
         why = "no operation on the primary succeeded, so availability could not be measured"
         return Verdict(valid=UNKNOWN, judged=False, why=why)
     begin = recorded.began_at
     end = recorded.ended_at if recorded.healed_at is None else recorded.healed_at
-    windows = _windows(pairs, begin, end)
+    windows = _outage_windows(pairs, begin, end)
     recoveries: list[dict[str, Any]] = []
     for event in recorded.events.of(FaultEnded):
         if event.ended is not None:
@@ -209,12 +228,12 @@ def _measured(
                     "ms": None if after is None else round((after - event.time) / 1e6, 1),
                 }
             )
-    share = _available(windows, begin, end)
+    share = _available_share(windows, begin, end)
     slowest = max((r["ms"] for r in recoveries if r["ms"] is not None), default=None)
     outages = counted(len(windows), "outage") if windows else "no outage"
     why = (
-        f"the primary was available {share:.0%} of the time, with {outages} of {GAP_NS / 1e9} s or "
-        "longer"
+        f"the primary was available {share:.0%} of the time, with {outages} of "
+        f"{MIN_OUTAGE_NS / 1e9} s or longer"
     )
     if slowest is not None:
         why += (
@@ -225,8 +244,8 @@ def _measured(
     for p in pairs:
         shards.setdefault(shard_of(p), []).append(p)
     by_shard = {
-        shard: round(_available(_windows(its, begin, end), begin, end), 4)
-        for shard, its in sorted(shards.items())
+        shard: round(_available_share(_outage_windows(of_shard, begin, end), begin, end), 4)
+        for shard, of_shard in sorted(shards.items())
         if shard
     }
     return Verdict(
@@ -234,7 +253,7 @@ def _measured(
         judged=False,
         why=why,
         evidence={
-            "windows": [{"from": a, "to": b} for a, b in windows[:WINDOWS_MAX]],
+            "windows": [{"from": a, "to": b} for a, b in windows[:MAX_STORED_OUTAGES]],
             "window_count": len(windows),
             "recoveries": recoveries[:50],
             "available": round(share, 4),
@@ -243,13 +262,15 @@ def _measured(
     )
 
 
-def _windows(pairs: Sequence[Pair], begin: int, end: int) -> list[tuple[int, int]]:
-    """Return the windows of at least `GAP_NS` in which clients tried and nothing succeeded: from
-    the first attempt on, as a low rate is no outage."""
+def _outage_windows(pairs: Sequence[Pair], begin: int, end: int) -> list[tuple[int, int]]:
+    """Return the windows of at least `MIN_OUTAGE_NS` in which all attempts failed.
+
+    A window starts at the first attempt, so that a low request rate does not count as an outage.
+    """
     times = sorted(p.done.time for p in pairs if p.type == "ok" and p.done is not None)
     points = [begin, *(t for t in times if begin < t < end), end]
-    gaps = [(a, b) for a, b in pairwise(points) if b - a >= GAP_NS]
-    tried = [b for _, b in gaps]  # since when
+    gaps = [(a, b) for a, b in pairwise(points) if b - a >= MIN_OUTAGE_NS]
+    tried = [b for _, b in gaps]  # the first attempt in each gap
     ends = list(tried)
     for p in pairs if gaps else ():
         done = end if p.done is None else p.done.time
@@ -257,21 +278,23 @@ def _windows(pairs: Sequence[Pair], begin: int, end: int) -> list[tuple[int, int
             if gaps[i][0] >= done:
                 break
             tried[i] = min(tried[i], max(gaps[i][0], p.invoke.time))
-    return [(a, b) for a, b in zip(tried, ends, strict=True) if b - a >= GAP_NS]
+    return [(a, b) for a, b in zip(tried, ends, strict=True) if b - a >= MIN_OUTAGE_NS]
 
 
-def _available(windows: Sequence[tuple[int, int]], begin: int, end: int) -> float:
+def _available_share(windows: Sequence[tuple[int, int]], begin: int, end: int) -> float:
     return 1 - sum(b - a for a, b in windows) / max(1, end - begin)
 
 
-def hardly_served(verdict: Verdict, *, faults: bool = False) -> str | None:
-    """Return in words that a primary was missing most of the time, from what `Availability` has
-    measured; None if it was not. Such a run is short, however long it took. `faults`: whether it
-    had some."""
+def low_availability_warning(verdict: Verdict, *, faults: bool = False) -> str | None:
+    """Return a warning if no primary was available for most of the run, else None.
+
+    Such a run tested little, however long it took. `verdict` is the result of `Availability`, and
+    `faults` says whether the run injected any.
+    """
     shares: dict[str, float] = verdict.evidence.get("by_shard", {})
     worst = min(shares, key=shares.__getitem__, default="")
     share = min(shares.get(worst, 1.0), verdict.evidence.get("available", 1.0))
-    if share >= MOST:
+    if share >= LOW_AVAILABILITY:
         return None
     advice = "increase --interval or choose other faults" if faults else "see the server logs"
     return (
@@ -281,27 +304,30 @@ def hardly_served(verdict: Verdict, *, faults: bool = False) -> str | None:
 
 
 class Recovers:
-    """Checks that every shard accepts writes, and every replica follows its primary, within
-    `most_s` after healing. None: within a minute, or as long as the servers' settings need."""
+    """Checks that the database recovers within `limit_s` after all faults are healed.
 
-    def __init__(self, most_s: float | None) -> None:
-        self._given_s = most_s
+    Every shard must accept writes, and every replica must follow its primary. The default limit is
+    a minute, or longer if the servers' settings require it.
+    """
+
+    def __init__(self, limit_s: float | None) -> None:
+        self._limit_s = limit_s
 
     def check(self, recorded: Recorded, /) -> Verdict:
         found = recorded.events.of(Settled)
         if not found:
             return Verdict(valid=UNKNOWN, why="the run ended before recovery could be checked")
         event, seen = found[-1], found[-1].what
-        most_s = self._given_s or max(USUAL_S, seen.usual_ms / 1000)
+        limit_s = self._limit_s or max(DEFAULT_RECOVERY_LIMIT_S, seen.usual_ms / 1000)
         evidence = {"ms": seen.ms, "waited_ms": seen.waited_ms, "stalled_ms": seen.stalled_ms}
-        if event.error is None and seen.ms is not None and seen.ms <= most_s * 1000:
+        if event.error is None and seen.ms is not None and seen.ms <= limit_s * 1000:
             asked = recorded.record and recorded.record.asked
             state = "every shard accepted writes and every replica followed its primary"
             if asked and "await_writes" in asked.unchecked:
                 state = "every node was ready"
             why = f"{state} {seen.ms / 1000:.3f} s after the faults were healed"
             return Verdict(valid=True, why=why, evidence=evidence)
-        if seen.stalled_ms > most_s * 1000 * STALLED_SHARE:
+        if seen.stalled_ms > limit_s * 1000 * STALLED_SHARE:
             why = (
                 "the machine was too busy to measure recovery: the harness stalled for "
                 f"{seen.stalled_ms / 1000:.1f} s"
@@ -314,7 +340,7 @@ class Recovers:
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         what = event.error or f"recovery took {(seen.ms or 0) / 1000:.1f} s"
-        if event.error is not None and seen.waited_ms < most_s * 1000:
+        if event.error is not None and seen.waited_ms < limit_s * 1000:
             return Verdict(
                 valid=UNKNOWN,
                 why=(
@@ -324,6 +350,7 @@ class Recovers:
                 evidence=evidence,
             )
         why = (
-            f"the database did not recover within {most_s:g} s after the faults were healed: {what}"
+            f"the database did not recover within {limit_s:g} s after the faults were healed: "
+            f"{what}"
         )
         return Verdict(valid=False, why=why, evidence=evidence)

@@ -1,4 +1,4 @@
-"""Checks of what servers report about themselves: `crashes`, `damage` and `invariants`.
+"""Checks what servers report about themselves: crashes, corrupt data and broken invariants.
 
 No server may fail an assertion, die of a fatal signal, or refuse its data.
 A crash is a violation unless an injected fault may explain it; then the verdict is unknown. Other
@@ -39,8 +39,9 @@ VIOLATIONS: Final[Mapping[CrashKind, str]] = {
 }
 # An exit is recorded late: the server writes its crash report first, and hosts are polled.
 EXIT_DELAY_NS: Final = 2 * 10**9
-# The alarms of Redis and Valkey, which are all that earlier releases kept of a log.
-_ALARMS: Final[Mapping[str, CrashKind]] = {
+# Crash patterns in the logs of Redis and Valkey. Earlier releases stored only these matches, not
+# the log lines.
+_CRASH_PATTERNS: Final[Mapping[str, CrashKind]] = {
     "ASSERTION FAILED": "assertion",
     "crashed by signal": "signal",
 }
@@ -54,23 +55,23 @@ BROKEN = TYPES["invariant-broken"]
 
 
 class Crashes:
-    """The property that no process crashes, unless an injected fault permits it."""
+    """Checks that no process crashes, unless an injected fault permits it."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        findings, open_questions = Findings(recorded), list(_undescribed_exits(recorded))
+        findings, unproven = Findings(recorded), list(_undescribed_exits(recorded))
         for crash in crashes_of(recorded):
-            if why := explanation(crash, recorded):
+            if why := crash_excuse(crash, recorded):
                 shown = crash.quote or crash.cause
-                open_questions.append(f"{crash.process} crashed ({shown}), but {why}")
+                unproven.append(f"{crash.process} crashed ({shown}), but {why}")
                 continue
             findings.report(
                 TYPES[VIOLATIONS[crash.kind]], nodes=[crash.process], cause=crash.cause,
                 time=crash.until if crash.fatal else None, quote=crash.quote,
             )  # fmt: skip
         if findings:
-            return findings.verdict({"unproven": open_questions} if open_questions else {})
-        if open_questions:
-            return Verdict(valid=UNKNOWN, why="; ".join(dict.fromkeys(open_questions)))
+            return findings.verdict({"unproven": unproven} if unproven else {})
+        if unproven:
+            return Verdict(valid=UNKNOWN, why="; ".join(dict.fromkeys(unproven)))
         exited = [e.what.process for e in recorded.events.of(ProcessEnded)]
         if exited:  # `coverage` has the details
             why = (
@@ -96,7 +97,7 @@ class Crashes:
 
 
 def crashes_of(recorded: Recorded) -> list[Crashed]:
-    """Return the crashes of a run. Those of earlier releases are derived from exits and alarms."""
+    """Return a run's crashes. For earlier releases, derive them from exits and log patterns."""
     crashes = [event.what for event in recorded.events.of(Crashed)]
     exits = [event.what for event in recorded.events.of(ProcessEnded)]
     if crashes or any(each.at is not None for each in exits):
@@ -108,11 +109,12 @@ def crashes_of(recorded: Recorded) -> list[Crashed]:
             continue
         found = [
             Crashed(process=process, kind=kind, cause="an unrecorded cause", quote=text)
-            for text, kind in _ALARMS.items()
+            for text, kind in _CRASH_PATTERNS.items()
             if repr(text) in logged
         ]
         by_exit = [
-            # The quoted line may be one of a later start, so only a refusal is taken from it.
+            # The quoted line may come from a later start, so it is used only to detect a refusal to
+            # load data.
             crash
             for each in exits
             if each.process == process and each.code is not None
@@ -126,10 +128,12 @@ def crashes_of(recorded: Recorded) -> list[Crashed]:
 
 
 def reported_as_crashes(recorded: Recorded) -> set[int]:
-    """Return the indices of the exits and alarms that belong to violations of this check. Other
-    checks skip them, so that a run whose server recovers passes if a baseline lists
-    `crashes`."""
-    proven = [each for each in crashes_of(recorded) if explanation(each, recorded) is None]
+    """Return the indices of the exit and log events that `Crashes` reports as violations.
+
+    Other checks skip these events, so that a run whose server recovers passes if a baseline lists
+    `crashes`.
+    """
+    proven = [each for each in crashes_of(recorded) if crash_excuse(each, recorded) is None]
     crashed = {each.process for each in proven}
     exits = {(each.process, each.until) for each in proven if each.fatal}
     return {
@@ -143,16 +147,15 @@ def reported_as_crashes(recorded: Recorded) -> set[int]:
     }
 
 
-def explanation(crash: Crashed, recorded: Recorded) -> str | None:
-    """Return why a crash is no violation, as when an injected fault may have caused it; None if it
-    is one."""
+def crash_excuse(crash: Crashed, recorded: Recorded) -> str | None:
+    """Return why a crash is not a violation, such as an injected fault; None if it is one."""
     if crash.kind == "data" and _has_served(crash, recorded):
         return (
             "this does not count as a failure to load its data, because it had already served "
             "clients since it started"
         )
     for began, ended in recorded.events.faults():
-        skipped = began.what.skipped is not None  # a failed injection may have done its harm
+        skipped = began.what.skipped is not None  # a failed injection may still cause harm
         if skipped or (crash.until is not None and began.time > crash.until):
             continue
         victims = _victims(began.what)
@@ -164,8 +167,10 @@ def explanation(crash: Crashed, recorded: Recorded) -> str | None:
 
 
 def _has_served(crash: Crashed, recorded: Recorded) -> bool:
-    """Return whether the start that ended in a crash had answered an operation. The log of a server
-    whose messages are not known does not show when it was ready."""
+    """Return whether the crashed process had served an operation since its last start.
+
+    The log cannot show this for a server whose log messages the harness does not know.
+    """
     return crash.after is not None and any(
         p.type == "ok" and p.done is not None and p.done.node == crash.process
         for p in recorded.pairs
@@ -176,11 +181,11 @@ def _has_served(crash: Crashed, recorded: Recorded) -> bool:
 def _permits(
     began: Event[FaultBegan], ended: Event[FaultEnded] | None, crash: Crashed, recorded: Recorded
 ) -> str | None:
-    """Return why a fault that began before a crash, and hit its process, permits the crash."""
-    record, kind, did = recorded.record, began.what.fault, began.what.did
+    """Return why a fault that hit a process before its crash permits that crash, or None."""
+    record, kind, details = recorded.record, began.what.fault, began.what.did
     asked = (None if record is None else record.asked) or Asked()
     is_command = record is not None and kind in record.spec.fault_commands
-    promise = None if is_command else asked.under.get(kind)
+    guarantee = None if is_command else asked.under.get(kind)
     alters_data = is_command or {"disks", "memory"} <= set(asked.harms.get(kind, ()))
     earliest = (crash.until if crash.fatal else crash.after) or 0
     end = (ended.ended or ended.time) if ended else began.ended if began.error else None
@@ -190,29 +195,31 @@ def _permits(
     gave_up = crash.kind == "assertion" and _DISK_ERROR.search(crash.quote)
     # Without a line of the log, as in runs of earlier releases, an abort may be such a panic.
     may_have_given_up = crash.cause == "SIGABRT" and not crash.quote
-    if "fails" in did and same_start and (gave_up or may_have_given_up):
+    if "fails" in details and same_start and (gave_up or may_have_given_up):
         return f"a server may exit under {kind} faults when it cannot write"
-    if promise is None:
+    if guarantee is None:
         if may_have_loaded or (active and (alters_data or kind.startswith("clock-"))):
             return f"the target does not specify its behavior under {kind} faults"
-    elif not promise.binds:
+    elif not guarantee.binds:
         if may_have_loaded or not alters_data:
             return f"the target guarantees nothing under {kind} faults"
-    elif crash.kind == "data" and ("file" in did or ("fails" in did and active)):
+    elif crash.kind == "data" and ("file" in details or ("fails" in details and active)):
         return f"a server may refuse to load its data under {kind} faults"
     return None
 
 
 def _victims(fault: FaultBegan) -> list[str]:
-    """Return the processes whose disks a fault has acted on; none if it may affect any process."""
-    did = fault.did
-    if "fails" in did:
-        return [str(did.get("node"))]
-    return [str(node) for node in did.get("nodes", ())] if fault.fault.startswith("power") else []
+    """Return the processes whose disks a fault hit; empty if it may affect any process."""
+    details = fault.did
+    if "fails" in details:
+        return [str(details.get("node"))]
+    return (
+        [str(node) for node in details.get("nodes", ())] if fault.fault.startswith("power") else []
+    )
 
 
 def _undescribed_exits(recorded: Recorded) -> Iterator[str]:
-    """Yield the exits on a failing disk of a target that does not say whether it may exit then."""
+    """Describe exits under disk faults for which the target specifies no behaviour."""
     asked = None if recorded.record is None else recorded.record.asked
     for _, ended in recorded.events.faults():
         if asked is None or ended is None or not ended.what.effect.get("gave_up"):
@@ -226,11 +233,13 @@ def _undescribed_exits(recorded: Recorded) -> Iterator[str]:
 
 
 class UnexplainedDamage:
-    """Checks that a process reports corrupt data only if a fault acted on disks, and always if a
-    fault corrupted its data. `of_disks`: the kinds of fault that act on disks."""
+    """Checks that corrupt data is always detected, and is reported only after disk faults.
 
-    def __init__(self, of_disks: Container[str]) -> None:
-        self._of_disks = of_disks
+    `disk_faults` holds the fault kinds that act on disks.
+    """
+
+    def __init__(self, disk_faults: Container[str]) -> None:
+        self._disk_faults = disk_faults
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
@@ -248,7 +257,7 @@ class UnexplainedDamage:
             {
                 began.what.fault
                 for began, _ in recorded.events.faults()
-                if began.happened and began.what.fault in self._of_disks
+                if began.happened and began.what.fault in self._disk_faults
             }
         )
         if explained:

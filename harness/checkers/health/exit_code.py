@@ -1,7 +1,7 @@
-"""How the user's application ended, told beside the verdict of the database.
+"""Reports how the user's application exited, alongside the verdict on the database.
 
-It is measured, not judged: a test suite may well fail while its database is away, and may pass
-though the database has lost what it wrote.
+The exit code does not decide the verdict. A test suite may fail because the database was
+unavailable, and may pass although the database lost its writes.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import ApplicationEnded
 from harness.history.recorded import Recorded
 
-TOLD: Final = 2  # last lines that the sentence has; the evidence has more
+QUOTED_OUTPUT_LINES: Final = 2  # last output lines quoted; the evidence has more
 
 
 class ExitCode:
-    """The measurement: the exit code of the application, and what it said last."""
+    """Reports the application's exit code and the last lines of its output."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
         for event in recorded.events.of(ApplicationEnded):
-            said = " | ".join(event.what.output[-TOLD:])
-            why = _sentence(event.what) + (f": {said}" if said else "")
+            output = " | ".join(event.what.output[-QUOTED_OUTPUT_LINES:])
+            why = _describe_exit(event.what) + (f": {output}" if output else "")
             evidence = msgspec.to_builtins(event.what)
             return Verdict(valid=True, why=why, evidence=evidence, judged=False)
         return Verdict(
@@ -37,17 +37,17 @@ class ExitCode:
         )
 
 
-def _sentence(ended: ApplicationEnded) -> str:
+def _describe_exit(ended: ApplicationEnded) -> str:
     after = f"{ended.seconds:g} s"
     if ended.code is None:
         return f"the application was still running after {after} and was stopped"
     if ended.runs == 1 and not ended.stopped:
-        return f"the application ended with {_code(ended.code)} after {after}"
+        return f"the application ended with {_describe_code(ended.code)} after {after}"
     times = f"{ended.failed} of {ended.runs} runs of the application failed in {after}"
-    return f"{times}, the first with {_code(ended.code)}" if ended.failed else times
+    return f"{times}, the first with {_describe_code(ended.code)}" if ended.failed else times
 
 
-def _code(code: int) -> str:
+def _describe_code(code: int) -> str:
     if code >= 0:
         return f"exit code {code}"
     try:

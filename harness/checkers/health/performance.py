@@ -1,4 +1,4 @@
-"""Measures latencies by kind of operation, and rates, for the report; they are not judged."""
+"""Measures throughput and latency by kind of operation, and enforces `--max-p99`."""
 
 from __future__ import annotations
 
@@ -12,16 +12,17 @@ from harness.history.events import Healed
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 
-NANOS: Final = 10**9
-ENOUGH: Final = 100  # operations, from which their rate can be told
-REACHED: Final = 0.8  # of the rate that was asked for
+NS_PER_S: Final = 10**9
+MIN_OPS_PER_WINDOW: Final = 100  # needed in a window to estimate the rate
+RATE_TOLERANCE: Final = 0.8  # this share of --rate counts as reaching it
 
 
 class Performance:
-    """Measures the latency of successful operations, in ms, and all completions per second until
-    faults were healed.
-    `max_p99_s`: for each kind of operation, 99 % must take no longer, with those whose clients gave
-    up; None: nothing is judged."""
+    """Measures the latency of successful operations, and the throughput until healing.
+
+    If `max_p99_s` is set, the p99 latency of every kind of operation must not exceed it. That
+    figure includes operations that timed out.
+    """
 
     def __init__(self, max_p99_s: float | None = None) -> None:
         self._max_p99_s = max_p99_s
@@ -35,7 +36,7 @@ class Performance:
                 judged=judged,
                 why="no operation completed, so throughput and latency could not be measured",
             )
-        # Healing and the final reads take as long as they take.
+        # Healing and the final reads are not under load, so they are excluded from the throughput.
         until = next((event.time for event in recorded.events.of(Healed)), recorded.ended_at)
         seconds = max(1e-9, (until - recorded.began_at) / 1e9)
         latencies: dict[str, list[float]] = {}
@@ -52,7 +53,7 @@ class Performance:
         why = f"{rate:,.0f} operations per second over {seconds:.0f} s"
         if self._max_p99_s is None:
             return Verdict(valid=True, judged=False, evidence=evidence, why=why)
-        waited = _waited(recorded)
+        waited = _wait_times_ms(recorded)
         if not waited:
             return Verdict(
                 valid=UNKNOWN,
@@ -62,36 +63,40 @@ class Performance:
         slowest = {f: quantiles(v)["p99"] for f, v in waited.items()}
         f = max(slowest, key=slowest.__getitem__)
         why = f"the highest p99 latency of any kind of operation was {slowest[f]:g} ms ({f})"
-        most_ms = self._max_p99_s * 1000
-        if slowest[f] > most_ms:
+        limit_ms = self._max_p99_s * 1000
+        if slowest[f] > limit_ms:
             why = (
                 f"the p99 latency of {f} operations was at least {slowest[f]:g} ms, but --max-p99 "
-                f"allows {most_ms:g} ms"
+                f"allows {limit_ms:g} ms"
             )
-        return Verdict(valid=slowest[f] <= most_ms, evidence=evidence, why=why)
+        return Verdict(valid=slowest[f] <= limit_ms, evidence=evidence, why=why)
 
 
-def unsent(recorded: Recorded, rate: float) -> str | None:
-    """Return in words that clients never sent as many operations a second as they were asked to, in
-    no second of the run; None if they did in one. Faults may hold them up in all others."""
+def rate_warning(recorded: Recorded, rate: float) -> str | None:
+    """Return a warning if the clients never reached the requested rate, else None.
+
+    One window at that rate is enough, because faults may block the clients in all others.
+    """
     healed = recorded.events.of(Healed)
     until = healed[0].time if healed else recorded.ended_at
-    width = max(NANOS, round(NANOS * ENOUGH / rate))
+    width = max(NS_PER_S, round(NS_PER_S * MIN_OPS_PER_WINDOW / rate))
     times = [p.invoke.time - recorded.began_at for p in recorded.pairs if p.invoke.time < until]
     if until - recorded.began_at < width or not times:
         return None
-    most = max(Counter(time // width for time in times).values()) * NANOS / width
-    if most >= rate * REACHED:
+    peak_rate = max(Counter(time // width for time in times).values()) * NS_PER_S / width
+    if peak_rate >= rate * RATE_TOLERANCE:
         return None
     return (
-        f"--rate {rate:g} was not reached: the harness sent at most {most:,.0f} operations per "
-        "second, because each client waits for its reply and all clients share one CPU"
+        f"--rate {rate:g} was not reached: the harness sent at most {peak_rate:,.0f} operations "
+        "per second, because each client waits for its reply and all clients share one CPU"
     )
 
 
-def _waited(recorded: Recorded) -> dict[str, list[float]]:
-    """Return how long clients waited for an answer, in ms, by kind of operation: those that gave up
-    did so for as long as they had patience."""
+def _wait_times_ms(recorded: Recorded) -> dict[str, list[float]]:
+    """Return the time that clients waited, in ms, by kind of operation.
+
+    An indeterminate operation counts until its timeout, or until the end of the run.
+    """
     found: dict[str, list[float]] = {}
     for p in recorded.pairs:
         if p.type != "fail":
@@ -101,17 +106,20 @@ def _waited(recorded: Recorded) -> dict[str, list[float]]:
 
 
 def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
-    """Return the data of plots over time, in about `buckets` intervals of equal length.
+    """Return time series for plots, in about `buckets` intervals of equal length.
 
-    `width_s`: their length. `buckets`: their number. `latency`: by kind of operation, {interval:
-    (median, 95th percentile) in ms of those that succeeded}. `rate`: by outcome, {interval:
-    completions per second}.
+    The result has these keys:
+
+    - `width_s`: The length of an interval.
+    - `buckets`: The number of intervals.
+    - `latency`: By kind of operation, {interval: (median, p95)} of the successes, in ms.
+    - `rate`: By outcome, {interval: completions per second}.
     """
     end = max([p.done.time for p in pairs if p.done is not None], default=1)
     width = max(1, -(-end // buckets))
     by_type: defaultdict[str, defaultdict[str, defaultdict[int, list[int]]]] = defaultdict(
         lambda: defaultdict(lambda: defaultdict(list))
-    )  # one key of all three would be made and hashed for each operation
+    )  # nested, to avoid building and hashing a tuple for each operation
     for p in pairs:
         done, invoke = p.done, p.invoke
         if done is not None:
@@ -143,7 +151,7 @@ def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
 
 
 def quantiles(values: Sequence[float]) -> dict[str, float]:
-    """Return {name: quantile} for p50, p90, p99 and max; there must be a value."""
+    """Return the p50, p90, p99 and max of a non-empty sequence, by name."""
     ordered = sorted(values)
     at = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
     return {

@@ -1,10 +1,10 @@
-"""All copies the same: what primary and replicas hold when nothing is written any more."""
+"""Checks for replica divergence: compares replicas with their primary after the last write."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from harness.checkers.datatypes.expiry import RELATIVE
+from harness.checkers.datatypes.expiry import RELATIVE_TTL_NOTE
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
@@ -16,9 +16,11 @@ from harness.violations import TYPES
 DIFFER = TYPES["replica-diverged"]
 
 
-class SameCopies:
-    """The claim that every replica holds what the primary holds of the run's keys, once it has
-    reached the offset that the primary had after the last write."""
+class ReplicasMatchPrimary:
+    """Checks that every replica has the same data as its primary for the run's keys.
+
+    A replica is compared once it has reached the primary's offset after the last write.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         shards = recorded.events.of(Compared)
@@ -59,8 +61,10 @@ class SameCopies:
                 "the primary had none of this run's keys at the end, so comparing it with its "
                 "replicas proves nothing"
             )
-            tidied = bool(recorded.events.of(TrafficSeen))  # an application may leave nothing
-            return Verdict(valid=UNKNOWN, judged=not tidied, why=why, evidence=evidence)
+            is_application = bool(
+                recorded.events.of(TrafficSeen)
+            )  # an application may delete all its keys
+            return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
         why = (
             f"{replicas_match(replicas)} the primary on {counted(held, 'key')}, including expiry "
             "times"
@@ -70,15 +74,17 @@ class SameCopies:
             longest = max(event.what.late_ms for event in shards) / 1000
             why += (
                 f"; {counted(late, 'key expires', 'keys expire')} up to {longest:.1f} s later on a "
-                f"replica: {RELATIVE}"
+                f"replica: {RELATIVE_TTL_NOTE}"
             )
         return Verdict(valid=True, evidence={**evidence, "late": late}, why=why)
 
 
-class SameConsumers:
-    """Measures whether replicas know the consumers that groups of streams have at the primary. Many
-    versions do not replicate one that has been given nothing (redis 7140 and 14963); it is created
-    again when it reads, so this is no loss."""
+class ConsumersMatchPrimary:
+    """Measures whether replicas list the same stream consumers as the primary.
+
+    Many versions do not replicate a consumer that has received no entry (Redis issues 7140 and
+    14963). It is recreated by its next read, so this is not data loss.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         shards = [event.what for event in recorded.events.of(Compared)]
@@ -94,7 +100,7 @@ class SameConsumers:
             f"in {counted(count, 'case')}, a replica lists different consumers for a stream than "
             "the primary does"
         )
-        for told in [each for shard in shards for each in shard.consumers][:1]:
-            why += f": key {told.key}: {told.node} lists {told.at_node}, but "
-            why += f"the primary {told.primary} lists {told.at_primary}"
+        for example in [each for shard in shards for each in shard.consumers][:1]:
+            why += f": key {example.key}: {example.node} lists {example.at_node}, but "
+            why += f"the primary {example.primary} lists {example.at_primary}"
         return Verdict(valid=False, judged=False, why=why, evidence=evidence)

@@ -1,16 +1,16 @@
-"""Reads of replicas of append-only lists: prefixes, staleness, loss, convergence.
+"""Checks reads of append-only lists at replicas: prefixes, staleness, loss and convergence.
 
-Reads of one replica, over all clients, should be prefixes of one order that grow in real time.
-The primary's history fixes that order; where replicas disagree with it, values that were read were
-lost later. The checkers work on operations `append` and `read` over independent keys, with `node`
-set on the invocation of a read that was sent to a certain node.
+The reads of one replica, across all clients, should return prefixes of one order, and the prefixes
+should grow in real time. The primary's history defines that order. Where a replica disagrees with
+it, values were read and later lost. The checkers take `append` and `read` operations on independent
+keys. A read that was sent to a specific node has `node` set on its invocation.
 
-Lists make this simple: a read shows all versions before its own, so that two reads can be compared
-without knowing when a node had received what. A register would show one value, and a stale one
-could not be told from one that came back.
+Lists make this simple: a read shows all earlier versions, so two reads can be compared without
+knowing when a node received each write. A register shows only one value, so a stale value would
+look the same as one that was restored.
 
-`Staleness` and `LostReads` only measure, as asynchronous replication promises neither. `Converged`
-asks after healing, and not during the run: replicas may lag for as long as a fault stands.
+`Staleness` and `LostReads` are measurements, because asynchronous replication bounds neither.
+`Converged` uses only reads after healing, because replicas may lag for as long as a fault lasts.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ NO_PREFIX = TYPES["replica-went-back"]
 TWICE = TYPES["replica-duplicated-append"]
 FAILED = TYPES["replica-failed-append-visible"]
 NEVER = TYPES["replica-value-never-appended"]
-TURNED = TYPES["replica-reordered"]
+REORDERED = TYPES["replica-reordered"]
 NO_FINAL_READS = "the run has no final reads, so the final state of the data could not be checked"
 
 
@@ -41,9 +41,11 @@ def is_prefix(a: Sequence[Any], b: Sequence[Any]) -> bool:
     return len(a) <= len(b) and a == b[: len(a)]
 
 
-class Violation(NamedTuple):
-    """Two reads of one node and key, of which the later one does not extend the earlier. `lost`:
-    the values that it lacks."""
+class PrefixViolation(NamedTuple):
+    """Two reads of one node and key, where the later does not extend the earlier.
+
+    `lost` holds the values that the later read lacks.
+    """
 
     node: str
     key: Hashable
@@ -52,21 +54,21 @@ class Violation(NamedTuple):
     lost: list[Any]
 
 
-def growing_prefixes(reads: Iterable[Read]) -> list[Violation]:
+def prefix_violations(reads: Iterable[Read]) -> list[PrefixViolation]:
     """Return pairs of reads of one node and key where the later one does not extend the earlier.
 
     Later means: called after the earlier one returned. Of concurrent reads one must be a prefix of
     the other.
     """
-    violations: list[Violation] = []
+    violations: list[PrefixViolation] = []
     by_node_and_key: dict[tuple[str, Hashable], list[Read]] = {}
     for r in reads:
         by_node_and_key.setdefault((r.node, r.key), []).append(r)
     for (node, key), group in by_node_and_key.items():
         by_return = sorted(group, key=lambda r: r.ret)
-        returned = 0  # number of reads that had returned when the present one was called
+        returned = 0  # reads that had returned when the current one was invoked
         before: Read | None = None  # the longest of them
-        longest: Read | None = None  # of everything called so far
+        longest: Read | None = None  # the longest read invoked so far
         for r in sorted(group, key=lambda r: r.call):
             while by_return[returned].ret < r.call:
                 if before is None or len(by_return[returned].value) > len(before.value):
@@ -83,13 +85,17 @@ def growing_prefixes(reads: Iterable[Read]) -> list[Violation]:
     return violations
 
 
-def _violation(node: str, key: Hashable, earlier: Read, later: Read) -> Violation:
-    return Violation(node, key, earlier, later, [v for v in earlier.value if v not in later.value])
+def _violation(node: str, key: Hashable, earlier: Read, later: Read) -> PrefixViolation:
+    return PrefixViolation(
+        node, key, earlier, later, [v for v in earlier.value if v not in later.value]
+    )
 
 
 class GrowingPrefixes:
-    """The claim that reads of each node are growing prefixes. `judged`: whether the target promises
-    it."""
+    """Checks that the reads of each node return growing prefixes of one list.
+
+    `judged` is true if the target guarantees this.
+    """
 
     def __init__(self, *, judged: bool) -> None:
         self._judged = judged
@@ -106,8 +112,8 @@ class GrowingPrefixes:
                 judged=self._judged,
             )
         findings = Findings(recorded)
-        for each in growing_prefixes(reads):
-            rows = [_told(recorded, each.earlier), _told(recorded, each.later)]
+        for each in prefix_violations(reads):
+            rows = [_read_row(recorded, each.earlier), _read_row(recorded, each.later)]
             findings.report(
                 NO_PREFIX, rows, key=each.key, first=rows[0][0], wrong=rows[1][0],
                 earlier=each.earlier, read=each.later, lacking=len(each.lost),
@@ -134,9 +140,12 @@ class GrowingPrefixes:
         )
 
 
-class ValuesOfNodes:
-    """The claim that no read of any node returns a value twice, a value whose append failed, or one
-    that nobody had appended by then, or two values in the other order than another read."""
+class NodeReadValues:
+    """Checks that reads at any node return only appended values, in a consistent order.
+
+    A read must not return a duplicate, a value whose append failed or had not been invoked yet, or
+    two values in the opposite order from another read.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         appends: dict[tuple[Hashable, Any], Pair] = {}
@@ -144,7 +153,7 @@ class ValuesOfNodes:
             if p.invoke.f == "append":
                 appends[p.invoke.value[0], p.invoke.value[1]] = p
         findings = Findings(recorded)
-        known: dict[Hashable, set[Any]] = {}  # values that were found to be right
+        known: dict[Hashable, set[Any]] = {}  # values already verified
         seen = 0
         for r in recorded.node_reads:
             seen += bool(r.value)
@@ -152,18 +161,20 @@ class ValuesOfNodes:
             if len(unique) != len(r.value):
                 twice = next(v for v in r.value if r.value.count(v) > 1)
                 self._report(findings, TWICE, recorded, r, twice, None)
-            right = known.setdefault(r.key, set())
-            for value in sorted(unique - right):
+            verified = known.setdefault(r.key, set())
+            for value in sorted(unique - verified):
                 append = appends.get((r.key, value))
                 if append is None or append.invoke.index > r.ret:
                     self._report(findings, NEVER, recorded, r, value, append)
                 elif append.type == "fail":
                     self._report(findings, FAILED, recorded, r, value, append)
                 else:
-                    right.add(value)
-        for r, other, (first, second) in _turned(recorded.node_reads + recorded.primary_reads):
-            rows = [_told(recorded, r), _told(recorded, other)]
-            findings.report(TURNED, rows, key=r.key, read=r, other=other, a=first, b=second)
+                    verified.add(value)
+        for r, other, (first, second) in _order_conflicts(
+            recorded.node_reads + recorded.primary_reads
+        ):
+            rows = [_read_row(recorded, r), _read_row(recorded, other)]
+            findings.report(REORDERED, rows, key=r.key, read=r, other=other, a=first, b=second)
         evidence: dict[str, Any] = {"reads": len(recorded.node_reads), "with_values": seen}
         if findings:
             return findings.verdict(evidence)
@@ -185,16 +196,16 @@ class ValuesOfNodes:
         value: Any,
         append: Pair | None,
     ) -> None:
-        rows = [*([] if append is None else [(append, f"append {value}")]), _told(recorded, r)]
+        rows = [*([] if append is None else [(append, f"append {value}")]), _read_row(recorded, r)]
         findings.report(type, rows, key=r.key, value=value, wrong=rows[-1][0], read=r)
 
 
-def _turned(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[Any, Any]]]:
-    """Yield the reads that have two values in the other order than the longest read of their key,
-    with that one and the values.
+def _order_conflicts(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[Any, Any]]]:
+    """Yield (read, longest read of its key, two values) where their orders disagree.
 
-    This holds across failovers, too: one primary executes an append, once, after what it has by
-    then, and the others copy the order or lack one of the two."""
+    The order must agree across failovers too: one primary executes an append, once, after the
+    values that it has by then. Other nodes copy that order or lack one of the two values.
+    """
     longest: dict[Hashable, Read] = {}
     for r in reads:
         if r.key not in longest or len(r.value) > len(longest[r.key].value):
@@ -205,28 +216,28 @@ def _turned(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[Any, Any]
             continue
         at = {value: i for i, value in enumerate(other.value)}
         if len(at) < len(other.value) or len(set(r.value)) < len(r.value):
-            continue  # a value that was read twice has no place in an order
+            continue  # a duplicated value has no single position
         common = pairwise(value for value in r.value if value in at)
-        turned = next((pair for pair in common if at[pair[0]] > at[pair[1]]), None)
-        if turned:
-            yield r, other, turned
+        inversion = next((pair for pair in common if at[pair[0]] > at[pair[1]]), None)
+        if inversion:
+            yield r, other, inversion
 
 
-def _told(recorded: Recorded, r: Read) -> tuple[Pair, str]:
-    """Return a read as a row of the table of a violation."""
+def _read_row(recorded: Recorded, r: Read) -> tuple[Pair, str]:
+    """Return a read as a row of a violation's table."""
     last = f", ending with {' '.join(str(v) for v in r.value[-3:])}" if r.value else ""
     return recorded.by_index[r.call], f"read {counted(len(r.value), 'value')}{last}"
 
 
 class LostReads:
-    """Finds values that a read of any node returned and no final read does.
+    """Measures values that some node returned but that are missing from all final reads.
 
-    Always measured, never judged: such values need not be acknowledged writes.
+    This never decides the verdict, because such values need not be acknowledged writes.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         everything = recorded.node_reads + recorded.primary_reads
-        left = left_at_the_end(recorded)
+        left = final_elements(recorded)
         if left is None:
             return Verdict(valid=UNKNOWN, judged=False, why=NO_FINAL_READS)
         lost: dict[tuple[Hashable, Any], Read] = {}
@@ -290,9 +301,11 @@ def _last_by_node_and_key(reads: Iterable[Read]) -> dict[tuple[str, Hashable], R
 
 
 class Converged:
-    """The claim that every node returns the same list for every key of the final reads, in the end.
-    Nodes that agree have converged, however late they were asked; nodes that differ have not if
-    they were asked `bound_s` after healing or later."""
+    """Checks that all nodes return the same list for every key in the final reads.
+
+    Nodes that agree have converged, however late they were read. Nodes that differ are a violation
+    only if they were read at least `bound_s` after healing.
+    """
 
     def __init__(self, nodes: Sequence[str], bound_s: float = 30.0) -> None:
         self._nodes = list(nodes)
@@ -310,18 +323,19 @@ class Converged:
                     "because recovery after the faults did not complete"
                 ),
             )
-        asked = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
+        final_reads = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
         last = _last_by_node_and_key(r for r in recorded.node_reads if r.call >= start)
-        # Of several shards, a node may have been asked for another one, which has the key.
-        answered = {(p.invoke.node, p.invoke.value[0]): p.type == "ok" for p in asked}
-        keys = sorted({p.invoke.value[0] for p in asked}, key=repr)
+        # In a cluster, a read addressed to one node may be served by another node that has the key.
+        answered = {(p.invoke.node, p.invoke.value[0]): p.type == "ok" for p in final_reads}
+        keys = sorted({p.invoke.value[0] for p in final_reads}, key=repr)
         reads = {k: [r for (_, key), r in last.items() if key == k] for k in keys}
-        lists = {k: {r.value for r in its} for k, its in reads.items()}
+        lists = {k: {r.value for r in of_key} for k, of_key in reads.items()}
         differing = [k for k in keys if len(lists[k]) > 1]
         missing = [(n, k) for k in keys for n in self._nodes if not answered.get((n, k))]
         took_s = (max((r.time for r in last.values()), default=healed) - healed) / 1e9
-        # Nodes that were asked at different times may differ: the earliest answer counts.
-        looked_s = (
+        # Nodes that were read at different times may differ legitimately, so use the earliest
+        # reply.
+        read_after_s = (
             min((r.time for (_, k), r in last.items() if k in differing), default=healed) - healed
         ) / 1e9
         evidence = {
@@ -332,17 +346,17 @@ class Converged:
             "within_s": round(took_s, 3),
             "bound_s": self._bound_s,
         }
-        if differing and looked_s < self._bound_s:
+        if differing and read_after_s < self._bound_s:
             why = (
-                f"nodes still differed {looked_s:.1f} s after the faults were healed, but were not "
-                f"read again after the {self._bound_s:g} s allowed for convergence, so it is "
-                "unknown whether they converged in time"
+                f"nodes still differed {read_after_s:.1f} s after the faults were healed, but "
+                f"were not read again after the {self._bound_s:g} s allowed for convergence, so it "
+                "is unknown whether they converged in time"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if differing:
             findings = Findings(recorded)
             for key in differing:
-                rows = [_told(recorded, r) for r in reads[key]]
+                rows = [_read_row(recorded, r) for r in reads[key]]
                 findings.report(DIFFER, rows, key=key, after_s=took_s, reads=reads[key])
             return findings.verdict(evidence, f"of {counted(len(keys), 'key')}, ")
         if missing or not keys:
@@ -360,8 +374,8 @@ class Converged:
         return Verdict(valid=True, evidence=evidence, why=agree)
 
 
-def left_at_the_end(recorded: Recorded) -> dict[Hashable, set[Any]] | None:
-    """Return by key the values that final reads of any node returned; None if there were none."""
+def final_elements(recorded: Recorded) -> dict[Hashable, set[Any]] | None:
+    """Return the values in the final reads of all nodes, by key; None without final reads."""
     start = recorded.final_index
     if start is None:
         return None
@@ -373,16 +387,16 @@ def left_at_the_end(recorded: Recorded) -> dict[Hashable, set[Any]] | None:
 
 
 class Staleness:
-    """Measures how far reads of replicas are behind the acknowledged appends, in ms and versions.
+    """Measures how far replica reads lag behind acknowledged appends, in ms and in versions.
 
     The staleness of a read is the time from the acknowledgement of the first append that it misses
-    to its own invocation (a lower bound), or 0. Appends that are absent at the end are lost, not
-    late, and are left out. They are measured, never judged.
+    to its own invocation, which is a lower bound. Appends that are absent at the end are lost
+    rather than late, and are ignored.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         acknowledged: dict[Hashable, list[tuple[int, Any]]] = {}
-        left = left_at_the_end(recorded)
+        left = final_elements(recorded)
         lost = 0
         for p in recorded.pairs:
             if p.invoke.f == "append" and p.type == "ok":

@@ -1,4 +1,4 @@
-"""Replies of the right kind, and by the right node."""
+"""Checks that replies are well-formed, and that replicas do not serve the primary's operations."""
 
 from __future__ import annotations
 
@@ -12,29 +12,31 @@ from harness.history.sentences import counted
 from harness.history.wording import plain
 from harness.violations import TYPES
 
-KIND = TYPES["wrong-reply-type"]
+WRONG_TYPE = TYPES["wrong-reply-type"]
 DEMOTED = TYPES["answered-by-replica"]
 
 
-class RepliesOfTheRightKind:
-    """The claim that every reply is of the kind and in the range of its command's: OK for SET, 0 or
-    1 for SADD, the text of the ping for PING."""
+class WellFormedReplies:
+    """Checks that every reply has a type and range that its command can return.
+
+    For example: OK for SET, 0 or 1 for SADD, and the echoed text for PING.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
-        judged = sum(omitted_operations(recorded).values())
+        checked = sum(omitted_operations(recorded).values())
         for p in recorded.pairs:
             if p.done is None:
                 continue
-            judged += p.type == "ok"
+            checked += p.type == "ok"
             if p.done.is_wrong_reply:
                 assert p.done.error is not None
                 rows = [(p, f"{p.invoke.f} {plain(p.invoke.value)}")]
-                findings.report(KIND, rows, wrong=p, problem=p.done.error.partition(": ")[2])
-        evidence: dict[str, Any] = {"replies": judged}
+                findings.report(WRONG_TYPE, rows, wrong=p, problem=p.done.error.partition(": ")[2])
+        evidence: dict[str, Any] = {"replies": checked}
         if findings:
             return findings.verdict(evidence)
-        if not judged:
+        if not checked:
             return Verdict(
                 valid=UNKNOWN,
                 why="no operation received a reply, so there was nothing to check",
@@ -42,17 +44,16 @@ class RepliesOfTheRightKind:
             )
         return Verdict(
             valid=True,
-            why=f"{counted(judged, 'operation')} received replies of the expected type",
+            why=f"{counted(checked, 'operation')} received replies of the expected type",
             evidence=evidence,
         )
 
 
 class AnsweredByReplica:
-    """Finds operations that were sent to a node as the primary, and that it answered as a replica,
-    by what nodes say of themselves.
+    """Finds operations meant for the primary that a self-reported replica served.
 
-    Where the target promises that such nodes refuse, this is a claim. Elsewhere it is measured: the
-    answers come from the routing of the harness.
+    This decides the verdict if the target guarantees that replicas reject such operations.
+    Otherwise it is a measurement, because such replies result from the harness's own routing.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -69,7 +70,7 @@ class AnsweredByReplica:
             count = counted(len(stray), "operation") if stray else "no operations"
             why = f"replicas served {count} intended for the primary"
             return Verdict(valid=True, judged=False, why=why, evidence=evidence)
-        asked = sum(
+        with_role = sum(
             p.invoke.node is None and p.done is not None and p.done.role is not None
             for p in recorded.pairs
         )
@@ -78,14 +79,14 @@ class AnsweredByReplica:
             findings.report(DEMOTED, [(p, f"{p.invoke.f} {plain(p.invoke.value)}")], wrong=p)
         if findings:
             return findings.verdict(evidence)
-        if not asked:
+        if not with_role:
             why = (
                 "the roles of the replying nodes were not recorded, so it is unknown whether a "
                 "replica served an operation intended for the primary"
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"no replica served an operation intended for the primary ({asked:,} checked); this "
-            "check does not detect a replaced primary that still acts as the primary"
+            f"no replica served an operation intended for the primary ({with_role:,} checked); "
+            "this check does not detect a replaced primary that still acts as the primary"
         )
         return Verdict(valid=True, why=why, evidence=evidence)

@@ -1,4 +1,4 @@
-"""What nodes tell clients of the cluster, when nothing disturbs it any more."""
+"""Checks the cluster topology that nodes report to clients after all faults are healed."""
 
 from __future__ import annotations
 
@@ -8,15 +8,17 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed
 
 
-class TrueRoutes:
-    """The claim that soon after healing every node that answers names the nodes that serve as the
-    primaries, in all of its answers and redirections. See `harness.redis.probes.routes`."""
+class CorrectTopology:
+    """Checks that, soon after healing, every node directs clients to the current primaries.
+
+    This covers topology replies and redirections. See `harness.redis.probes.routes`.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         seen = recorded.events.of(RoutesSeen)[-1].what
         after = f"{seen.after_ms / 1000:.1f} s after the faults were healed"
         evidence = {"nodes": seen.nodes, "silent": seen.silent, "wrong": seen.wrong}
-        if seen.wrong and seen.unsteady:  # what is true for a moment can't be known everywhere
+        if seen.wrong and seen.unsteady:  # nodes cannot keep up with changing primaries
             why = (
                 f"the primaries were still changing {after}, so the topology that nodes report "
                 "could not be checked: try a longer lease or failover timeout"

@@ -1,5 +1,4 @@
-"""Which models of consistency held where: at the primary, at each replica, and for clients that
-read at any node."""
+"""Determines which consistency models held at the primary, at each node, and across nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +12,7 @@ from harness.checkers.consistency.checker import MODELS, Sessions, implied
 from harness.checkers.findings import seconds
 from harness.checkers.linearizability.checker import decide_columns
 from harness.checkers.linearizability.outcome import budget_of
-from harness.checkers.replication.replica_reads import growing_prefixes
+from harness.checkers.replication.replica_reads import prefix_violations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
 from harness.history.operations import Pair
@@ -22,9 +21,9 @@ from harness.history.sentences import counted, listed
 from harness.models.list_append import ListAppend
 
 LINEARIZABLE: Final = "linearizable"
-RUNGS: Final = (LINEARIZABLE, *MODELS)  # the strongest first
-# What reads of a node are that has a prefix of the log, which grows.
-OF_PREFIXES: Final = ("monotonic-reads", "monotonic-writes", "writes-follow-reads")
+ALL_MODELS: Final = (LINEARIZABLE, *MODELS)  # the strongest first
+# The session guarantees of a node that holds a growing prefix of the log.
+PREFIX_MODELS: Final = ("monotonic-reads", "monotonic-writes", "writes-follow-reads")
 NOUNS: Final = {"linearizable": "linearizability", "causal": "causal consistency"}  # of models
 PRIMARY: Final = "primary"
 ANY: Final = "any node"
@@ -32,9 +31,15 @@ WAITED: Final = "any node, after WAIT"
 NOT_NODES: Final = (PRIMARY, ANY, WAITED)
 
 
-class Place(msgspec.Struct, kw_only=True):
-    """The models that were judged for the reads of one place. `held`: without those that others
-    imply. `broke`: with the reason. `unknown`: not decided, or no read saw a value."""
+class SourceResult(msgspec.Struct, kw_only=True):
+    """The result of checking the reads of one source against each consistency model.
+
+    Attributes:
+        where: The source: a node, or one of `NOT_NODES`.
+        held: The models that held, without those that they imply.
+        broke: The models that were violated, each with the reason.
+        unknown: The models that could not be decided; all of them if no read returned a value.
+    """
 
     where: str
     held: list[str]
@@ -43,27 +48,30 @@ class Place(msgspec.Struct, kw_only=True):
 
 
 class ModelsByNode:
-    """The claim that reads of each node have the models that the target promises, and that what a
-    node showed one client it shows all others from then on; all models are measured. Operations
-    are `append` at the primary and `read` of lists."""
+    """Checks the session guarantees of each node's reads, and measures all other models.
+
+    If the target guarantees prefixes, a value that a node returned to one client must also be
+    returned to all later readers of that node. The operations are `append` at the primary and
+    `read` of lists.
+    """
 
     def __init__(self, *, prefixes: bool) -> None:
-        """`prefixes`: the target promises that each node has a prefix of one log, which grows."""
-        self._promised = OF_PREFIXES if prefixes else ()
+        """`prefixes`: the target guarantees that each node holds a growing prefix of one log."""
+        self._guaranteed = PREFIX_MODELS if prefixes else ()
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        places = [_judged(where, pairs) for where, pairs in _places(recorded)]
-        evidence = {"ladder": msgspec.to_builtins(places)}
-        judged = bool(self._promised)
-        told = "; ".join(_told(alike) for alike in _alike(places))
-        for place in places:
-            for model in self._promised:
-                if model in place.broke and place.where not in NOT_NODES:
-                    why = f"reads on {place.where} violate {model}: {place.broke[model]}"
+        results = [_check_models(where, pairs) for where, pairs in _read_sources(recorded)]
+        evidence = {"ladder": msgspec.to_builtins(results)}
+        judged = bool(self._guaranteed)
+        summary = "; ".join(_describe(group) for group in _group_by_result(results))
+        for result in results:
+            for model in self._guaranteed:
+                if model in result.broke and result.where not in NOT_NODES:
+                    why = f"reads on {result.where} violate {model}: {result.broke[model]}"
                     return Verdict(valid=False, why=why, judged=judged, evidence=evidence)
-        turned = growing_prefixes(recorded.node_reads) if judged else []
-        if turned:
-            first = turned[0]
+        regressions = prefix_violations(recorded.node_reads) if judged else []
+        if regressions:
+            first = regressions[0]
             why = (
                 f"reads on {first.node} went back in time: key {first.key} had "
                 f"{counted(len(first.earlier.value), 'value')} at {seconds(first.earlier.time)}, "
@@ -71,27 +79,31 @@ class ModelsByNode:
             )
             return Verdict(valid=False, why=why, judged=judged, evidence=evidence)
         undecided = [
-            (place.where, model)
-            for place in places
-            for model in self._promised
-            if place.where not in NOT_NODES and (place.held or place.broke)
-            and model in place.unknown
+            (result.where, model)
+            for result in results
+            for model in self._guaranteed
+            if result.where not in NOT_NODES and (result.held or result.broke)
+            and model in result.unknown
         ]  # fmt: skip
         if undecided:
             where, model = undecided[0]
             why = f"the checker could not decide whether reads on {where} satisfy {model}"
             return Verdict(valid=UNKNOWN, why=why, judged=judged, evidence=evidence)
-        if all(place.unknown == list(RUNGS) for place in places if place.where not in NOT_NODES):
+        if all(
+            result.unknown == list(ALL_MODELS)
+            for result in results
+            if result.where not in NOT_NODES
+        ):
             why = (
                 "no read sent to a specific node returned a value, so session guarantees could not "
                 "be checked"
             )
             return Verdict(valid=UNKNOWN, why=why, judged=judged, evidence=evidence)
-        return Verdict(valid=True, why=told, judged=judged, evidence=evidence)
+        return Verdict(valid=True, why=summary, judged=judged, evidence=evidence)
 
 
-def _places(recorded: Recorded) -> Iterator[tuple[str, list[Pair]]]:
-    """Yield the places, each with all appends and its reads."""
+def _read_sources(recorded: Recorded) -> Iterator[tuple[str, list[Pair]]]:
+    """Yield each source of reads, with all appends and that source's reads."""
     at_primary = recorded.primary_pairs
     yield PRIMARY, at_primary
     appends = [p for p in at_primary if p.invoke.f == "append"]
@@ -112,61 +124,61 @@ def _in_order(pairs: Iterable[Pair]) -> list[Pair]:
 
 
 def _only_if_waited(pair: Pair) -> Pair:
-    """Return an append that not all replicas had as one of unknown outcome: no read must see it."""
+    """Make an append indeterminate unless all replicas confirmed it, so reads may miss it."""
     done = pair.done
     if pair.invoke.f != "append" or done is None or done.type != "ok" or done.everywhere:
         return pair
     return Pair(pair.invoke, replace(done, type="info"))
 
 
-def _judged(where: str, pairs: Sequence[Pair]) -> Place:
+def _check_models(where: str, pairs: Sequence[Pair]) -> SourceResult:
     sessions = Sessions(pairs, keyed=True)
-    place = Place(where=where, held=[], broke={}, unknown=[])
+    result = SourceResult(where=where, held=[], broke={}, unknown=[])
     if not sessions.saw_writes:
-        place.unknown = list(RUNGS)
-        return place
+        result.unknown = list(ALL_MODELS)
+        return result
     columns = columns_of(pairs, independent=True)
     _, outcomes = decide_columns(columns, ListAppend(), budget_of(len(columns)))
     if all(outcome.valid for outcome in outcomes):
-        place.held.append(LINEARIZABLE)
-        return place
+        result.held.append(LINEARIZABLE)
+        return result
     broken = sum(outcome.valid is False for outcome in outcomes)
     if broken:
         why = f"the operations on {broken} of {counted(len(outcomes), 'key')} are not linearizable"
-        place.broke[LINEARIZABLE] = why
+        result.broke[LINEARIZABLE] = why
     else:
-        place.unknown.append(LINEARIZABLE)
-    for model, judged in sessions.judge_all().items():
-        if any(model in implied(other) for other in place.held):
+        result.unknown.append(LINEARIZABLE)
+    for model, outcome_of_model in sessions.judge_all().items():
+        if any(model in implied(other) for other in result.held):
             continue
-        if judged.valid is False:
-            place.broke[model] = judged.why
-        elif judged.valid is UNKNOWN:
-            place.unknown.append(model)
+        if outcome_of_model.valid is False:
+            result.broke[model] = outcome_of_model.why
+        elif outcome_of_model.valid is UNKNOWN:
+            result.unknown.append(model)
         else:
-            place.held.append(model)
-    return place
+            result.held.append(model)
+    return result
 
 
-def _alike(places: Sequence[Place]) -> list[list[Place]]:
-    """Group the places where the same models held and broke."""
-    groups: dict[Any, list[Place]] = {}
-    for place in places:
-        groups.setdefault((*place.held, "", *place.broke), []).append(place)
+def _group_by_result(results: Sequence[SourceResult]) -> list[list[SourceResult]]:
+    """Group the sources for which the same models held and were violated."""
+    groups: dict[Any, list[SourceResult]] = {}
+    for result in results:
+        groups.setdefault((*result.held, "", *result.broke), []).append(result)
     return list(groups.values())
 
 
-def _told(places: Sequence[Place]) -> str:
-    first = places[0]
-    names = listed(["the primary" if each.where == PRIMARY else each.where for each in places])
+def _describe(results: Sequence[SourceResult]) -> str:
+    first = results[0]
+    names = listed(["the primary" if each.where == PRIMARY else each.where for each in results])
     if not first.held and not first.broke:
         return f"reads on {names} were not checked"
-    # What implies a model that broke did so, too.
+    # A model that implies a violated model is violated too, so name only the weakest.
     weakest = [m for m in first.broke if first.broke.keys().isdisjoint(implied(m))]
     broke = [m for m in weakest if m != LINEARIZABLE] or weakest
-    told = [
+    clauses = [
         f"{verb} {listed([NOUNS.get(model, model) for model in models])}"
         for verb, models in (("satisfy", first.held), ("violate", broke))
         if models
     ]
-    return f"reads on {names} {' but '.join(told)}"
+    return f"reads on {names} {' but '.join(clauses)}"

@@ -1,4 +1,4 @@
-"""One owner of every slot: what the nodes say, and have, when nothing moves any more."""
+"""Checks that every hash slot has exactly one owner after all faults are healed."""
 
 from __future__ import annotations
 
@@ -9,14 +9,16 @@ from harness.history.events import SlotsRepaired, SlotsSeen
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 
-REPAIRS_TOLD = 3
-RESTLESS = 3  # changes of primaries while the nodes are asked
+MAX_REPAIRS_SHOWN = 3
+UNSTABLE_PRIMARY_CHANGES = 3  # this many failovers during the probe make disagreement inconclusive
 
 
-class OneOwner:
-    """The claim that soon after healing no slot is being moved any more, and every node names the
-    same one owner of every slot, and has keys only in the slots of its shard; and that no operator
-    was needed for it. See `harness.redis.probes.slot_owners`."""
+class SlotOwnership:
+    """Checks that slot ownership converges soon after healing, without manual repair.
+
+    No slot may still be migrating, all nodes must name the same owner for every slot, and a node
+    may have keys only in the slots of its shard. See `harness.redis.probes.slot_owners`.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         found = recorded.events.of(SlotsSeen)
@@ -32,9 +34,9 @@ class OneOwner:
         evidence = {"owners": seen.owners, "moving": seen.moving, "after_ms": seen.after_ms}
         repaired = [event.what for event in recorded.events.of(SlotsRepaired)]
         if repaired:
-            why = "; ".join(map(_told, repaired[:REPAIRS_TOLD]))
-            if len(repaired) > REPAIRS_TOLD:
-                why += f"; and {counted(len(repaired) - REPAIRS_TOLD, 'more repair')}"
+            why = "; ".join(map(_describe_repair, repaired[:MAX_REPAIRS_SHOWN]))
+            if len(repaired) > MAX_REPAIRS_SHOWN:
+                why += f"; and {counted(len(repaired) - MAX_REPAIRS_SHOWN, 'more repair')}"
             return Verdict(valid=False, why=why, evidence=evidence)
         if seen.by_hand:
             after_s = seen.after_ms / 1000
@@ -52,7 +54,9 @@ class OneOwner:
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         views = Counter(seen.owners.values())
         after = f"{seen.after_ms / 1000:.1f} s after the faults were healed,"
-        if seen.changes >= RESTLESS and (len(views) > 1 or seen.unowned or seen.moving):
+        if seen.changes >= UNSTABLE_PRIMARY_CHANGES and (
+            len(views) > 1 or seen.unowned or seen.moving
+        ):
             why = (
                 f"the primaries changed {seen.changes} times after the faults were healed, so it "
                 "is unknown whether slot ownership would converge: a lease or failover timeout may "
@@ -60,8 +64,8 @@ class OneOwner:
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if len(views) > 1:
-            told = "; ".join(f"{node}: {owners}" for node, owners in sorted(seen.owners.items()))
-            why = f"{after} nodes disagree on slot ownership: {told}"
+            by_node = "; ".join(f"{node}: {owners}" for node, owners in sorted(seen.owners.items()))
+            why = f"{after} nodes disagree on slot ownership: {by_node}"
         elif seen.unowned:
             why = f"{after} {counted(seen.unowned, 'slot has', 'slots have')} no owner"
         elif seen.moving:
@@ -82,7 +86,7 @@ class OneOwner:
         return Verdict(valid=False, why=why, evidence=evidence)
 
 
-def _told(repair: SlotsRepaired) -> str:
+def _describe_repair(repair: SlotsRepaired) -> str:
     since, until = f"{repair.since / 1e9:.1f} s", f"{repair.until / 1e9:.1f} s"
     if repair.known:
         return (

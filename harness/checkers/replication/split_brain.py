@@ -1,4 +1,4 @@
-"""One primary at a time."""
+"""Checks for split brain: two nodes that serve as the primary at the same time."""
 
 from __future__ import annotations
 
@@ -9,25 +9,29 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.violations import TYPES
 
-TWO = TYPES["split-brain"]
+SPLIT_BRAIN = TYPES["split-brain"]
 
 
-class OnePrimary:
-    """The claim that a primary answers no read that is sent after its successor has answered one.
-    See `harness.redis.probes.stale_primary`."""
+class NoSplitBrain:
+    """Checks that an old primary serves no read sent after its successor has served one.
+
+    See `harness.redis.probes.stale_primary`.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         seen = [event.what for event in recorded.events.of(RivalsSeen)]
         findings = Findings(recorded)
         for each in seen:
             for rival in each.served:
-                findings.report(TWO, nodes=[rival.old, rival.new], time=rival.time, rival=rival)
-            findings.count(TWO, each.count - len(each.served))
-        asked = sum(each.asked for each in seen)
+                findings.report(
+                    SPLIT_BRAIN, nodes=[rival.old, rival.new], time=rival.time, rival=rival
+                )
+            findings.count(SPLIT_BRAIN, each.count - len(each.served))
+        takeovers = sum(each.asked for each in seen)
         if findings:
-            return findings.verdict({"takeovers": asked})
+            return findings.verdict({"takeovers": takeovers})
         why = (
-            f"no split brain in {counted(asked, 'failover')}: the old primary served no read once "
-            "its successor was serving"
+            f"no split brain in {counted(takeovers, 'failover')}: the old primary served no read "
+            "once its successor was serving"
         )
-        return Verdict(valid=True, why=why, evidence={"takeovers": asked})
+        return Verdict(valid=True, why=why, evidence={"takeovers": takeovers})

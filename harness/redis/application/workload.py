@@ -32,7 +32,7 @@ from harness.redis.application.running.phase import apply, environment_of, recor
 from harness.redis.application.running.program import program_of
 from harness.redis.application.running.variables import variables
 from harness.redis.checkers.client_cache import FreshCache
-from harness.redis.checkers.driver import CallersBack, OncePerCall
+from harness.redis.checkers.driver import CallerOutages, OncePerCall
 from harness.redis.client import Form, RedisConnection
 from harness.redis.drivers import command_of
 from harness.redis.drivers.calls import CACHE, COMMANDS, REPEATABLE
@@ -149,4 +149,4 @@ class Driven(Application):
         own: dict[str, Checker] = {"driver": OncePerCall(self.analyzer, REPEATABLE)}
         if self.name == CACHE:
             own = {"fresh-cache": FreshCache()}
-        return {**self.claims_of_database(), **own, "callers": CallersBack()}
+        return {**self.claims_of_database(), **own, "callers": CallerOutages()}

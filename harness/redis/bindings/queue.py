@@ -24,8 +24,8 @@ from harness.generators import Generator, phases
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
-from harness.redis.checkers.blocking_order import ServedInTurn
-from harness.redis.checkers.pending_elements import KeptElements, settled
+from harness.redis.checkers.blocking_order import BlockedClientOrder
+from harness.redis.checkers.pending_elements import HeldElements, resolve_indeterminate_pops
 from harness.redis.client import (
     Form,
     RedisConnection,
@@ -120,9 +120,11 @@ class RedisQueue(Queue):
     def claims(self) -> dict[str, Checker]:
         return {
             **super().claims(),
-            "linearizable": linearizable(partial(settled, holder=self.holder)),
-            "kept": KeptElements(self.holder),
-            "served": ServedInTurn(0 if self.options.concern else round(POP_TIMEOUT_S * 1000)),
+            "linearizable": linearizable(partial(resolve_indeterminate_pops, holder=self.holder)),
+            "kept": HeldElements(self.holder),
+            "served": BlockedClientOrder(
+                0 if self.options.concern else round(POP_TIMEOUT_S * 1000)
+            ),
             **log_claims(self, self.options),
         }
 

@@ -34,7 +34,7 @@ from harness.redis.bindings.transaction_commands import (
     in_pipeline,
     send_watched,
 )
-from harness.redis.checkers.aborts import AbortedForAReason
+from harness.redis.checkers.aborts import JustifiedAborts
 from harness.redis.client import Form, RedisConnection, replies, whole_transaction, with_role
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.list_append import ListAppend
@@ -111,7 +111,7 @@ class RedisTransactions(TransactionWorkload):
         return RedisReadsAndWrites(group, reads, self.writes, scripts=ways)
 
     def claims(self) -> dict[str, Checker]:
-        aborts = AbortedForAReason(ABORTED)
+        aborts = JustifiedAborts(ABORTED)
         return {**super().claims(), "aborts": aborts, **log_claims(self, self.options)}
 
     def other_keys(self) -> Iterable[str]:

@@ -1,4 +1,4 @@
-"""Transactions that did not happen although nobody had changed the keys that they watched."""
+"""Checks that WATCH aborts a transaction only if a watched key was modified."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ from harness.violations import TYPES
 NEEDLESS = TYPES["needless-abort"]
 
 
-class AbortedForAReason:
-    """The claim that EXEC happens unless a watched key was changed. Values are [group, steps], and
-    the keys that a transaction reads are watched. It is judged until the first fault begins, or a
-    primary is replaced without one: a node that loses its role, or data that are loaded again, end
-    a WATCH, too."""
+class JustifiedAborts:
+    """Checks that EXEC succeeds unless a watched key was modified.
+
+    Values are [group, steps], and a transaction watches the keys that it reads. Aborts are checked
+    only until the first fault or failover, because a role change or a reload of the data also
+    aborts watched transactions.
+    """
 
     def __init__(self, error: str) -> None:
-        """`error`: that of transactions that did not happen as a key was changed."""
+        """`error` is the recorded error of a transaction that WATCH aborted."""
         self._error = error
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -41,7 +43,7 @@ class AbortedForAReason:
         findings = Findings(recorded)
         for p in aborted:
             keys = _keys(p, reads=True)
-            if not any(_meet(p, write) for key in keys for write in writes.get(key, ())):
+            if not any(_overlaps(p, write) for key in keys for write in writes.get(key, ())):
                 rows = [(p, "WATCH, then an EXEC that was aborted")]
                 findings.report(NEEDLESS, rows, key=p.invoke.value[0], wrong=p)
         evidence = {"aborted": len(aborted)}
@@ -61,7 +63,7 @@ class AbortedForAReason:
 
 
 def _disturbances(recorded: Recorded) -> Iterator[int]:
-    """Yield the times at which faults began, and at which a shard lost its first primary."""
+    """Yield the start times of faults, and the times at which a shard lost its first primary."""
     yield from (began.time for began, _ in recorded.events.faults())
     for event in recorded.events.of(Primaries):
         first: dict[str, str] = {}
@@ -74,13 +76,13 @@ def _disturbances(recorded: Recorded) -> Iterator[int]:
 
 def _keys(p: Pair, *, reads: bool) -> Sequence[tuple[Hashable, Hashable]]:
     group, steps = p.invoke.value
-    return [(group, k) for what, k, _ in steps or () if (what == "r") is reads]
+    return [(group, k) for action, k, _ in steps or () if (action == "r") is reads]
 
 
-def _meet(aborted: Pair, write: Pair) -> bool:
+def _overlaps(aborted: Pair, write: Pair) -> bool:
     """Return whether a write may have taken effect while the keys were watched."""
     assert aborted.done is not None
-    late = write.type == "info" or write.done is None
+    indeterminate = write.type == "info" or write.done is None
     return write.invoke.index < aborted.done.index and (
-        late or write.done.index > aborted.invoke.index  # type: ignore[union-attr]
+        indeterminate or write.done.index > aborted.invoke.index  # type: ignore[union-attr]
     )

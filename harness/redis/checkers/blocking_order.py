@@ -1,8 +1,8 @@
-"""Who gets an element, of several clients that wait for one.
+"""Checks that clients blocked on the same queue are served first come, first served.
 
-Nobody sees when a command arrives at the server, so the order in which clients came is certain only
-where the server itself said that one waits, before another one did. And a client that waited found
-nothing only if nothing was there until its time was up.
+The arrival of a command at the server is not observable. So the order of two blocked clients is
+certain only if the server listed one as blocked before the other arrived. A blocking pop may return
+nothing only if the queue stayed empty until its timeout.
 """
 
 from __future__ import annotations
@@ -22,25 +22,35 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
-TURN = TYPES["waiter-overtaken"]
-VAIN = TYPES["waiter-not-woken"]
+OVERTAKEN = TYPES["waiter-overtaken"]
+NOT_WOKEN = TYPES["waiter-not-woken"]
 MISSED = TYPES["next-element-missed"]
 OLD = TYPES["next-element-old"]
 
 
-class Look(NamedTuple):
-    """What a node said: which pops `wait`, by their positions. `call`, `ret`: its own."""
+class BlockedSample(NamedTuple):
+    """A node's reply to the operation `waiting`, which lists its blocked clients.
+
+    Attributes:
+        call: The history index of the query's invocation.
+        ret: The history index of its completion.
+        node: The node that replied.
+        blocked: The invocation indices of the blocked pops.
+    """
 
     call: int
     ret: int
     node: str | None
-    wait: frozenset[int]
+    blocked: frozenset[int]
 
 
-def looks_of(recorded: Recorded) -> list[Look]:
-    """Return the answers to `waiting`, in order. While a server holds commands back, it also names
-    clients whose command it has not begun, each by the name of its last pop."""
-    # Redis and Valkey also pause all writes while they hand over a shard or slots.
+def blocked_samples(recorded: Recorded) -> list[BlockedSample]:
+    """Return the usable replies to `waiting`, in order.
+
+    Replies during a write pause are dropped. A paused server also lists clients whose command it
+    has not started, each under the name of its previous pop.
+    """
+    # Redis and Valkey also pause all writes during a planned failover or a slot migration.
     tags: list[Tag] = ["holds-writes"] if recorded.fenced else ["holds-writes", "hands-over"]
     held = [(began.time, recorded.ended_at if healed is None else healed.ended or healed.time)
             for began, healed in recorded.events.faults()
@@ -49,7 +59,7 @@ def looks_of(recorded: Recorded) -> list[Look]:
     answered = {p.invoke.index: p.done.index for p in recorded.pairs
                 if p.done is not None and p.type != "info"}  # fmt: skip
     return [
-        Look(p.invoke.index, p.done.index, p.done.node,
+        BlockedSample(p.invoke.index, p.done.index, p.done.node,
              frozenset(pop for pop in p.value[1] if answered.get(pop, OPEN) > p.invoke.index))
         for p in recorded.primary_pairs
         if p.invoke.f == "waiting" and p.type == "ok" and p.done is not None
@@ -57,23 +67,31 @@ def looks_of(recorded: Recorded) -> list[Look]:
     ]  # fmt: skip
 
 
-def over_by(recorded: Recorded) -> dict[int, int]:
-    """Return by which position pops that waited had ended at the server, whatever their clients
-    know: a node had named them, and later did so no more."""
+def pop_end_indices(recorded: Recorded) -> dict[int, int]:
+    """Return the history index by which each blocked pop had ended at the server.
+
+    A pop has ended once a node that listed it no longer does, even if its client got no reply.
+    """
     over: dict[int, int] = {}
-    waited: dict[str | None, dict[int, int]] = {}  # by node: the pops, and since when it named them
-    for look in looks_of(recorded):
-        named = waited.setdefault(look.node, {})
-        for pop in [pop for pop, ret in named.items() if ret < look.call and pop not in look.wait]:
-            over[pop] = look.ret
+    # By node: each listed pop, and when it was last listed.
+    waited: dict[str | None, dict[int, int]] = {}
+    for sample in blocked_samples(recorded):
+        named = waited.setdefault(sample.node, {})
+        for pop in [
+            pop for pop, ret in named.items() if ret < sample.call and pop not in sample.blocked
+        ]:
+            over[pop] = sample.ret
             del named[pop]
-        named.update({pop: look.ret for pop in look.wait if pop not in over})
+        named.update({pop: sample.ret for pop in sample.blocked if pop not in over})
     return over
 
 
-def too_many(entered: Sequence[int], ends: Sequence[int]) -> bool:
-    """Return whether elements, which entered from these positions on, are more than pops that ended
-    by the given positions can have taken, one each."""
+def exceeds_pops(entered: Sequence[int], ends: Sequence[int]) -> bool:
+    """Return whether some elements cannot all be matched to pops, one each.
+
+    A pop can have taken an element only if it ended after the element entered. `entered` and `ends`
+    are the history indices of those events.
+    """
     ends = sorted(ends, reverse=True)
     latest = sorted(entered, reverse=True)
     return len(latest) > len(ends) or any(
@@ -81,26 +99,34 @@ def too_many(entered: Sequence[int], ends: Sequence[int]) -> bool:
     )
 
 
-class ServedInTurn:
-    """Checks by `waiting`, completed with the positions of the `pop`s that wait at a node, and by
-    the times of `push`es and pops, who was served: of two pops that wait for the same queue the one
-    that came first; and nobody waits in vain while an element is there. `next`, completed with what
-    was added while it waited, misses nothing, and returns nothing older."""
+class BlockedClientOrder:
+    """Checks the order in which blocked clients are served.
 
-    def __init__(self, waits_ms: int) -> None:
-        """`waits_ms`: how long a pop waits at least; 0 if it does not."""
-        self._waits_ms = waits_ms
+    It uses the times of `push` and `pop`, and the replies to `waiting`, which list the pops that
+    are blocked at a node. It requires that:
+
+    - Of two pops blocked on one queue, the first to arrive is served first.
+    - No pop times out while an element is available.
+    - `next`, which returns the elements added while it was blocked, misses none and returns no
+      older element.
+    """
+
+    def __init__(self, timeout_ms: int) -> None:
+        """`timeout_ms` is the timeout of blocking pops; 0 if pops do not block."""
+        self._timeout_ms = timeout_ms
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        if not self._waits_ms:
+        if not self._timeout_ms:
             return Verdict(
                 valid=UNKNOWN,
                 judged=False,
                 why="the run had no blocking pops, so there was nothing to check",
             )
         findings, clocks = Findings(recorded), ClockErrors(recorded)
-        looks = looks_of(recorded)
-        if not any(look.wait for look in looks):  # a server may answer at once, without an element
+        samples = blocked_samples(recorded)
+        if not any(
+            sample.blocked for sample in samples
+        ):  # a server may reply at once, without blocking
             return Verdict(
                 valid=UNKNOWN,
                 judged=False,
@@ -115,10 +141,10 @@ class ServedInTurn:
                 by_key.setdefault(p.invoke.value[0], []).append(p)
         compared = waited = nexts = 0
         for key, pairs in by_key.items():
-            queue = _Queue(key, pairs, findings, clocks, self._waits_ms)
-            compared += queue.check_turns(looks)
-            waited += queue.check_in_vain()
-            nexts += queue.check_next(looks, fenced=recorded.fenced)
+            queue = _Queue(key, pairs, findings, clocks, self._timeout_ms)
+            compared += queue.check_order(samples)
+            waited += queue.check_wakeups()
+            nexts += queue.check_next(samples, fenced=recorded.fenced)
         evidence: dict[str, Any] = {"compared": compared, "waited": waited, "next": nexts}
         if findings:
             return findings.verdict(evidence)
@@ -136,7 +162,7 @@ class ServedInTurn:
 
 
 class _Queue:
-    """The operations of one key that were answered."""
+    """The successful operations of one queue."""
 
     def __init__(
         self,
@@ -144,26 +170,32 @@ class _Queue:
         pairs: list[Pair],
         findings: Findings,
         clocks: ClockErrors,
-        waits_ms: int,
+        timeout_ms: int,
     ) -> None:
-        self._key, self._findings, self._clocks, self._waits_ms = key, findings, clocks, waits_ms
+        self._key, self._findings, self._clocks, self._timeout_ms = (
+            key,
+            findings,
+            clocks,
+            timeout_ms,
+        )
         self._pops = [p for p in pairs if p.invoke.f == "pop"]
         self._nexts = [p for p in pairs if p.invoke.f == "next"]
         self._pushes = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "push"}
-        self._inside: dict[Any, int] = {}  # until which position elements certainly were there
+        self._queued_until: dict[
+            Any, int
+        ] = {}  # the index until which each element was certainly queued
         for p in pairs:
             if p.invoke.f == "read":
-                self._inside |= dict.fromkeys(p.value[1], p.invoke.index)
-        self._inside |= {p.value[1]: p.invoke.index for p in reversed(self._pops)}
+                self._queued_until |= dict.fromkeys(p.value[1], p.invoke.index)
+        self._queued_until |= {p.value[1]: p.invoke.index for p in reversed(self._pops)}
 
-    # --- who is first
+    # --- order of service
 
-    def check_turns(self, looks: Sequence[Look]) -> int:
-        """Report pops that got an element before one that had come earlier; return how many pairs
-        of pops were compared."""
+    def check_order(self, samples: Sequence[BlockedSample]) -> int:
+        """Report pops that overtook an earlier pop. Return the number of pairs compared."""
         passed_over: set[int] = set()
         compared = set()
-        for earlier, later in self._lines(looks):
+        for earlier, later in self._ordered_pairs(samples):
             pair = earlier.invoke.index, later.invoke.index
             if pair in compared:
                 continue
@@ -173,34 +205,34 @@ class _Queue:
                 got = earlier.value[1]
                 what = "nothing" if got is None else str(got)
                 self._findings.report(
-                    TURN,
+                    OVERTAKEN,
                     [(earlier, f"pop {what}"), (later, f"pop {later.value[1]}"),
-                     *self._pushed(later), *self._pushed(earlier)],
+                     *self._push_rows(later), *self._push_rows(earlier)],
                     key=self._key, value=later.value[1], first=earlier, wrong=later,
                 )  # fmt: skip
         return len(compared)
 
-    def _lines(self, looks: Sequence[Look]) -> Iterator[tuple[Pair, Pair]]:
-        """Yield pops that waited, each with one that came later and got an element."""
+    def _ordered_pairs(self, samples: Sequence[BlockedSample]) -> Iterator[tuple[Pair, Pair]]:
+        """Yield (blocked pop, pop that arrived later and got an element)."""
         by_node: dict[str | None, list[Pair]] = {}
         for p in self._pops:
             assert p.done is not None
             by_node.setdefault(p.done.node, []).append(p)
-        named = {(look.node, pop): look.call for look in looks for pop in look.wait}
-        for look in looks:
-            its = by_node.get(look.node, [])
-            first = [p for p in its if p.invoke.index in look.wait]
+        named = {(sample.node, pop): sample.call for sample in samples for pop in sample.blocked}
+        for sample in samples:
+            pops = by_node.get(sample.node, [])
+            first = [p for p in pops if p.invoke.index in sample.blocked]
             if not first:
                 continue
             last = max(p.done.index for p in first if p.done is not None)
             behind = [
                 p
-                for p in its
+                for p in pops
                 if p.value[1] is not None
                 and p.invoke.index < last
-                and p.invoke.index not in look.wait
-                # It was called later, or the node named it only in a later answer.
-                and max(p.invoke.index, named.get((look.node, p.invoke.index), 0)) > look.ret
+                and p.invoke.index not in sample.blocked
+                # It was invoked later, or the node listed it only in a later reply.
+                and max(p.invoke.index, named.get((sample.node, p.invoke.index), 0)) > sample.ret
             ]
             yield from product(first, behind)
 
@@ -210,49 +242,54 @@ class _Queue:
         assert earlier.done is not None
         element = earlier.value[1]
         if element is None:
-            until = min(self._ends(earlier), earlier.done.time)
+            until = min(self._earliest_timeout(earlier), earlier.done.time)
             return later.done.time < until
-        its, others = self._pushes.get(element), self._pushes.get(later.value[1])
-        if its is None:
+        earlier_push, later_push = self._pushes.get(element), self._pushes.get(later.value[1])
+        if earlier_push is None:
             return False
-        if its.invoke.index > later.done.index:
+        if earlier_push.invoke.index > later.done.index:
             return True
-        return others is not None and others.done is not None and (
-            others.done.index < its.invoke.index
+        return later_push is not None and later_push.done is not None and (
+            later_push.done.index < earlier_push.invoke.index
         )  # fmt: skip
 
-    def _ends(self, pop: Pair) -> int:
-        """Return the earliest time at which a pop can have given up."""
-        return deadline_of(pop, self._waits_ms, self._clocks).earliest
+    def _earliest_timeout(self, pop: Pair) -> int:
+        """Return the earliest time at which a pop can have timed out."""
+        return deadline_of(pop, self._timeout_ms, self._clocks).earliest
 
-    # --- in vain
+    # --- missed wake-ups
 
-    def check_in_vain(self) -> int:
-        """Report pops that got nothing, although an element came in time and stayed there until
-        they ended; return how many got nothing. Elements that were there before they began are the
-        matter of another claim."""
+    def check_wakeups(self) -> int:
+        """Report pops that timed out although an element arrived in time and stayed queued.
+
+        Elements that were queued before the pop began are covered by the check `queue`. Returns the
+        number of empty pops.
+        """
         pushes = sorted((p.done.index, element, p) for element, p in self._pushes.items()
                         if p.done is not None)  # fmt: skip
         empty = [p for p in self._pops if p.value[1] is None]
         for pop in empty:
             assert pop.done is not None
-            ends = self._ends(pop)
+            ends = self._earliest_timeout(pop)
             for _, element, push in pushes[bisect_left(pushes, (pop.invoke.index,)) :]:
                 assert push.done is not None
                 if push.done.time >= ends or push.done.index > pop.done.index:
                     break
-                stayed = pop.done.index < self._inside.get(element, -1) < OPEN
+                stayed = pop.done.index < self._queued_until.get(element, -1) < OPEN
                 if stayed and push.done.node == pop.done.node:
-                    self._report(VAIN, pop, "pop nothing", push)
+                    self._report(NOT_WOKEN, pop, "pop nothing", push)
                     break
         return len(empty)
 
     # --- the next element
 
-    def check_next(self, looks: Sequence[Look], *, fenced: bool) -> int:
-        """Report reads of the next element that returned another one; return for how many an
-        element certainly came. When they began to wait is certain only from a look that named
-        them. `fenced`: no replica answers them, which gets old elements late."""
+    def check_next(self, samples: Sequence[BlockedSample], *, fenced: bool) -> int:
+        """Report `next` operations that missed a new element or returned an old one.
+
+        A `next` is known to be blocked only from a reply to `waiting` that lists it. `fenced` means
+        that replicas, which receive old elements late, do not serve it. Returns how many operations
+        were certainly blocked when an element arrived.
+        """
         compared = 0
         pushes = sorted((p for p in self._pushes.values() if p.done is not None),
                         key=lambda p: p.done.index if p.done else OPEN)  # fmt: skip
@@ -264,9 +301,9 @@ class _Queue:
                 here = fenced or push.done.node == read.done.node
                 if here and push.done.index < read.invoke.index:
                     self._report(OLD, read, f"read {read.value[1]}", push)
-            since = min((look.ret for look in looks if look.node == read.done.node
-                         and read.invoke.index in look.wait), default=OPEN)  # fmt: skip
-            ends = min(self._ends(read), read.done.time)
+            since = min((sample.ret for sample in samples if sample.node == read.done.node
+                         and read.invoke.index in sample.blocked), default=OPEN)  # fmt: skip
+            ends = min(self._earliest_timeout(read), read.done.time)
             came = next(
                 (
                     p
@@ -285,11 +322,11 @@ class _Queue:
                 self._report(MISSED, read, f"read {read.value[1]}", came)
         return compared
 
-    def _report(self, type: ViolationType, waiter: Pair, did: str, push: Pair) -> None:
+    def _report(self, type: ViolationType, waiter: Pair, description: str, push: Pair) -> None:
         element = push.invoke.value[1]
-        rows = [(push, f"push {element}"), (waiter, did)]
+        rows = [(push, f"push {element}"), (waiter, description)]
         self._findings.report(type, rows, key=self._key, value=element, first=push, wrong=waiter)
 
-    def _pushed(self, pop: Pair) -> list[tuple[Pair, str]]:
+    def _push_rows(self, pop: Pair) -> list[tuple[Pair, str]]:
         push = self._pushes.get(pop.value[1])
         return [] if push is None else [(push, f"push {pop.value[1]}")]

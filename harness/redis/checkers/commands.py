@@ -1,4 +1,4 @@
-"""Arbitrary commands: all replies against a model of the server's version."""
+"""Checks the replies to arbitrary Redis commands against a model of the server's version."""
 
 from __future__ import annotations
 
@@ -17,86 +17,88 @@ from harness.models.base import Model
 from harness.redis.checkers.unexplained_writes import without_tainted
 from harness.violations import TYPES
 
-SILENT = "LTRIM"  # answers OK in any case
-ENOUGH = 10
+SILENT_COMMAND = "LTRIM"  # replies OK whether or not it changed anything
+MAX_COUNTED_CHANGES = 10  # stop replaying once this many effective LTRIMs are found
 WATCHED = "watched"  # the kind of operation that is a transaction on a watched key
-UNLIKE = TYPES["unexplained-reply"]
+UNEXPLAINED = TYPES["unexplained-reply"]
 
 
 class ServerModel(Model, Protocol):
-    """A model of a server, as these claims use it."""
+    """The part of a server model that these checkers use."""
 
     slack_ms: int
     is_engine: bool
 
-    def time_to_live_ms(self, words: Sequence[str]) -> int | None:
-        """Return the time to live that a command may give to its keys, None if it gives none."""
+    def time_to_live_ms(self, args: Sequence[str]) -> int | None:
+        """Return the TTL that a command may set on its keys, or None."""
         ...
 
-    def keys_of(self, words: Sequence[str]) -> list[str]:
+    def keys_of(self, args: Sequence[str]) -> list[str]:
         """Return the keys that a command names."""
         ...
 
-    def had_effect(self, words: Sequence[Any], seen: Any) -> bool:
-        """Return whether a reply is one that absent keys do not give."""
+    def had_effect(self, args: Sequence[Any], reply_value: Any) -> bool:
+        """Return whether a reply differs from the reply for absent keys."""
         ...
 
-    def name_of(self, words: Sequence[Any]) -> str:
+    def name_of(self, args: Sequence[Any]) -> str:
         """Return the name of a command, with that of its subcommand."""
         ...
 
     def followed(self, state: Any, f: str, value: Any) -> Any:
-        """Return the state after an operation that has ended, as far as it is known."""
+        """Return the state after a completed operation, as far as it is known."""
         ...
 
-    def could_answer(self, words: Sequence[str], seen: Any) -> bool:
+    def could_answer(self, args: Sequence[str], reply_value: Any) -> bool:
         """Return whether a command may have a reply of this kind in some state."""
         ...
 
 
 class LinearizableCommands:
-    """The claim that all replies of commands are linearizable, with the expiries of their keys.
+    """Checks that commands are linearizable together with the expiries of their keys.
 
-    Replies of a kind that the command has in no state are left out: they are a difference between
-    the server and its model, not between two replies; `UnlikeTheModel` counts them. Not so where
-    the server claims to execute commands as the model does: there is no such difference then.
+    A reply of a kind that its command returns in no state is *unexplained*. It shows a difference
+    between the server and the model, rather than a contradiction between replies, so it is ignored
+    here and reported by `UnexplainedReplies`. The exception is a server that runs the model's own
+    engine, where no such difference can exist.
 
-    A write with such a reply may have done anything to its keys. If the history is still not
-    linearizable without the reply, what the write may have influenced is left out as well.
+    A write with an unexplained reply may have done anything to its keys. If the history is still
+    not linearizable without the reply, everything that the write may have influenced is ignored
+    too.
     """
 
     def __init__(
         self, model: ServerModel, left_out: Callable[[Hashable], bool] = lambda group: False
     ) -> None:
-        """`left_out`: whether the commands of a group are not judged."""
+        """`left_out` returns whether the commands of a key group are excluded from the check."""
         self._model = model
         self._left_out = left_out
-        self.unlike: list[Pair] = []  # looked for where the replies contradict each other
+        self.unexplained: list[Pair] = []  # computed only if the first search fails
         self.unchecked = 0  # other replies that unexplained writes may have influenced
 
     def check(self, recorded: Recorded, /) -> Verdict:
         model = self._model
-        self.unlike, self.unchecked = [], 0
+        self.unexplained, self.unchecked = [], 0
         model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
 
         def expiries(p: Pair) -> Iterator[tuple[Any, int]]:
-            words, _, *times = p.invoke.value[1]
-            ttl_ms = model.time_to_live_ms(words) if times else None
+            args, _, *times = p.invoke.value[1]
+            ttl_ms = model.time_to_live_ms(args) if times else None
             if ttl_ms is None or p.invoke.time + ttl_ms * 1_000_000 > recorded.ended_at:
                 return
-            for key in model.keys_of(words):
+            for key in model.keys_of(args):
                 yield [key, times[0] + ttl_ms - model.slack_ms], ttl_ms
 
-        judged = [p for p in recorded.primary_pairs if not self._left_out(p.invoke.value[0])]
-        verdict = check_expiring(recorded, model, expiries, pairs=judged, optional=True)
+        checked = [p for p in recorded.primary_pairs if not self._left_out(p.invoke.value[0])]
+        verdict = check_expiring(recorded, model, expiries, pairs=checked, optional=True)
         if verdict.valid is not False or model.is_engine:
             return verdict
-        self.unlike = unlike_the_model(judged, model)
-        odd = {p.invoke.index for p in self.unlike}
-        pairs = [Pair(p.invoke) if p.invoke.index in odd else p for p in judged]
-        if odd:
+        self.unexplained = unexplained_replies(checked, model)
+        unexplained = {p.invoke.index for p in self.unexplained}
+        pairs = [Pair(p.invoke) if p.invoke.index in unexplained else p for p in checked]
+        if unexplained:
             verdict = check_expiring(recorded, model, expiries, pairs=pairs, optional=True)
-        sources = self._unexplained_writes(judged) if verdict.valid is False else []
+        sources = self._unexplained_writes(checked) if verdict.valid is False else []
         if not sources:
             return verdict
         rest = without_tainted(pairs, sources, self._keys_of, lambda p: p.invoke.f != "read")
@@ -107,38 +109,44 @@ class LinearizableCommands:
         return verdict
 
     def _unexplained_writes(self, pairs: Sequence[Pair]) -> list[Pair]:
-        """Return the writes whose effects the model does not know: those that were accepted with
-        an unexpected or unreadable reply, and commands of the same names that got no reply and that
-        the model refuses. An error reply means, as elsewhere, the usual effect or none."""
+        """Return the writes whose effects the model does not know.
+
+        These are writes that were accepted with an unexpected or unreadable reply, and
+        indeterminate commands of the same names that the model rejects. As elsewhere, an error
+        reply means the usual effect or none.
+        """
         model = self._model
         accepted = [
-            (p, words, seen)
-            for p in self.unlike
-            for words, seen in _commands_in(p.invoke.f, *p.value[1][:2])
-            if not error_in(seen) and not model.could_answer(words, freeze(seen))
+            (p, args, reply_value)
+            for p in self.unexplained
+            for args, reply_value in _commands_in(p.invoke.f, *p.value[1][:2])
+            if not error_in(reply_value) and not model.could_answer(args, freeze(reply_value))
         ]
         found = [p for p, *_ in accepted] + [p for p in pairs if p.done and p.done.is_wrong_reply]
-        examples = {model.name_of(words): seen for _, words, seen in accepted}
+        examples = {model.name_of(args): reply_value for _, args, reply_value in accepted}
         for p in pairs:
-            words = p.invoke.value[1][0]
-            name = model.name_of(words) if p.type == "info" else None
-            if name in examples and not model.could_answer(words, freeze(examples[name])):
+            args = p.invoke.value[1][0]
+            name = model.name_of(args) if p.type == "info" else None
+            if name in examples and not model.could_answer(args, freeze(examples[name])):
                 found.append(p)
         return [p for p in found if p.invoke.f != "read"]
 
     def _keys_of(self, pair: Pair) -> list[tuple[Hashable, str]]:
-        """Return the keys that an operation may use, each with its group. All arguments count for
-        a script, and for a command with a wrong number of arguments."""
-        group, (words, *_) = pair.invoke.value
+        """Return (group, key) for each key that an operation may use.
+
+        For a script, or a command with the wrong number of arguments, every argument counts as a
+        key.
+        """
+        group, (args, *_) = pair.invoke.value
         f, keys = pair.invoke.f, []
-        for each in words[2:] if f == WATCHED else [words]:
+        for each in args[2:] if f == WATCHED else [args]:
             named = [] if f == "script" else self._model.keys_of(each)
-            keys += named or [word for word in each[1 + 2 * (f == "script") :] if type(word) is str]
-        return [(group, key) for key in [*keys, *(words[1:2] if f == WATCHED else ())]]
+            keys += named or [arg for arg in each[1 + 2 * (f == "script") :] if type(arg) is str]
+        return [(group, key) for key in [*keys, *(args[1:2] if f == WATCHED else ())]]
 
 
 def unchecked_after_writes(count: int, what: str) -> str:
-    """Return the clause that says how many operations, or dialogues, were left out."""
+    """Return a clause that says how many operations or scenarios could not be checked."""
     return (
         f"{counted(count, what)} could not be checked, because an earlier write to the same keys "
         "got an unexpected reply and its effect is unknown"
@@ -146,27 +154,35 @@ def unchecked_after_writes(count: int, what: str) -> str:
 
 
 def as_unknown(verdict: Verdict, unchecked: int, what: str) -> Verdict:
-    """Return the verdict on replies that the model cannot explain. They prove no violation, as the
-    model may be wrong. They make the run unknown if other replies were left out because of them."""
+    """Mark a verdict on unexplained replies as unknown, because the model may be wrong.
+
+    It affects the run's verdict only if other replies went unchecked because of them.
+    """
     verdict.judged, verdict.valid = unchecked > 0, UNKNOWN
     if unchecked:
         verdict.why += f"; {unchecked_after_writes(unchecked, what)}"
     return verdict
 
 
-class UnlikeTheModel:
-    """Tells the replies that `linearizable` left out, as their commands have none of their kind in
-    any state of the server's version: they are measured, as the model may be wrong."""
+class UnexplainedReplies:
+    """Reports the unexplained replies that `LinearizableCommands` ignored.
+
+    They are not violations, because the model may be wrong.
+    """
 
     def __init__(self, linearizable: LinearizableCommands) -> None:
         self._linearizable = linearizable
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
-        for p in self._linearizable.unlike:
-            words, seen = p.value[1][:2]
+        for p in self._linearizable.unexplained:
+            args, reply_value = p.value[1][:2]
             findings.report(
-                UNLIKE, [(p, told(words))], wrong=p, command=told(words), reply=shown(seen)
+                UNEXPLAINED,
+                [(p, format_command(args))],
+                wrong=p,
+                command=format_command(args),
+                reply=format_reply(reply_value),
             )
         if findings:
             return as_unknown(findings.verdict({}), self._linearizable.unchecked, "operation")
@@ -181,29 +197,35 @@ class UnlikeTheModel:
 
 
 def effects_of(recorded: Recorded, model: ServerModel) -> dict[str, int]:
-    """Return how often each command returned something that absent keys would not give, or changed
-    something; 0 for those that never did. WATCH had an effect where EXEC did not happen."""
+    """Return how often each command had an effect, including zero counts.
+
+    A command had an effect if it changed something, or if its reply differs from the reply for
+    absent keys. WATCH had an effect if EXEC was aborted.
+    """
     found: dict[str, int] = {}
     silent = []
     for p in recorded.pairs:
         if p.type != "ok" or p.done is None:
             continue
-        words, seen = p.done.value[1][:2]
+        args, reply_value = p.done.value[1][:2]
         if p.invoke.f == WATCHED:
-            name, effect = ("WATCH", True) if seen[1] is None else ("EXEC", True)
+            name, effect = ("WATCH", True) if reply_value[1] is None else ("EXEC", True)
         else:
-            name, effect = model.name_of(words), model.had_effect(words, seen)
+            name, effect = model.name_of(args), model.had_effect(args, reply_value)
         found[name] = found.get(name, 0) + effect
-        if name == SILENT:
+        if name == SILENT_COMMAND:
             silent.append(p)
     if silent:
-        found[SILENT] = _changes(recorded, model, silent)
+        found[SILENT_COMMAND] = _count_changes(recorded, model, silent)
     return dict(sorted(found.items()))
 
 
-def _changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair]) -> int:
-    """Return how many of these operations changed something, up to `ENOUGH`. Their replies do not
-    tell: it takes the states of their keys, about as the answers came."""
+def _count_changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair]) -> int:
+    """Return how many of the `silent` operations changed something, up to a limit.
+
+    Their replies do not show this, so the commands on their keys are replayed in order of
+    completion.
+    """
     changes = 0
     keys: dict[Any, set[Any]] = {}  # by group
     for p in silent:
@@ -218,61 +240,65 @@ def _changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair]) -> 
     for of_group in ops.values():
         state = model.init()
         for op in of_group:
-            if changes >= ENOUGH:
+            if changes >= MAX_COUNTED_CHANGES:
                 return changes
             value: Any = freeze(op.value[1])
             after = model.followed(state, op.f, value)
-            changes += value[0][0] == SILENT and after != state
+            changes += value[0][0] == SILENT_COMMAND and after != state
             state = after
     return changes
 
 
-def unlike_the_model(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]:
-    """Return the operations whose replies are of a kind that their commands have in no state."""
+def unexplained_replies(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]:
+    """Return the operations with a reply of a kind that its command returns in no state."""
     found = []
     known: dict[Any, bool] = {}
     for p in pairs:
         if p.type != "ok":
             continue
-        for words, seen in _commands_in(p.invoke.f, *p.value[1][:2]):
-            key = (freeze(words), freeze(seen) if isinstance(seen, list | tuple) else type(seen))
+        for args, reply_value in _commands_in(p.invoke.f, *p.value[1][:2]):
+            key = (
+                freeze(args),
+                freeze(reply_value) if isinstance(reply_value, list | tuple) else type(reply_value),
+            )
             if key not in known:
-                known[key] = model.could_answer(words, freeze(seen))
+                known[key] = model.could_answer(args, freeze(reply_value))
             if not known[key]:
                 found.append(p)
                 break
     return found
 
 
-def _commands_in(f: str, words: Any, seen: Any) -> list[tuple[Any, Any]]:
+def _commands_in(f: str, args: Any, reply_value: Any) -> list[tuple[Any, Any]]:
     """Return the commands that an operation executed, each with its reply."""
     if f != WATCHED:
-        return [(words, seen)]
-    return [(words[2], seen[0]), *((words[3], reply) for reply in seen[1] or ())]
+        return [(args, reply_value)]
+    return [(args[2], reply_value[0]), *((args[3], reply) for reply in reply_value[1] or ())]
 
 
-def told(words: Any) -> str:
-    """Return a command as people read it; of bytes that are given by rule, the rule."""
+def format_command(args: Any) -> str:
+    """Format a command for display. Generated bytes are shown as the rule that generates them."""
     return " ".join(
-        _word(word) if isinstance(word, str) else told(map(repr, word)) for word in words
+        _format_argument(arg) if isinstance(arg, str) else format_command(map(repr, arg))
+        for arg in args
     )
 
 
-def _word(text: str) -> str:
+def _format_argument(text: str) -> str:
     return text if text and text.isprintable() else repr(text)
 
 
-def error_in(seen: Any) -> str | None:
-    """Return the code of the error that a reply is, None if it is none."""
-    if isinstance(seen, list | tuple) and len(seen) == 1:
-        (only,) = seen
+def error_in(reply_value: Any) -> str | None:
+    """Return the error code of a reply, or None if the reply is not an error."""
+    if isinstance(reply_value, list | tuple) and len(reply_value) == 1:
+        (only,) = reply_value
         if isinstance(only, list | tuple) and len(only) == 2 and only[0] == "error":
             return str(only[1])
     return None
 
 
-def shown(seen: Any) -> str:
-    """Return a reply as people read it."""
-    if error := error_in(seen):
+def format_reply(reply_value: Any) -> str:
+    """Format a reply for display."""
+    if error := error_in(reply_value):
         return f"the error {error}"
-    return "nil" if seen is None else _word(str(seen)[:80])
+    return "nil" if reply_value is None else _format_argument(str(reply_value)[:80])

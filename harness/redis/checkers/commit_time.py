@@ -1,4 +1,4 @@
-"""How soon a write could be durable, as far as the faults of a run tell."""
+"""Computes the earliest time at which a write can be durable while faults slow down fsync."""
 
 from __future__ import annotations
 
@@ -8,13 +8,18 @@ from harness.history.recorded import Recorded
 from harness.violations import TYPES
 
 EARLY: Final = TYPES["visible-before-durable"]
-SYNC: Final = "fsync_ms"  # what a fault that slows down all disks tells of itself
+SYNC: Final = "fsync_ms"  # the detail field of a fault that slows fsync on all disks
 
 
 class SlowSyncs:
-    """The times in which each sync of every disk took at least so long. A write that is sent then
-    needs a sync that begins after it. `faults`: the numbers of those that say so. `longest`: the
-    most that any of them says, in ns."""
+    """The intervals in which fsync had a known minimum duration on every disk.
+
+    A write sent in such an interval needs an fsync that starts after it was sent.
+
+    Attributes:
+        faults: The numbers of the faults that slowed fsync.
+        longest: The largest of their minimum durations, in ns.
+    """
 
     def __init__(self, recorded: Recorded) -> None:
         slow = [
@@ -23,12 +28,12 @@ class SlowSyncs:
             if began.happened and began.ended is not None and SYNC in began.what.did
         ]
         self.faults = {began.what.number for began, _ in slow}
-        # Each one that begins or ends sets all disks anew.
-        turns = sorted((each.index, each.time) for both in slow for each in both if each)
+        # The start or end of any such fault resets all disks, and so ends the current interval.
+        resets = sorted((each.index, each.time) for both in slow for each in both if each)
         self._times = [
             (
                 began.ended or began.time,
-                next((time for index, time in turns if index > began.index), began.time),
+                next((time for index, time in resets if index > began.index), began.time),
                 began.what.did[SYNC] * 1_000_000,
             )
             for began, _ in slow
@@ -36,7 +41,7 @@ class SlowSyncs:
         self.longest: int = max((sync for _, _, sync in self._times), default=0)
 
     def durable(self, sent: int) -> int:
-        """Return the earliest time at which a write is durable that was sent at a time, in ns."""
+        """Return the earliest time at which a write sent at `sent` can be durable, in ns."""
         for begin, end, sync in self._times:
             if begin < sent < end:
                 return min(sent + sync, end)

@@ -1,4 +1,4 @@
-"""FLUSHALL of one dialogue, as the others see it: it may have deleted their keys."""
+"""Models how a FLUSHALL in one multi-connection scenario may delete the keys of the others."""
 
 from __future__ import annotations
 
@@ -13,8 +13,14 @@ from harness.redis.checkers.dialogue_actions import FLUSHES, UNKNOWN, Action
 
 
 class Flush(NamedTuple):
-    """`by`: the index of its operation. `sent`: at the earliest, in ns; `answered`: at the latest,
-    if ever. `node`: that it went to, if that is known."""
+    """A FLUSHALL or FLUSHDB of some scenario.
+
+    Attributes:
+        by: The invocation index of the scenario's operation.
+        sent: The earliest time at which it was sent, in ns.
+        answered: The latest time at which its reply arrived; None without a reply.
+        node: The node that it was sent to, if known.
+    """
 
     by: int
     sent: int
@@ -23,16 +29,22 @@ class Flush(NamedTuple):
 
 
 class Flushes:
-    """Those of a run. A dialogue began between its invocation and so long before its completion as
-    it took, so each time is taken as it excuses most."""
+    """All flushes of a run.
+
+    A scenario's start is known only to lie between its invocation and its completion minus its
+    duration. Each bound is chosen to permit the most behaviours, which avoids false positives.
+    """
 
     def __init__(self, recorded: Recorded) -> None:
         self._all = [flush for pair in recorded.pairs for flush in _flushes(pair)]
         self._terms = terms_of_primaries(recorded) if self._all else []
 
-    def beside(self, pair: Pair, transcript: Transcript) -> list[Action]:
-        """Return those of others that may have reached the keys of a dialogue, in its own time. One
-        without an answer may come at any later time, but only while its node is the primary."""
+    def overlapping(self, pair: Pair, transcript: Transcript) -> list[Action]:
+        """Return other scenarios' flushes that may have hit this one's keys, in its time base.
+
+        A flush without a reply may take effect at any later time, but only while its node is the
+        primary.
+        """
         assert pair.done is not None
         earliest, end = pair.invoke.time, pair.done.time
         latest = end - transcript.took * 1000
@@ -56,13 +68,15 @@ def _flushes(pair: Pair) -> Iterator[Flush]:
             yield Flush(pair.invoke.index, pair.invoke.time)
             continue
         transcript = transcript_of(pair.value)
-        its = transcript.heard[next(n for n in range(at, len(steps)) if not _is_queued(steps, n))]
-        if its is not None:
+        exchange = transcript.heard[
+            next(n for n in range(at, len(steps)) if not _is_queued(steps, n))
+        ]
+        if exchange is not None:
             latest = pair.done.time - transcript.took * 1000
             yield Flush(
                 pair.invoke.index,
-                pair.invoke.time + its.sent * 1000,
-                None if its.answered is None else latest + its.answered * 1000,
+                pair.invoke.time + exchange.sent * 1000,
+                None if exchange.answered is None else latest + exchange.answered * 1000,
                 transcript.nodes[steps[at].line],
             )
 

@@ -1,4 +1,4 @@
-"""Dialogues: each is judged by itself, as nobody else uses its keys."""
+"""Checks multi-connection scenarios (dialogues), one at a time, since each has its own keys."""
 
 from __future__ import annotations
 
@@ -15,40 +15,52 @@ from harness.history.dialogues import HANG_UP, Heard, steps_of, transcript_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
-from harness.redis.checkers.commands import as_unknown, shown, told, unchecked_after_writes
+from harness.redis.checkers.commands import (
+    as_unknown,
+    format_command,
+    format_reply,
+    unchecked_after_writes,
+)
 from harness.redis.checkers.commit_time import SlowSyncs
 from harness.redis.checkers.dialogue_actions import (
     FLUSHES,
     UNKNOWN,
-    Impossible,
+    ImpossibleReply,
     actions_of,
 )
 from harness.redis.checkers.dialogue_flushes import Flushes
-from harness.redis.checkers.dialogue_search import Circumstances, Search, TooHard
+from harness.redis.checkers.dialogue_search import Circumstances, Search, SearchTooLarge
 from harness.violations import TYPES, ViolationType
 
 WRONG: Final = TYPES["dialogue-contradiction"]
 OUTLIVED: Final = TYPES["reply-after-clusterdown"]
-UNLIKE: Final = TYPES["dialogue-unexplained-reply"]
+UNEXPLAINED: Final = TYPES["dialogue-unexplained-reply"]
 EARLY: Final = TYPES["dialogue-visible-before-durable"]
-LAG_US: Final = 40_000  # of a simulated network that no fault disturbs, with room to spare
-SYNCS: Final = 3  # in a row at most, until a replica has a write; each up to twice the least
-ROUNDED_MS: Final = 3  # all that a simulated clock errs by without a fault
-HARD_PERCENT: Final = 5  # of the dialogues may be too hard for the search
+LAG_US: Final = 40_000  # generous bound on delays in a fault-free simulated network
+# Consecutive fsyncs until a replica has a write; each takes up to twice the minimum.
+MAX_SYNCS_TO_REPLICATE: Final = 3
+SIMULATED_CLOCK_ERROR_MS: Final = 3  # the error of a simulated clock without faults
+MAX_UNDECIDED_PERCENT: Final = 5  # share of scenarios that may exceed the search budget
 
 
-class ExplainedDialogues:
-    """The claim that one server could have given the replies of each dialogue. `logged`: it
-    promises that what it shows is durable. `closes`: and that it answers nothing more on a
-    connection on which it has said that the cluster is down. `unlike`: replies that were left out,
-    see `UnlikeInDialogues`."""
+class LinearizableScenarios:
+    """Checks that a single server could have returned the replies of each scenario.
+
+    Args:
+        model: The model of the server.
+        logged: The target guarantees that every write is durable before it is visible.
+        closes: The target guarantees that a connection gets no further reply after CLUSTERDOWN.
+
+    Attributes:
+        unexplained: The replies that were ignored; see `UnexplainedScenarioReplies`.
+    """
 
     def __init__(self, model: Any, *, logged: bool, closes: bool = False) -> None:
         self._model = model
         self._closes = closes
         self._logged = logged
-        self.unlike: Findings | None = None
-        self.unchecked = 0  # dialogues that hold only without the replies about tainted keys
+        self.unexplained: Findings | None = None
+        self.unchecked = 0  # scenarios that pass only without the replies about tainted keys
 
     def check(self, recorded: Recorded, /) -> Verdict:
         clocks, syncs, findings = ClockErrors(recorded), SlowSyncs(recorded), Findings(recorded)
@@ -56,85 +68,95 @@ class ExplainedDialogues:
         is_simulated = recorded.record is not None and recorded.record.environment.simulated
         run = _Run(
             Flushes(recorded), syncs if self._logged else None, _calm_until(recorded, syncs),
-            max(0, clocks.usual // 10**6 - ROUNDED_MS) if is_simulated else 0,
+            max(0, clocks.usual // 10**6 - SIMULATED_CLOCK_ERROR_MS) if is_simulated else 0,
             _prompt_until(recorded, syncs) if self._logged else 0, self._closes,
         )  # fmt: skip
-        self.unlike, self.unchecked = Findings(recorded), 0
-        judged = hard = replies = wrote = 0
+        self.unexplained, self.unchecked = Findings(recorded), 0
+        checked = undecided = replies = wrote = 0
         for pair in recorded.pairs:
             if pair.type != "ok" or pair.value[1].get("demoted"):
                 continue
-            dialogue = _Dialogue(self._model, pair, run)
+            dialogue = _Scenario(self._model, pair, run)
             try:
-                wrote += dialogue.judge(findings, self.unlike)
-            except TooHard:
-                hard += 1
+                wrote += dialogue.check(findings, self.unexplained)
+            except SearchTooLarge:
+                undecided += 1
                 continue
             if dialogue.is_excused:
                 self.unchecked += 1
                 continue
-            judged += 1
+            checked += 1
             replies += len(dialogue.answered)
-        evidence = {"dialogues": judged, "replies": replies, "undecided": hard}
+        evidence = {"dialogues": checked, "replies": replies, "undecided": undecided}
         if findings:
             return findings.verdict(evidence)
         unchecked = unchecked_after_writes(self.unchecked, "scenario")
-        if not wrote or hard * 100 > (judged + hard) * HARD_PERCENT:
+        if not wrote or undecided * 100 > (checked + undecided) * MAX_UNDECIDED_PERCENT:
             why = (
-                f"{counted(hard, 'multi-connection scenario')} had too many interleavings to "
+                f"{counted(undecided, 'multi-connection scenario')} had too many interleavings to "
                 "check, so the verdict is unknown"
-                if hard
+                if undecided
                 else (
                     "no multi-connection scenario contained an acknowledged write, so there was "
                     "nothing to check"
                 )
             )
-            why = unchecked if self.unchecked and not hard else why
+            why = unchecked if self.unchecked and not undecided else why
             return Verdict(valid=UNDECIDED, why=why, evidence=evidence)
         why = (
-            f"all {replies:,} replies in {counted(judged, 'multi-connection scenario')} are "
+            f"all {replies:,} replies in {counted(checked, 'multi-connection scenario')} are "
             "consistent with a single server that executes one command at a time"
         )
         why += (
-            (f"; {counted(hard, 'other scenario')} had too many interleavings to check")
-            if hard
+            (f"; {counted(undecided, 'other scenario')} had too many interleavings to check")
+            if undecided
             else ""
         )
         why += f"; {unchecked}" if self.unchecked else ""
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-class UnlikeInDialogues:
-    """Tells the replies that `dialogues` left out, as their commands have none of their kind in any
-    state of the server's version: they are measured, as the model may be wrong."""
+class UnexplainedScenarioReplies:
+    """Reports the replies that `LinearizableScenarios` ignored as unexplained.
 
-    def __init__(self, dialogues: ExplainedDialogues) -> None:
+    Their commands return such a reply in no state of the model. They are not violations, because
+    the model may be wrong.
+    """
+
+    def __init__(self, dialogues: LinearizableScenarios) -> None:
         self._dialogues = dialogues
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        if not self._dialogues.unlike:
+        if not self._dialogues.unexplained:
             why = (
                 "every reply is one that its command can return, according to the harness's model "
                 "of this server version"
             )
             return Verdict(valid=True, judged=False, why=why)
-        return as_unknown(self._dialogues.unlike.verdict({}), self._dialogues.unchecked, "scenario")
+        return as_unknown(
+            self._dialogues.unexplained.verdict({}), self._dialogues.unchecked, "scenario"
+        )
 
 
 def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
-    """Return when the first fault began that does more than to slow down disks, or a primary was
-    last known to be the first of its shard."""
+    """Return the start of the first fault other than slow fsync, or else the end of the run.
+
+    Returns 0 if there was a failover without any such fault.
+    """
     times = [b.time for b, _ in recorded.events.faults() if b.what.number not in syncs.faults]
     first: dict[str, str] = {}
     for _, shard, node in terms_of_primaries(recorded):
         if node is not None and first.setdefault(shard, node) != node and not times:
-            return 0  # nobody knows what had preceded that
+            return 0  # its cause may have begun at any time
     return min(times, default=recorded.ended_at)
 
 
 def _prompt_until(recorded: Recorded, syncs: SlowSyncs) -> int:
-    """Return until when all messages came soon: in a simulation with the usual network, while
-    faults did no more than to slow down disks and to move slots."""
+    """Return until when message delays were bounded, or 0 if they never were.
+
+    They are bounded in a simulation with the default network, as long as faults only slow down
+    fsync or migrate slots.
+    """
     record = recorded.record
     if record is None or not record.environment.simulated or record.spec.world is not None:
         return 0
@@ -145,15 +167,22 @@ def _prompt_until(recorded: Recorded, syncs: SlowSyncs) -> int:
     ]
     first: dict[str, str | None] = {}
     terms = terms_of_primaries(recorded)
-    # What made a primary go may have begun well before.
+    # The cause of a failover may have begun well before it.
     changed = [time - 10**9 for time, shard, node in terms if first.setdefault(shard, node) != node]
     return min(others + changed, default=recorded.ended_at)
 
 
 class _Run(NamedTuple):
-    """What the dialogues of a run have in common. `syncs`: if what is shown must be durable.
-    `calm_until`, `prompt_until`: in ns. `spare_ms`: see `Circumstances`. `closes`: see
-    `ExplainedDialogues`."""
+    """The context that all scenarios of a run share.
+
+    Attributes:
+        flushes: The flushes of all scenarios.
+        syncs: The slow-fsync intervals; None unless visible writes must be durable.
+        calm_until: See `_calm_until`; in ns.
+        spare_ms: See `Circumstances`.
+        prompt_until: See `_prompt_until`; in ns.
+        closes: See `LinearizableScenarios`.
+    """
 
     flushes: Flushes
     syncs: SlowSyncs | None
@@ -163,9 +192,13 @@ class _Run(NamedTuple):
     closes: bool
 
 
-class _Dialogue:
-    """One that was answered. `answered`: its steps that were, by the time of that.
-    `is_excused`: it holds only if the keys of unexplained writes are not checked afterwards."""
+class _Scenario:
+    """A completed scenario.
+
+    Attributes:
+        answered: The indices of the steps that got a reply, in order of reply.
+        is_excused: It passes only if keys are not checked after unexplained writes to them.
+    """
 
     def __init__(self, model: Any, pair: Pair, run: _Run) -> None:
         assert pair.done is not None
@@ -180,36 +213,47 @@ class _Dialogue:
         self.is_excused = False
         self._lag_us = None
         if run.syncs is not None and pair.done.time < run.prompt_until:
-            self._lag_us = LAG_US + 2 * SYNCS * run.syncs.longest // 1000
-        self._flushes = run.flushes.beside(pair, self._transcript)
-        self._heard = {at: its for at, its in enumerate(self._transcript.heard) if its is not None}
-        times = {at: its.answered for at, its in self._heard.items() if its.answered is not None}
+            self._lag_us = LAG_US + 2 * MAX_SYNCS_TO_REPLICATE * run.syncs.longest // 1000
+        self._flushes = run.flushes.overlapping(pair, self._transcript)
+        self._exchanges = {
+            at: exchange
+            for at, exchange in enumerate(self._transcript.heard)
+            if exchange is not None
+        }
+        times = {
+            at: exchange.answered
+            for at, exchange in self._exchanges.items()
+            if exchange.answered is not None
+        }
         self.answered = sorted(times, key=lambda at: (times[at], at))
 
-    def judge(self, findings: Findings, unlike: Findings) -> bool:
-        """Add the first reply that no order explains, if there is one, and those that were left
-        out. Return whether a write was answered. Raises `TooHard`."""
+    def check(self, findings: Findings, unexplained: Findings) -> bool:
+        """Report the first reply that no order explains, and all unexplained replies.
+
+        Returns whether a write was acknowledged. Raises `SearchTooLarge`.
+        """
         if self._closes and self._transcript.outlived is not None:
             self._report(findings, OUTLIVED, self._transcript.outlived)
         try:
             search = self._search(len(self.answered))
-        except Impossible as e:
+        except ImpossibleReply as e:
             self._report(findings, WRONG, e.step, required=e.expected)
             return False
-        holds, unlike_steps = search.succeeds(), search.unlike
+        holds, unexplained_steps = search.succeeds(), search.unexplained
         if not holds and search.unexplained_writes:
             self._tainting = list(search.unexplained_writes)
             search = self._search(len(self.answered))
             holds = self.is_excused = search.succeeds()
             self._tainting = list(search.unexplained_writes)
-            unlike_steps = unlike_steps | search.unlike
+            unexplained_steps = unexplained_steps | search.unexplained
         if not holds:
             self._explain(findings)
-        for at in unlike_steps:
-            self._report(unlike, UNLIKE, at)
+        for at in unexplained_steps:
+            self._report(unexplained, UNEXPLAINED, at)
         return search.wrote
 
     def _explain(self, findings: Findings) -> None:
+        """Report the earliest reply at which the search fails, found by bisection."""
         count = len(self.answered)
         enough = bisect_left(range(count), True, key=lambda n: not self._search(n).succeeds())
         at, at_any_time = self.answered[enough - 1], self._search(enough, timed=False)
@@ -217,14 +261,14 @@ class _Dialogue:
             self._report_early(findings, at)
             return
         expected = list(at_any_time.expected.get(at, ()))[-2:]
-        words = [e if isinstance(e, str) else self._expected(at, *e) for e in expected]
-        self._report(findings, WRONG, at, required=None, expected=words)
+        descriptions = [e if isinstance(e, str) else self._expected(at, *e) for e in expected]
+        self._report(findings, WRONG, at, required=None, expected=descriptions)
 
     def _search(self, replies: int, *, timed: bool = True) -> Search:
-        """Return the search that knows of the first so many replies. Raises `Impossible`."""
+        """Return a search that sees only the first `replies` replies. Raises `ImpossibleReply`."""
         heard, transcript = list(self._transcript.heard), self._transcript
         for at in self.answered[replies:]:
-            heard[at] = Heard(self._heard[at].sent)
+            heard[at] = Heard(self._exchanges[at].sent)
         circumstances = Circumstances(
             transcript.began_ms,
             self._durable if timed else int,
@@ -242,54 +286,66 @@ class _Dialogue:
         return max(sent, (self._syncs.durable(self._time(sent - 1)) - self._began) // 1000 - 1)
 
     def _time(self, us: int) -> int:
-        """Return a time of the dialogue as one of the history."""
+        """Convert a time of the scenario, in µs, to a time of the history, in ns."""
         return self._began + us * 1000
 
-    # --- in words
+    # --- messages
 
-    def _expected(self, at: int, words: Any, reply: Any) -> str:
-        is_alone = self._said(at) == told(words)
-        return shown(reply) if is_alone else f"{shown(reply)} for {told(words)}"
+    def _expected(self, at: int, args: Any, reply: Any) -> str:
+        is_alone = self._describe_step(at) == format_command(args)
+        return (
+            format_reply(reply) if is_alone else f"{format_reply(reply)} for {format_command(args)}"
+        )
 
     def _report_early(self, findings: Findings, at: int) -> None:
-        answered = self._heard[at].answered or 0
-        least_ms = max(self._durable(its.sent) - its.sent for its in self._heard.values()) / 1000
-        open_ones = [
-            (self._said(other), (answered - its.sent) / 1000)
-            for other, its in self._heard.items()
-            if its.sent <= answered < self._durable(its.sent) and self._may_write(other)
+        answered = self._exchanges[at].answered or 0
+        sync_ms = (
+            max(
+                self._durable(exchange.sent) - exchange.sent
+                for exchange in self._exchanges.values()
+            )
+            / 1000
+        )
+        pending_writes = [
+            (self._describe_step(other), (answered - exchange.sent) / 1000)
+            for other, exchange in self._exchanges.items()
+            if exchange.sent <= answered < self._durable(exchange.sent) and self._may_write(other)
         ]
-        self._report(findings, EARLY, at, writes=open_ones[-2:], sync_ms=least_ms)
+        self._report(findings, EARLY, at, writes=pending_writes[-2:], sync_ms=sync_ms)
 
     def _may_write(self, at: int) -> bool:
         commands = () if self._steps[at].name == HANG_UP else self._steps[at].commands
         return any(w[0] in FLUSHES or not self._model.reads("read", (w,)) for w in commands)
 
-    def _said(self, at: int) -> str:
+    def _describe_step(self, at: int) -> str:
         step = self._steps[at]
-        commands = ", ".join(map(told, step.commands))
+        commands = ", ".join(map(format_command, step.commands))
         return f"a script of {commands}" if step.script else commands
 
     def _reply(self, at: int) -> str:
-        reply = self._heard[at].reply
-        return ", ".join(map(shown, reply["of"])) if isinstance(reply, dict) else shown(reply)
+        reply = self._exchanges[at].reply
+        return (
+            ", ".join(map(format_reply, reply["of"]))
+            if isinstance(reply, dict)
+            else format_reply(reply)
+        )
 
     def _report(self, findings: Findings, type: ViolationType, at: int, **fields: Any) -> None:
-        """Add a violation, with the steps until its reply."""
-        nodes, answered = self._transcript.nodes, self._heard[at].answered or 0
+        """Report a violation at step `at`, with all steps sent before its reply."""
+        nodes, answered = self._transcript.nodes, self._exchanges[at].answered or 0
         rows = [
             Row(
-                begin_s=self._time(its.sent) / 1e9,
-                end_s=None if its.answered is None else self._time(its.answered) / 1e9,
+                begin_s=self._time(exchange.sent) / 1e9,
+                end_s=None if exchange.answered is None else self._time(exchange.answered) / 1e9,
                 who=f"connection {self._steps[other].line} to {nodes[self._steps[other].line]}",
-                what=self._said(other),
-                outcome=UNKNOWN if its.answered is None else self._reply(other),
+                what=self._describe_step(other),
+                outcome=UNKNOWN if exchange.answered is None else self._reply(other),
             )
-            for other, its in self._heard.items()
-            if its.sent <= answered
+            for other, exchange in self._exchanges.items()
+            if exchange.sent <= answered
         ]
         findings.report(
             type, [(self._pair, f"dialogue {self._pair.value[0]}")], more=rows,
             nodes=[nodes[self._steps[at].line]], time=self._time(answered),
-            command=self._said(at), reply=self._reply(at), **fields,
+            command=self._describe_step(at), reply=self._reply(at), **fields,
         )  # fmt: skip

@@ -1,8 +1,8 @@
-"""What a driver made of its callers' calls.
+"""Checks a driver (client library) by comparing its callers' calls with the recorded traffic.
 
-A driver may send a command again that it got no answer to, or hand out a wrong answer: then a call
-is done twice, or its caller believes what is not so, though the database did all that it was told.
-A call that fails is no violation: its caller knows that he does not know.
+A driver may retry a command that got no reply, or return the wrong reply. A call then takes effect
+twice, or its caller gets an incorrect result, although the database behaved correctly. A call that
+returns an error is not a violation, because its caller knows that the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -21,14 +21,20 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.redis.application.checking.checks import Analyzer
 from harness.redis.application.checking.formatting import connection, describe_reply
-from harness.redis.checkers.driver_effects import Effects, changed, is_answered, reply_to, words_of
+from harness.redis.checkers.driver_effects import (
+    Effects,
+    command_of,
+    is_answered,
+    reply_to,
+    reports_change,
+)
 from harness.violations import TYPES, ViolationType
 
 TWICE: Final = TYPES["call-applied-twice"]
 DENIED: Final = TYPES["call-effect-denied"]
 INVENTED: Final = TYPES["call-reply-invented"]
-SLOW_NS: Final = 500_000_000  # a call that takes so long counts as an interruption
-WORD, ERROR = 40, 80  # characters of a word of a command, and of an error
+SLOW_NS: Final = 500_000_000  # a call that takes this long counts as an interruption
+MAX_ARGUMENT_CHARS, MAX_ERROR_CHARS = 40, 80
 
 
 def calls_of(recorded: Recorded) -> list[DriverCall]:
@@ -36,76 +42,86 @@ def calls_of(recorded: Recorded) -> list[DriverCall]:
     return [call for event in recorded.events.of(DriverCalled) for call in event.what.calls]
 
 
-def _recorded_words(call: DriverCall) -> tuple[str, ...]:
-    """Return the words of a call as recorded commands have them."""
+def _recorded_command(call: DriverCall) -> tuple[str, ...]:
+    """Return a call's command as the recorder stores it: EVAL becomes EVALSHA."""
     first, *others = call.command
     if first == "EVAL":
         return ("EVALSHA", hashlib.sha1(others[0].encode()).hexdigest(), *others[1:])
     return first, *others
 
 
-def _told(call: DriverCall) -> str:
-    return " ".join(word if len(word) <= WORD else f"{word[:WORD]}…" for word in call.command)
+def _format_call(call: DriverCall) -> str:
+    return " ".join(
+        arg if len(arg) <= MAX_ARGUMENT_CHARS else f"{arg[:MAX_ARGUMENT_CHARS]}…"
+        for arg in call.command
+    )
 
 
 class OncePerCall:
-    """The claim that each call took effect once at most, and that its caller was told what a server
-    had answered."""
+    """Checks that each call took effect at most once, and returned a server's actual reply."""
 
     def __init__(self, analyzer: Analyzer, repeatable: Collection[str] = ()) -> None:
-        """`analyzer`: of what the database did. `repeatable`: first words, and scripts, of calls
-        that change nothing when they are done again."""
+        """Configure the check.
+
+        Args:
+            analyzer: The analysis of what the database did.
+            repeatable: The command names and scripts of idempotent calls.
+        """
         self._analyzer = analyzer
         self._repeatable = repeatable
 
     def check(self, recorded: Recorded, /) -> Verdict:
         sent: dict[tuple[str, ...], list[Pair]] = {}
         for p in recorded.pairs:
-            if p.type != "fail":  # refused, or sent on
-                sent.setdefault(words_of(p), []).append(p)
+            if p.type != "fail":  # skip rejected and redirected commands
+                sent.setdefault(command_of(p), []).append(p)
         effects = self._effects(recorded)
-        whole = all(event.what.whole for event in recorded.events.of(TrafficSeen))
+        complete = all(event.what.whole for event in recorded.events.of(TrafficSeen))
         findings = Findings(recorded)
         counts = Counter(calls=0, sent_again=0, failed=0, failed_but_done=0, perhaps_twice=0)
-        perhaps: DriverCall | None = None
+        suspect: DriverCall | None = None
         for call in calls_of(recorded):
-            its = sent.get(_recorded_words(call), [])
-            took = [effects[p.invoke.value[0]].took(p) for p in its]
+            attempts = sent.get(_recorded_command(call), [])
+            took = [effects[p.invoke.value[0]].took_effect(p) for p in attempts]
             known, unknown = took.count(True), took.count(None)
-            nothing = call.error is None and call.returned is not None and not changed(call.value)
+            reported_no_effect = (
+                call.error is None and call.returned is not None and not reports_change(call.value)
+            )
             counts["calls"] += 1
-            counts["sent_again"] += len(its) > 1
+            counts["sent_again"] += len(attempts) > 1
             counts["failed"] += call.error is not None
             counts["failed_but_done"] += call.error is not None and known > 0
             if known > 1:
-                _report(findings, TWICE, call, its)
-            elif nothing and known:
-                _report(findings, DENIED, call, its)
-            elif whole and _is_invented(call, its):
-                _report(findings, INVENTED, call, its)
-            elif known + unknown + nothing > 1 and not {*call.command[:2]} & {*self._repeatable}:
+                _report(findings, TWICE, call, attempts)
+            elif reported_no_effect and known:
+                _report(findings, DENIED, call, attempts)
+            elif complete and _is_invented(call, attempts):
+                _report(findings, INVENTED, call, attempts)
+            elif known + unknown + reported_no_effect > 1 and not {*call.command[:2]} & {
+                *self._repeatable
+            }:
                 counts["perhaps_twice"] += 1
-                perhaps = perhaps or call
-        return _verdict(findings, counts, perhaps, whole=whole)
+                suspect = suspect or call
+        return _verdict(findings, counts, suspect, complete=complete)
 
     def _effects(self, recorded: Recorded) -> dict[str, Effects]:
-        """Return what happened to each key."""
+        """Return the analysis of each key's commands."""
         found = self._analyzer.of(recorded).found
-        shaken: dict[str, int] = {}
-        for lost in found.lost:  # until that was seen
+        uncertain_until: dict[str, int] = {}
+        for lost in found.lost:  # uncertain until the loss was observed
             key = lost.write.pair.invoke.value[0]
-            shaken[key] = max(shaken.get(key, -1), lost.shown.pair.invoke.index)
+            uncertain_until[key] = max(uncertain_until.get(key, -1), lost.shown.pair.invoke.index)
         unclear = [done.pair.invoke.value[0] for done in found.wrong]
         unclear += [key.decode("latin-1") for keys in found.undecided for key in keys]
-        shaken |= dict.fromkeys(unclear, OPEN)
+        uncertain_until |= dict.fromkeys(unclear, OPEN)
         by_key: dict[str, list[Pair]] = {}
         for p in recorded.pairs:
             by_key.setdefault(p.invoke.value[0], []).append(p)
-        return {key: Effects(pairs, shaken.get(key, -1)) for key, pairs in by_key.items()}
+        return {key: Effects(pairs, uncertain_until.get(key, -1)) for key, pairs in by_key.items()}
 
 
 def _is_invented(call: DriverCall, sent: Iterable[Pair]) -> bool:
-    """Return whether the caller got an answer that no server has given to the call."""
+    """Return whether a call returned a result that no server sent in reply to it."""
     if call.error is not None or call.returned is None:
         return False
     answered = [p for p in sent if p.type == "ok"]
@@ -116,41 +132,45 @@ def _report(
     findings: Findings, type: ViolationType, call: DriverCall, sent: Sequence[Pair]
 ) -> None:
     findings.report(
-        type, [(p, f"{_told(call)}: {_answer(p)}") for p in sent], time=call.called, call=call,
-        command=_told(call), attempts=[_attempt(p) for p in sent],
-    )  # fmt: skip
+        type,
+        [(p, f"{_format_call(call)}: {_describe_outcome(p)}") for p in sent],
+        time=call.called,
+        call=call,
+        command=_format_call(call),
+        attempts=[_attempt(p) for p in sent],
+    )
 
 
 def _attempt(sent: Pair) -> str:
-    return f"at {seconds(sent.invoke.time)} on {connection(sent)} ({_answer(sent)})"
+    return f"at {seconds(sent.invoke.time)} on {connection(sent)} ({_describe_outcome(sent)})"
 
 
-def _answer(sent: Pair) -> str:
+def _describe_outcome(sent: Pair) -> str:
     return f"reply: {describe_reply(sent)}" if is_answered(sent) else "no reply"
 
 
 def _verdict(
-    findings: Findings, counts: Counter[str], perhaps: DriverCall | None, *, whole: bool
+    findings: Findings, counts: Counter[str], suspect: DriverCall | None, *, complete: bool
 ) -> Verdict:
-    """Return the verdict. `perhaps`: a call that may have been done twice, if there is one."""
+    """Return the verdict. `suspect` is a call that may have taken effect twice, if any."""
     evidence: dict[str, Any] = dict(counts)
     if findings:
         return findings.verdict(evidence, f"in {counted(counts['calls'], 'driver call')}, ")
-    if not counts["calls"] or not whole:
+    if not counts["calls"] or not complete:
         why = (
             "no call to the driver (the client library) was recorded, so there was nothing to check"
-            if whole
+            if complete
             else (
                 "some of the driver's traffic was not recorded, so it is unknown whether a call "
                 "took effect twice"
             )
         )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-    if perhaps is not None:
+    if suspect is not None:
         why = (
             f"{counted(counts['perhaps_twice'], 'driver call')} may have taken effect twice, or "
             "may have taken effect while reporting no effect, but the history does not prove it; "
-            f"an example is {_told(perhaps)} at {seconds(perhaps.called)}"
+            f"an example is {_format_call(suspect)} at {seconds(suspect.called)}"
         )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
     why = f"none of {counted(counts['calls'], 'driver call')} took effect twice"
@@ -165,8 +185,10 @@ def _verdict(
 
 
 class Outage(NamedTuple):
-    """A time in which a caller's calls failed or took long. `until`: the first answer after it,
-    None if there was none. In ns."""
+    """An interval in which a caller's calls failed or were slow, in ns.
+
+    `until` is the time of the next successful reply, or None if there was none.
+    """
 
     caller: int
     since: int
@@ -174,8 +196,10 @@ class Outage(NamedTuple):
 
 
 def outages(calls: Sequence[DriverCall]) -> Iterator[Outage]:
-    """Yield the outages of each caller, as they ended. Before the first answer to anybody, the
-    driver was still being started."""
+    """Yield the outages of each caller, in the order in which they ended.
+
+    Calls before the first successful reply are ignored, because the driver was still starting.
+    """
     started = min((c.returned for c in calls if c.returned and c.error is None), default=0)
     since: dict[int, int] = {}
     for call in calls:
@@ -190,31 +214,32 @@ def outages(calls: Sequence[DriverCall]) -> Iterator[Outage]:
         yield Outage(caller, began, None)
 
 
-class CallersBack:
-    """Measures for how long callers got no answer, and which of them never got one again."""
+class CallerOutages:
+    """Measures how long callers went without a reply, and which of them never recovered."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
         calls = calls_of(recorded)
         found = list(outages(calls))
-        back = [(each.until - each.since, each) for each in found if each.until is not None]
+        recovered = [(each.until - each.since, each) for each in found if each.until is not None]
         never = sorted(each.caller for each in found if each.until is None)
         errors = Counter(call.error for call in calls if call.error is not None)
         callers = len({call.caller for call in calls})
-        longest_ns, longest = max(back, default=(0, None))
+        longest_ns, longest = max(recovered, default=(0, None))
         parts = []
         if longest is not None:
             parts.append(
-                f"{len({each.caller for _, each in back})} of {counted(callers, 'caller')} had "
-                f"calls that failed or took {SLOW_NS / 1e9:g} s or longer; the longest "
+                f"{len({each.caller for _, each in recovered})} of {counted(callers, 'caller')} "
+                f"had calls that failed or took {SLOW_NS / 1e9:g} s or longer; the longest "
                 f"interruption lasted {seconds(longest_ns)} (caller {longest.caller}, starting at "
                 f"{seconds(longest.since)})"
             )
         if never:
             parts.append(f"{counted(len(never), 'caller')} never got a successful reply again")
         if errors:
-            ((most, _),) = errors.most_common(1)
+            ((commonest, _),) = errors.most_common(1)
             parts.append(
-                f"{counted(errors.total(), 'call')} failed, most often with {most[:ERROR]}"
+                f"{counted(errors.total(), 'call')} failed, most often with "
+                f"{commonest[:MAX_ERROR_CHARS]}"
             )
         why = "; ".join(parts) or (
             f"none of the driver's {counted(callers, 'caller')} had a call that failed or took "

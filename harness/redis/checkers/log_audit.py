@@ -1,4 +1,4 @@
-"""Audit of a history against the log of the database as ground truth."""
+"""Audits a history against the database's transaction log, which serves as ground truth."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from harness.models.transactions import in_group
 from harness.redis.checkers.commit_time import EARLY, SlowSyncs
 from harness.violations import TYPES, ViolationType
 
-ID_WORDS = 3  # first words of an effect, which identify it: command, key, value
+EFFECT_ID_LENGTH = 3  # leading arguments that identify an effect: command, key, value
 
 MAX_EXAMPLES: Final = 20
 UNLOGGED: Final = TYPES["write-not-logged"]
@@ -35,22 +35,26 @@ DIFFER: Final = TYPES["state-differs-from-log"]
 
 @runtime_checkable
 class Atomic(Protocol):
-    """A workload whose operations leave effects that are not distinct, beside one that is."""
+    """A workload whose operations have non-unique effects in addition to a unique one."""
 
     def beside(self, op: Op) -> list[Effect]:
-        """Return the effects that must be in the entry that has the first of `effects`."""
+        """Return the effects that must be in the same log entry as the first of `effects`."""
         ...
 
 
 class LogAudit:
-    """Every acknowledged write is in the log once, no failed one is, one of unknown outcome is at
-    most once; the effects of one operation are in one entry; every value that was read had been
-    committed; while disks are slow, no write is answered or read before one sync has passed; every
-    node and every snapshot has the digest of a replay of the log; entries that were read from
-    several copies of the log are equal; a shard that takes slots over has their keys as the other
-    one had them.
+    """Checks that the history and all copies of the data agree with the transaction log.
 
-    Needs the events `LogRead` and `Digests`, at the end.
+    - An acknowledged write is logged exactly once, a failed write never, and an indeterminate write
+      at most once.
+    - All effects of one operation are in one log entry.
+    - Every value that was read was committed.
+    - While fsync is slow, no write is acknowledged or read before one fsync has passed.
+    - Every node and snapshot has the same digest as a replay of the log.
+    - The replicas of the log have equal entries.
+    - A shard that imports slots has the same keys as their previous owner had.
+
+    The history must end with the events `LogRead` and `Digests`.
     """
 
     def __init__(self, workload: Traced) -> None:
@@ -72,19 +76,21 @@ class LogAudit:
         if failed:
             return Verdict(valid=UNKNOWN, why=f"the transaction log could not be read: {failed[0]}")
         entries = [
-            [tuple(str(word) for word in effect[:ID_WORDS]) for effect in effects]
+            [tuple(str(arg) for arg in effect[:EFFECT_ID_LENGTH]) for effect in effects]
             for _, effects in log
         ]
         logged = Counter(effect for effects in entries for effect in effects)
         findings = Findings(recorded)
         ledger = Ledger.by_effects(recorded.pairs, self._workload)
-        examples = self._wrong(findings, recorded, ledger, logged)
-        examples += self._split(findings, ledger, entries)
-        self._early(findings, recorded, ledger)
+        examples = self._check_outcomes(findings, recorded, ledger, logged)
+        examples += self._check_atomicity(findings, ledger, entries)
+        self._check_commit_times(findings, recorded, ledger)
         problems = findings.summary()
         wrong = findings.counts.total()
         damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
-        differing = [what for digests in shards for what in self._differing(digests, damaged)]
+        differing = [
+            what for digests in shards for what in self._digest_mismatches(digests, damaged)
+        ]
         for each in differing:
             findings.report(DIFFER, difference=each)
         evidence: dict[str, Any] = {
@@ -94,7 +100,9 @@ class LogAudit:
             "examples": examples[:MAX_EXAMPLES],
             "digests": msgspec.to_builtins(shards),
         }
-        if different := [f"{k.holder}, {_differs(k)}" for shard in shards for k in shard.keys]:
+        if different := [
+            f"{k.holder}, {_describe_difference(k)}" for shard in shards for k in shard.keys
+        ]:
             evidence["different_keys"] = different
         if findings:
             why = "; ".join([*problems, *differing])
@@ -113,7 +121,7 @@ class LogAudit:
             f"the outcomes that clients saw for {counted(checked, 'write')} agree with the "
             f"{counted(evidence['entries'], 'entry', 'entries')} of the transaction log"
         )
-        if not checked:  # the workload does not say what its writes leave there
+        if not checked:  # the workload declares no effects
             agree = f"the transaction log has {counted(evidence['entries'], 'entry', 'entries')}"
         holders = counted(sum(len(digests.nodes) for digests in shards), "node")
         if snapshots := sum(len(digests.snapshots) for digests in shards):
@@ -121,10 +129,10 @@ class LogAudit:
         why = f"{agree}; replaying the log reproduces the data of {holders}"
         return Verdict(valid=True, why=why, evidence=evidence)
 
-    def _wrong(
+    def _check_outcomes(
         self, findings: Findings, recorded: Recorded, ledger: Ledger, logged: Counter[Effect]
     ) -> list[dict[str, Any]]:
-        """Add the operations that disagree with the log; return them as `examples`."""
+        """Report the operations that disagree with the log, and return them as `examples`."""
         committed = set(logged)
         examples = []
         effects = {write.op.index: write.effects for write in ledger.writes}
@@ -149,9 +157,11 @@ class LogAudit:
                         examples.append(_example(UNCOMMITTED, op, effect))
         return examples
 
-    def _early(self, findings: Findings, recorded: Recorded, ledger: Ledger) -> None:
-        """Add the operations that were answered before a write that they made or showed could be on
-        any disk. That needs no failure which loses it."""
+    def _check_commit_times(self, findings: Findings, recorded: Recorded, ledger: Ledger) -> None:
+        """Report replies that were sent before a write that they reflect could be durable.
+
+        This detects the bug without a failure that loses the write.
+        """
         syncs = SlowSyncs(recorded)
         if not syncs.faults:
             return
@@ -172,16 +182,16 @@ class LogAudit:
                     )  # fmt: skip
                     break
 
-    def _split(
+    def _check_atomicity(
         self, findings: Findings, ledger: Ledger, entries: Sequence[Sequence[Effect]]
     ) -> list[dict[str, Any]]:
-        """Add the operations whose effects are not all in one entry; return them as `examples`."""
+        """Report the operations whose effects span log entries, and return them as `examples`."""
         examples = []
-        place = {effect: n for n, effects in enumerate(entries) for effect in effects}
+        entry_of = {effect: n for n, effects in enumerate(entries) for effect in effects}
         members = [set(effects) for effects in entries]
         atomic = self._workload if isinstance(self._workload, Atomic) else None
         for p, op, effects in ledger.writes:
-            found = {place[effect] for effect in effects if effect in place}
+            found = {entry_of[effect] for effect in effects if effect in entry_of}
             if atomic is not None:
                 effects = [*effects, *atomic.beside(op)]
             if len(effects) < 2 or p.type == "fail":
@@ -192,8 +202,8 @@ class LogAudit:
         return examples
 
     @staticmethod
-    def _differing(digests: Digests, damaged: Container[str]) -> list[str]:
-        """`damaged`: the names of snapshots that a fault has damaged."""
+    def _digest_mismatches(digests: Digests, damaged: Container[str]) -> list[str]:
+        """Describe the copies that differ from the log. `damaged` snapshots are expected to."""
         wrong = {
             node: f"has digest {digest[:8]}, but a replay of the log has {digests.replay[:8]}"
             for node, digest in digests.nodes.items()
@@ -209,7 +219,9 @@ class LogAudit:
             for node, why in digests.hidden.items()
             if node in wrong
         }
-        problems = [f"{holder} {_unlike(holder, digests) or why}" for holder, why in wrong.items()]
+        problems = [
+            f"{holder} {_key_mismatch(holder, digests) or why}" for holder, why in wrong.items()
+        ]
         if digests.differing:
             problems.append(
                 f"the replicas of the transaction log differ: {'; '.join(digests.differing)}"
@@ -219,48 +231,49 @@ class LogAudit:
 
 
 def _is_keyed(value: Any) -> bool:
-    """Return whether a value has its key before it."""
+    """Return whether an operation's value has the form [key, value]."""
     return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)
 
 
 def _example(type: ViolationType, op: Op, effect: Sequence[str]) -> dict[str, Any]:
-    """Return an item of the evidence's `examples`, which programs read since release 0.1."""
+    """Return an item of the evidence's `examples`, a stable format since release 0.1."""
     return {"what": type.kind, "index": op.index, "effect": list(effect)}
 
 
 def _report(
     findings: Findings, type: ViolationType, pair: Pair, write: Pair | None = None, **fields: Any
 ) -> None:
-    """`write`: the operation whose effect the reply of `pair` shows."""
+    """Report a violation. `write` is the operation whose effect the reply of `pair` reflects."""
     pairs = [pair] if write is None or write is pair else [write, pair]
     findings.report(
         type,
-        [(each, _did(each)) for each in pairs],
+        [(each, _describe(each)) for each in pairs],
         key=pair.invoke.value[0] if _is_keyed(pair.invoke.value) else None,
         first=write,
         wrong=pair,
         noun=noun_of_key([pair.invoke.f]),
-        did=_did(pair),
+        did=_describe(pair),
         **fields,
     )
 
 
-def _did(pair: Pair) -> str:
-    """Return what an operation did: `wrote 3`."""
+def _describe(pair: Pair) -> str:
+    """Describe an operation: `wrote 3`."""
     value = freeze(in_group(*pair.value) if _is_keyed(pair.value) else pair.value)
     return action_text(Entry(pair.invoke.f, value, pair.type == "ok", pair.invoke.index, OPEN))
 
 
-def _unlike(holder: str, digests: Digests) -> str | None:
-    """Return which key a node or a snapshot has otherwise than the log, None if that is not
-    known."""
-    told = next((key for key in digests.keys if key.holder == holder), None)
-    if told is None:
+def _key_mismatch(holder: str, digests: Digests) -> str | None:
+    """Describe a key in which a node or snapshot differs from the log; None if none is known."""
+    example = next((key for key in digests.keys if key.holder == holder), None)
+    if example is None:
         return None
     number = digests.unlike[holder]
     among = "1 key," if number == 1 else f"{number} keys, such as"
-    return f"differs from a replay of the transaction log in {among} {_differs(told)}"
+    return (
+        f"differs from a replay of the transaction log in {among} {_describe_difference(example)}"
+    )
 
 
-def _differs(key: DifferentKey) -> str:
+def _describe_difference(key: DifferentKey) -> str:
     return f"{key.key}: it has {key.held}, but the log has {key.logged}"

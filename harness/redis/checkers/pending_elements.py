@@ -1,5 +1,8 @@
-"""Elements that a server keeps for whoever took them: in the list that BLMOVE moved them to, or
-among the pending entries of a consumer."""
+"""Checks that a server retains the elements that consumers popped but did not acknowledge.
+
+Such an element is *held*: in the processing list that BLMOVE moved it to, or among the pending
+entries of a stream consumer.
+"""
 
 from __future__ import annotations
 
@@ -15,68 +18,70 @@ from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
-from harness.redis.checkers.blocking_order import over_by, too_many
+from harness.redis.checkers.blocking_order import exceeds_pops, pop_end_indices
 from harness.violations import TYPES, ViolationType
 
 MISSING = TYPES["held-element-lost"]
 GONE = TYPES["untaken-element-lost"]
 TWICE = TYPES["held-element-duplicated"]
 ELSEWHERE = TYPES["held-by-wrong-consumer"]
-NOBODY = TYPES["held-element-never-taken"]
+NEVER_TAKEN = TYPES["held-element-never-taken"]
 ORDER = TYPES["held-elements-reordered"]
 REFUSED = TYPES["ack-refused"]
 
 
-class KeptElements:
-    """Judges what is `kept` at the end, [[holder, elements], ...] for each key, by the `pop`s of
-    elements and their acknowledgements (`ack`, completed with [element, whether it was pending]).
+class HeldElements:
+    """Checks the elements held at the end of a run against the pops and acknowledgements.
 
-    A pop of unknown outcome may have taken one element, which is kept if its way is to keep them,
-    and which was there before the pop was `over`. What was claimed by other consumers is not
-    judged here.
+    The operation `kept` returns [[holder, elements], ...] for a key, and `ack` completes with
+    [element, whether it was pending].
+
+    An indeterminate pop may have taken one element that was pushed before the pop ended. The
+    element is then held if that kind of pop holds elements. Elements that another consumer claimed
+    are not checked here.
     """
 
     def __init__(self, holder: Callable[[str], str | None]) -> None:
-        """`holder`: returns who has an element after it was popped in a certain way, or None."""
+        """`holder` maps a kind of pop to the holder of its element, or to None."""
         self._holder = holder
 
     def check(self, recorded: Recorded, /) -> Verdict:
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
             by_key.setdefault(p.invoke.value[0], []).append(p)
-        findings, over = Findings(recorded), over_by(recorded)
-        found = Counter[str]()
-        asked = False
+        findings, pop_ends = Findings(recorded), pop_end_indices(recorded)
+        counts = Counter[str]()
+        was_read = False
         for key, pairs in by_key.items():
             reads = [p for p in pairs if p.invoke.f == "kept"]
-            asked = asked or bool(reads)
+            was_read = was_read or bool(reads)
             answered = [p for p in reads if p.type == "ok"]
             if answered:
-                queue = _Queue(key, pairs, answered[-1], self._holder, findings, over)
+                queue = _Queue(key, pairs, answered[-1], self._holder, findings, pop_ends)
                 queue.check()
-                found["kept"] += len(queue.kept)
-                found["acknowledged"] += len(queue.acknowledged)
+                counts["kept"] += len(queue.kept)
+                counts["acknowledged"] += len(queue.acknowledged)
             else:
-                found["unread"] += any(
+                counts["unread"] += any(
                     p.invoke.f == "pop" and p.type == "ok" and p.value[1] is not None
                     and holder is not None
                     for p in pairs for holder in [self._holder(p.invoke.how or "")]
                 )  # fmt: skip
-        evidence = dict(found)
+        evidence = dict(counts)
         if findings:
             return findings.verdict(evidence)
-        if found["unread"] and asked:
+        if counts["unread"] and was_read:
             why = (
                 "no final read succeeded for the processing lists or pending entries of "
-                f"{counted(found['unread'], 'queue')}, so it is unknown whether delivered elements "
-                "were retained"
+                f"{counted(counts['unread'], 'queue')}, so it is unknown whether delivered "
+                "elements were retained"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        if not found["kept"]:
+        if not counts["kept"]:
             why = (
                 "no element remained in a processing list or pending for a consumer at the end of "
                 "the run, so there was nothing to check"
-                if asked
+                if was_read
                 else (
                     "the run did not read the consumers' processing lists or pending entries, so "
                     "they were not checked"
@@ -84,38 +89,45 @@ class KeptElements:
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"every element that a consumer received but did not acknowledge ({found['kept']:,} in "
-            "total) is still in its processing list or pending entries, exactly once and in "
+            f"every element that a consumer received but did not acknowledge ({counts['kept']:,} "
+            "in total) is still in its processing list or pending entries, exactly once and in "
             "delivery order"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-def settled(recorded: Recorded, holder: Callable[[str], str | None]) -> list[Pair]:
-    """Return the operations on the queues themselves, in which what is kept at the end tells the
-    outcome of pops that nobody heard of: otherwise one of these explains what is kept, and again
-    something else that took an element."""
+def resolve_indeterminate_pops(
+    recorded: Recorded, holder: Callable[[str], str | None]
+) -> list[Pair]:
+    """Return the queue operations, with indeterminate pops resolved from the held elements.
+
+    Without this, one indeterminate pop could explain both a held element and another element that
+    disappeared.
+    """
     by_key: dict[Hashable, list[Pair]] = {}
     for p in recorded.primary_pairs:
         by_key.setdefault(p.invoke.value[0], []).append(p)
-    found = [p for pairs in by_key.values() for p in _settled(pairs, holder)]
+    found = [p for pairs in by_key.values() for p in _resolve_queue(pairs, holder)]
     return sorted(found, key=lambda p: p.invoke.index)
 
 
-def _settled(pairs: list[Pair], holder: Callable[[str], str | None]) -> list[Pair]:
-    """Elements are kept in the order in which they were taken. If any pops of a holder can have
-    taken them, those that were called first can, one each; the others took nothing."""
+def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> list[Pair]:
+    """Resolve the indeterminate pops of one queue.
+
+    Elements are held in the order in which they were popped. If any of a holder's pops can have
+    taken them, the earliest invoked pops can, one each. The remaining pops took nothing.
+    """
     of_queue = [p for p in pairs if p.invoke.f in ("push", "pop", "read")]
     read = next((p for p in reversed(pairs) if p.invoke.f == "kept" and p.type == "ok"), None)
     if read is None or read.done is None:
         return of_queue
     ends = (p.done.index for p in of_queue if p.done is not None and p.type == "ok")
     if max([*ends, *(p.invoke.index for p in of_queue)], default=0) > read.invoke.index:
-        return of_queue  # it does not tell what these left
+        return of_queue  # the read may not reflect these operations
     taken = {p.value[1] for p in of_queue if p.invoke.f == "pop" and p.type == "ok"}
     handled = {p.invoke.value[1] for p in pairs if p.invoke.f == "ack"} | _claimed(pairs)
     if not handled <= taken:
-        return of_queue  # a pop that nobody heard of took what was acknowledged or claimed
+        return of_queue  # an indeterminate pop took an acknowledged or claimed element
     kept = {who: [v for v in elements if v not in taken] for who, elements in read.value[1]}
     found, end = [], read.done.index
     for p in of_queue:
@@ -123,25 +135,28 @@ def _settled(pairs: list[Pair], holder: Callable[[str], str | None]) -> list[Pai
         if who is None:
             found.append(p)
         elif kept.get(who):
-            end += 1  # at the latest; no other operation on this queue has that position
+            end += 1  # an upper bound, at an index that this queue does not use
             value = [p.invoke.value[0], kept[who].pop(0)]
             found.append(Pair(p.invoke, replace(p.invoke, type="ok", value=value, index=end)))
     return found
 
 
 def _claimed(pairs: Iterable[Pair]) -> set[Any]:
-    """Return the elements that somebody may have claimed."""
+    """Return the elements that a consumer may have claimed."""
     return {p.invoke.value[1][0] for p in pairs if p.invoke.f == "claim" and p.type != "fail"}
 
 
-def _named(holder: str) -> str:
-    """Return who has elements, as the subject of a clause."""
+def _format_holder(holder: str) -> str:
+    """Format a holder as the subject of a clause."""
     return holder if " " in holder else f"consumer {holder}"
 
 
 class _Queue:
-    """The operations of one key. `read`: the last one of what is kept. `over`: by which position
-    pops of unknown outcome were over, as far as it is known."""
+    """The operations of one queue.
+
+    `read` is its last successful `kept`. `pop_ends` has the history index by which each
+    indeterminate pop had ended, where that is known.
+    """
 
     def __init__(
         self,
@@ -150,22 +165,24 @@ class _Queue:
         read: Pair,
         holder: Callable[[str], str | None],
         findings: Findings,
-        over: Mapping[int, int],
+        pop_ends: Mapping[int, int],
     ) -> None:
         self._key, self._read, self._findings = key, read, findings
         self.kept = [(element, who) for who, elements in read.value[1] for element in elements]
         self._pushes = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "push"}
         self._taken: dict[Any, list[tuple[Pair, str | None]]] = {}
-        # When pops of unknown outcome were over, by who has the element then.
+        # The end indices of the indeterminate pops, by the holder of their elements.
         self._open: dict[str | None, list[int]] = {}
-        self._left: set[Any] | None = None  # what was last read of the queue,
-        self._left_from = 0  # and the position from which
+        self._left: set[Any] | None = None  # the result of the last read of the queue
+        self._left_from = 0  # the invocation index of that read
         acks: dict[Any, Pair] = {}
         for p in pairs:
             if p.invoke.f == "pop" and p.type != "fail":
                 who = holder(p.invoke.how or "")
                 if p.type == "info":
-                    until = OPEN if p.done and p.done.redirected else over.get(p.invoke.index, OPEN)
+                    until = (
+                        OPEN if p.done and p.done.redirected else pop_ends.get(p.invoke.index, OPEN)
+                    )
                     self._open.setdefault(who, []).append(until)
                 elif p.value[1] is not None:
                     self._taken.setdefault(p.value[1], []).append((p, who))
@@ -174,7 +191,7 @@ class _Queue:
             elif p.invoke.f == "read" and p.type == "ok":
                 self._left, self._left_from = set(p.value[1]), p.invoke.index
         self.acknowledged = {v: p for v, p in acks.items() if p.type == "ok"}
-        self._perhaps = acks.keys() - self.acknowledged.keys()
+        self._maybe_acked = acks.keys() - self.acknowledged.keys()
         self._claimed = _claimed(pairs)
 
     def check(self) -> None:
@@ -182,61 +199,67 @@ class _Queue:
             if times > 1:
                 self._report(TWICE, value=element, times=times)
         self._check_taken()
-        self._check_others()
+        self._check_untaken()
         self._check_order()
         for element, p in self.acknowledged.items():
             if not p.value[1][1]:
                 self._report(REFUSED, (p, f"acknowledge {element}"), value=element, wrong=p)
 
     def _check_taken(self) -> None:
-        """Report elements that somebody got, and that are not where they belong then."""
+        """Report popped elements that are missing, or held by the wrong consumer."""
         holders = dict(self.kept)
         for element, pops in self._taken.items():
             if len(pops) > 1 or element in self._claimed:
-                continue  # other claims tell of that
+                continue  # other checks cover these
             ((pop, who),) = pops
             rows = [(pop, f"pop {element}")]
             ack = self.acknowledged.get(element)
             has = holders.get(element)
             if has is None:
-                if who is not None and ack is None and element not in self._perhaps:
-                    self._report(MISSING, *rows, value=element, first=pop, holder=_named(who))
+                if who is not None and ack is None and element not in self._maybe_acked:
+                    self._report(
+                        MISSING, *rows, value=element, first=pop, holder=_format_holder(who)
+                    )
             elif ack is not None:
                 rows.append((ack, f"acknowledge {element}"))
                 self._report(ELSEWHERE, *rows, value=element, first=ack)
             elif has != who:
-                self._report(ELSEWHERE, *rows, value=element, first=pop, holder=_named(has))
+                self._report(ELSEWHERE, *rows, value=element, first=pop, holder=_format_holder(has))
 
-    def _check_others(self) -> None:
-        """Report elements that nobody got, if pops of unknown outcome can't have taken as many."""
+    def _check_untaken(self) -> None:
+        """Report held or vanished elements that outnumber the indeterminate pops."""
         by_holder: dict[str, list[Any]] = {}
         for element, who in self.kept:
             if element not in self._taken and element not in self._claimed:
                 by_holder.setdefault(who, []).append(element)
         for who, elements in by_holder.items():
             opened = self._open.get(who, [])
-            if too_many([self._called(v) for v in elements], opened):
+            if exceeds_pops([self._pushed_from(v) for v in elements], opened):
                 self._report(
-                    NOBODY, value=elements[0], holder=who, held=len(elements), open_pops=len(opened)
+                    NEVER_TAKEN,
+                    value=elements[0],
+                    holder=who,
+                    held=len(elements),
+                    open_pops=len(opened),
                 )
         kept = {element for element, _ in self.kept}
         if self._left is not None:
             gone = [v for v, p in self._pushes.items()
                     if p.type == "ok" and p.done is not None and p.done.index < self._left_from
                     and v not in self._left and v not in kept and v not in self._taken
-                    and v not in self.acknowledged and v not in self._perhaps]  # fmt: skip
-            if too_many([self._called(v) for v in gone], self._open.get(None, [])):
+                    and v not in self.acknowledged and v not in self._maybe_acked]  # fmt: skip
+            if exceeds_pops([self._pushed_from(v) for v in gone], self._open.get(None, [])):
                 push = self._pushes[gone[0]]
                 self._report(GONE, (push, f"push {gone[0]}"), value=gone[0], first=push)
 
-    def _called(self, element: Any) -> int:
-        """Return the position from which an element may have been there."""
+    def _pushed_from(self, element: Any) -> int:
+        """Return the earliest history index at which an element may have been queued."""
         push = self._pushes.get(element)
         return 0 if push is None else push.invoke.index
 
     def _check_order(self) -> None:
-        """Report elements that were taken after one that is further to the back."""
-        last: dict[str, tuple[Any, Pair]] = {}  # by holder: the one whose pop was called last
+        """Report held elements that are in a different order than their pops."""
+        last: dict[str, tuple[Any, Pair]] = {}  # by holder: the element with the latest pop
         for element, who in self.kept:
             pops = self._taken.get(element, [])
             if len(pops) != 1:

@@ -1,9 +1,9 @@
-"""What subscribers of channels heard, compared with what was published.
+"""Checks the messages that Pub/Sub subscribers received against those that were published.
 
-A node sends a message to all of its subscribers at one moment, so there must be such a moment for
-each message: after it was published, within the subscriptions that heard it, and outside of those
-that did not. That needs no bound on how late a replica may be. Messages that were published with
-an element of a list have its order, and so have their moments.
+A node delivers a message to all its subscribers at one instant. So each message must have such an
+instant: after it was published, inside the subscriptions that received it, and outside those that
+did not. This needs no bound on replica lag. Messages that were published together with a list
+element must be delivered in the order of that list.
 """
 
 from __future__ import annotations
@@ -30,23 +30,29 @@ KEPT: Final = TYPES["subscription-outlived-slot"]
 MISSED: Final = TYPES["message-missed"]
 AGAIN: Final = TYPES["message-redelivered"]
 
-CHANNELS: Final = "ab"  # of each key; a message is for one of them
-EVERY: Final = "*"  # of its channels, as a pattern
+CHANNELS: Final = "ab"  # each key has these channels; a message goes to one
+ALL_CHANNELS: Final = "*"  # the pattern for all channels of a key
 PUBLISHES: Final = {"SUBSCRIBE": "PUBLISH", "PSUBSCRIBE": "PUBLISH", "SSUBSCRIBE": "SPUBLISH"}
 WITH_ELEMENT: Final = ("publish-exec", "publish-script")
-IN_VAIN: Final = "publish-in-vain"
+ABORTED_PUBLISH: Final = "publish-in-vain"
 
 
 def channel_of(number: int) -> str:
-    """Return which of the channels of its key a message is for."""
+    """Return the channel of its key that a message is published to."""
     return CHANNELS[number % len(CHANNELS)]
 
 
-class Heard(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What a client heard by one subscription, as the numbers of messages. `since`: how long before
-    the end of the operation it was confirmed; `until`: how long after its beginning its end was
-    asked for, None unless the node confirmed that; both in µs. `late`: what came after its end had
-    been confirmed. `kept`: the node had it still when it sent a new subscriber elsewhere."""
+class SubscriptionResult(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """The result of one subscription. Messages are identified by their numbers.
+
+    Attributes:
+        since: How long before the operation's end the subscription was confirmed, in µs.
+        until: How long after the operation's start the client unsubscribed, in µs; None unless the
+            node confirmed it.
+        heard: The received messages, in order.
+        late: The messages received after the unsubscription was confirmed.
+        kept: The node retained the subscription although it redirected a new subscriber.
+    """
 
     since: int
     until: int | None = None
@@ -65,31 +71,39 @@ class _Message(NamedTuple):
 
     @property
     def node(self) -> str | None:
-        """Where it was published, if that is known."""
+        """The node at which the message was published, if known."""
         return None if self.pair.done is None else self.pair.done.node
 
     @property
-    def told(self) -> tuple[Pair, str]:
+    def row(self) -> tuple[Pair, str]:
         return self.pair, f"published {self.number}"
 
 
 class _Subscription(NamedTuple):
-    """`name`: the command, and the channel or `*`. `since`, `until`: it stood between these times,
-    and `until` is `since` where that is not known."""
+    """A subscription of one client at one node.
+
+    Attributes:
+        pair: The `listen` operation.
+        name: The command, and the channel or `*`.
+        node: The node.
+        since: The time from which the subscription was certainly active.
+        until: The time until which it was certainly active; `since` if not known.
+        what: The received messages.
+    """
 
     pair: Pair
     name: str
     node: str
     since: int
     until: int
-    what: Heard
+    what: SubscriptionResult
 
-    def fits(self, message: _Message) -> bool:
-        """Return whether it is to hear a message."""
+    def matches(self, message: _Message) -> bool:
+        """Return whether a message matches this subscription."""
         command, _, channel = self.name.partition(" ")
         return (
             message.key == self.pair.invoke.value[0]
-            and channel in (EVERY, channel_of(message.number))
+            and channel in (ALL_CHANNELS, channel_of(message.number))
             and PUBLISHES[command] in (message.pair.invoke.how or "").split()
         )
 
@@ -103,25 +117,29 @@ class _Subscription(NamedTuple):
         return f"{process_of(self.pair)}, subscribed with {self.name} at {self.node}"
 
     @property
-    def told(self) -> tuple[Pair, str]:
+    def row(self) -> tuple[Pair, str]:
         return self.pair, f"received {counted(len(self.what.heard), 'message')} through {self.name}"
 
     def report(
         self, findings: Findings, type: ViolationType, *messages: _Message, **fields: Any
     ) -> None:
-        """Add a violation of this subscription, about the first of the messages, if any."""
+        """Report a violation of this subscription that concerns the first of `messages`, if any."""
         if messages:
             fields |= {"value": messages[0].number, "first": messages[0].pair}
-        rows = [*(each.told for each in messages), self.told]
+        rows = [*(each.row for each in messages), self.row]
         findings.report(type, rows, wrong=self.pair, subscriber=self.who, **fields)
 
 
-class Messages:
-    """The claim that subscribers hear only what was published, once, in the order of its publisher,
-    and while they are subscribed; and that nobody hears of a transaction that did not happen.
+class MessageDelivery:
+    """Checks the delivery guarantees of Pub/Sub.
 
-    `logged`: the target delivers messages from a log of their shard, so that nobody misses one, all
-    hear them in the order of the log, and what is heard stays. Elsewhere that is measured."""
+    A subscriber must receive only published messages, at most once, in their publisher's order, and
+    only while it is subscribed. No message of an aborted transaction may be delivered.
+
+    With `logged`, the target delivers messages from its shard's log. Subscribers must then miss no
+    message, receive all in log order, and receive only messages that are durable. Without it, these
+    three properties are only measured.
+    """
 
     def __init__(self, *, logged: bool) -> None:
         self._logged = logged
@@ -130,66 +148,66 @@ class Messages:
         messages = {each.number: each for each in _published(recorded)}
         subscriptions = list(_subscriptions(recorded))
         findings = Findings(recorded)
-        more = findings if self._logged else Findings(recorded)
-        homes = _Homes(recorded)
+        log_findings = findings if self._logged else Findings(recorded)
+        shards = _ShardMap(recorded)
         for each in subscriptions:
-            self._check_one(findings, each, messages, homes)
+            self._check_subscription(findings, each, messages, shards)
             if each.what.kept:
-                each.report(more, KEPT)
-        order = _in_lists(recorded)
+                each.report(log_findings, KEPT)
+        order = _list_positions(recorded)
         read = recorded.final_values or {}
         of_lists = [each for each in subscriptions if each.pair.invoke.value[0] in read]
-        _check_lists(more, of_lists, messages, order, homes)
-        _Moments(more, subscriptions, homes).check(messages, order)
-        heard = sum(len(each.what.heard) for each in subscriptions)
-        evidence: dict[str, Any] = {"subscriptions": len(subscriptions), "heard": heard}
+        _check_lists(log_findings, of_lists, messages, order, shards)
+        _DeliveryTimes(log_findings, subscriptions, shards).check(messages, order)
+        received = sum(len(each.what.heard) for each in subscriptions)
+        evidence: dict[str, Any] = {"subscriptions": len(subscriptions), "heard": received}
         if not self._logged:
-            evidence["measured"] = dict(more.counts)
+            evidence["measured"] = dict(log_findings.counts)
         if findings:
             return findings.verdict(evidence)
         why = (
-            f"{counted(len(subscriptions), 'subscription')} received {counted(heard, 'message')} "
-            "with no violation of the Pub/Sub delivery guarantees"
+            f"{counted(len(subscriptions), 'subscription')} received "
+            f"{counted(received, 'message')} with no violation of the Pub/Sub delivery guarantees"
         )
-        if not heard:
+        if not received:
             return Verdict(
                 valid=UNKNOWN,
                 why="no subscriber received a message, so there was nothing to check",
                 evidence=evidence,
             )
-        if not self._logged and more:
-            why += "; anomalies that the target permits: " + ", ".join(more.summary())
+        if not self._logged and log_findings:
+            why += "; anomalies that the target permits: " + ", ".join(log_findings.summary())
         return Verdict(valid=True, why=why, evidence=evidence)
 
-    def _check_one(
+    def _check_subscription(
         self,
         findings: Findings,
-        its: _Subscription,
+        subscription: _Subscription,
         messages: Mapping[int, _Message],
-        homes: _Homes,
+        shards: _ShardMap,
     ) -> None:
-        """Judge what one subscription heard by itself."""
+        """Check the messages of one subscription in isolation."""
         seen: set[int] = set()
-        last: dict[Any, _Message] = {}  # by who published it: the one that was published last
-        for number in its.what.heard:
+        last: dict[Any, _Message] = {}  # by ordering domain: the message published last
+        for number in subscription.what.heard:
             message = messages.get(number)
-            if message is None or not its.fits(message):
-                its.report(findings, INVENTED, value=number)
+            if message is None or not subscription.matches(message):
+                subscription.report(findings, INVENTED, value=number)
                 continue
             if number in seen:
-                its.report(findings, TWICE, message)
+                subscription.report(findings, TWICE, message)
                 continue
             seen.add(number)
-            if message.pair.invoke.f == IN_VAIN or message.pair.type == "fail":
-                its.report(findings, NEVER, message, refused=True)
-            of = homes.order_of(message, its.node, logged=self._logged)
-            before = last.get(of)
+            if message.pair.invoke.f == ABORTED_PUBLISH or message.pair.type == "fail":
+                subscription.report(findings, NEVER, message, refused=True)
+            domain = shards.order_of(message, subscription.node, logged=self._logged)
+            before = last.get(domain)
             if before is None or message.pair.invoke.time > before.pair.invoke.time:
-                last[of] = message
-            elif of is not None and _precedes(message.pair, before.pair):
-                its.report(findings, ORDER, message, before, later=before.pair)
-        for number in its.what.late:
-            its.report(findings, LATE, value=number)
+                last[domain] = message
+            elif domain is not None and _precedes(message.pair, before.pair):
+                subscription.report(findings, ORDER, message, before, later=before.pair)
+        for number in subscription.what.late:
+            subscription.report(findings, LATE, value=number)
 
 
 def _published(recorded: Recorded) -> Iterator[_Message]:
@@ -202,27 +220,30 @@ def _subscriptions(recorded: Recorded) -> Iterator[_Subscription]:
     for p in recorded.pairs:
         if p.invoke.f != "listen" or p.type != "ok" or p.done is None or p.done.node is None:
             continue
-        for name, told in p.done.value[1].items():
-            what = msgspec.convert(told, Heard)
+        for name, stored in p.done.value[1].items():
+            what = msgspec.convert(stored, SubscriptionResult)
             since = p.done.time - what.since * 1000
             until = since if what.until is None else p.invoke.time + what.until * 1000
             yield _Subscription(p, name, p.done.node, since, max(since, until), what)
 
 
 def _precedes(a: Pair, b: Pair) -> bool:
-    """Return whether an operation had been answered when another one began."""
+    """Return whether `a` was acknowledged before `b` was invoked."""
     return a.type == "ok" and a.done is not None and a.done.time < b.invoke.time
 
 
-def _in_lists(recorded: Recorded) -> dict[int, int]:
-    """Return the places of messages that were published with an element in the list of their key,
-    as it was read in the end."""
+def _list_positions(recorded: Recorded) -> dict[int, int]:
+    """Return the position of each message's element in the final read of its key's list."""
     final = recorded.final_values or {}
-    return {number: place for its in final.values() for place, number in enumerate(its or ())}
+    return {
+        number: position
+        for elements in final.values()
+        for position, number in enumerate(elements or ())
+    }
 
 
-class _Homes:
-    """Which shard each node belongs to. One that has left its shard is by itself."""
+class _ShardMap:
+    """Maps nodes to shards. A node that has left its shard counts as a shard of its own."""
 
     def __init__(self, recorded: Recorded) -> None:
         found = None if recorded.record is None else recorded.record.found
@@ -240,14 +261,14 @@ class _Homes:
         return self._of.get(node or "")
 
     def reaches(self, message: _Message, node: str) -> bool:
-        """Return whether a node gets a message from the log or the primary of its own shard."""
+        """Return whether a node receives a message through its own shard's log or primary."""
         home = self.of(node)
         return message.node is not None and (
             message.node == node or (home is not None and self.of(message.node) == home)
         )
 
     def order_of(self, message: _Message, node: str, *, logged: bool) -> Any:
-        """Return with what messages one is in order at a node; None if with none."""
+        """Return the domain within which a message is ordered at a node; None if unordered."""
         if logged:
             return self.of(node) if self.reaches(message, node) else None
         invoke = message.pair.invoke
@@ -260,63 +281,69 @@ def _check_lists(
     subscriptions: Sequence[_Subscription],
     messages: Mapping[int, _Message],
     order: Mapping[int, int],
-    homes: _Homes,
+    shards: _ShardMap,
 ) -> None:
-    """Judge what each subscription heard by the lists, which have the order of the log."""
+    """Check each subscription against the final lists, which are in log order."""
     together = [m for m in messages.values() if m.pair.invoke.f in WITH_ELEMENT]
-    for its in subscriptions:
-        fitting = {m.number: m for m in together if its.fits(m) and homes.reaches(m, its.node)}
-        heard = [number for number in its.what.heard if number in fitting]
+    for subscription in subscriptions:
+        matching = {
+            m.number: m
+            for m in together
+            if subscription.matches(m) and shards.reaches(m, subscription.node)
+        }
+        heard = [number for number in subscription.what.heard if number in matching]
         for number in heard:
             if number not in order:
-                its.report(findings, NEVER, fitting[number], refused=False)
+                subscription.report(findings, NEVER, matching[number], refused=False)
         known = [number for number in heard if number in order]
         last = -1
         for number in known:
             if order[number] < last:
-                its.report(findings, ORDER, fitting[number], later=None)
+                subscription.report(findings, ORDER, matching[number], later=None)
             last = max(last, order[number])
         first = min((order[number] for number in known), default=0)
-        for number, message in fitting.items():
+        for number, message in matching.items():
             if first < order.get(number, -1) < last and number not in heard:
-                its.report(findings, MISSED, message, window=None)
+                subscription.report(findings, MISSED, message, window=None)
 
 
-class _Moments:
-    """Looks for the moments at which nodes delivered their messages."""
+class _DeliveryTimes:
+    """Searches for the instants at which nodes delivered their messages."""
 
     def __init__(
-        self, findings: Findings, subscriptions: Sequence[_Subscription], homes: _Homes
+        self, findings: Findings, subscriptions: Sequence[_Subscription], shards: _ShardMap
     ) -> None:
         self._findings = findings
-        self._homes = homes
+        self._shards = shards
         self._at: dict[tuple[str, Any], list[_Subscription]] = {}
         for each in subscriptions:
             self._at.setdefault((each.node, each.pair.invoke.value[0]), []).append(each)
 
     def check(self, messages: Mapping[int, _Message], order: Mapping[int, int]) -> None:
-        """`order`: the places of some messages in the lists of their keys."""
+        """Check all deliveries. `order` has the list positions of messages that have one."""
         by_key: dict[Any, list[_Message]] = {}
         for message in messages.values():
-            if message.pair.type != "fail" and message.pair.invoke.f != IN_VAIN:
+            if message.pair.type != "fail" and message.pair.invoke.f != ABORTED_PUBLISH:
                 by_key.setdefault(message.key, []).append(message)
         for (node, key), subscriptions in self._at.items():
-            its = [m for m in by_key.get(key, ()) if self._homes.reaches(m, node)]
-            ordered = sorted((m for m in its if m.number in order), key=lambda m: order[m.number])
-            self._check_row(node, subscriptions, ordered)
-            for message in its:
+            reachable = [m for m in by_key.get(key, ()) if self._shards.reaches(m, node)]
+            ordered = sorted(
+                (m for m in reachable if m.number in order), key=lambda m: order[m.number]
+            )
+            self._check_sequence(node, subscriptions, ordered)
+            for message in reachable:
                 if message.pair.invoke.f not in WITH_ELEMENT:
-                    self._check_row(node, subscriptions, [message])
+                    self._check_sequence(node, subscriptions, [message])
 
-    def _check_row(
-        self, node: str, subscriptions: Sequence[_Subscription], row: Sequence[_Message]
+    def _check_sequence(
+        self, node: str, subscriptions: Sequence[_Subscription], sequence: Sequence[_Message]
     ) -> None:
-        """Give each message of a row the earliest moment that it can have after the one before."""
+        """Greedily assign each message of a sequence its earliest possible delivery time."""
         earliest = 0
-        late: tuple[_Message, _Subscription] | None = None  # who missed what, if that was so late
-        for message in row:
-            fitting = [each for each in subscriptions if each.fits(message)]
-            heard = [each for each in fitting if message.number in each.what.heard]
+        late: tuple[_Message, _Subscription] | None = None  # the miss that delayed the delivery
+        for message in sequence:
+            matching = [each for each in subscriptions if each.matches(message)]
+            heard = [each for each in matching if message.number in each.what.heard]
             begin = max([message.pair.invoke.time, *(each.pair.invoke.time for each in heard)])
             end = min((each.ended for each in heard), default=None)
             done = message.pair.done
@@ -325,16 +352,16 @@ class _Moments:
             moment = max(earliest, begin)
             if moment == begin:
                 late = None
-            for each in sorted(fitting, key=lambda each: each.since):
+            for each in sorted(matching, key=lambda each: each.since):
                 if each not in heard and each.since < moment < each.until:
                     moment, late = each.until, (message, each)
             if end is None or moment <= end:
                 earliest = moment
                 continue
-            self._tell(node, message, heard, late, begin, end)
+            self._report(node, message, heard, late, begin, end)
             earliest, late = 0, None
 
-    def _tell(
+    def _report(
         self,
         node: str,
         message: _Message,
@@ -343,12 +370,13 @@ class _Moments:
         begin: int,
         end: int,
     ) -> None:
-        told = [message.told, *(each.told for each in heard[:2])]
+        """Report a message that has no possible delivery time."""
+        rows = [message.row, *(each.row for each in heard[:2])]
         fields: dict[str, Any] = {"nodes": [node], "time": end, "value": message.number}
         if begin > end:
-            self._findings.report(AGAIN, told, subscribed=begin, **fields)
+            self._findings.report(AGAIN, rows, subscribed=begin, **fields)
         elif late is not None:
             missed, who = late
             who.report(self._findings, MISSED, missed, window=(who.since, who.until))
         else:
-            self._findings.report(ORDER, told, subscriber=None, **fields)
+            self._findings.report(ORDER, rows, subscriber=None, **fields)

@@ -1,8 +1,8 @@
-"""Judges which consumer each entry of a stream is pending for, at any time.
+"""Checks which consumer each stream entry is pending for throughout a run.
 
-An entry that a consumer got is pending for it, until another one claims it or somebody acknowledges
-it. Clients do one of these after the other to an entry, so what a question about it may be answered
-follows from what had been answered before, and from what was under way.
+A delivered entry is pending for its consumer until another consumer claims it or it is
+acknowledged. Clients make these changes to an entry sequentially. So the possible replies to a
+query follow from the last change that completed before it, and from the changes in flight.
 """
 
 from __future__ import annotations
@@ -26,8 +26,14 @@ REFUSED = TYPES["claim-refused"]
 
 
 class _Change(NamedTuple):
-    """What made an entry pending for a `consumer`, or for nobody. `times`: how often it had been
-    delivered then."""
+    """An operation that changed the owner of an entry.
+
+    Attributes:
+        pair: The operation.
+        consumer: The new owner; None if the entry is no longer pending.
+        times: The entry's delivery count afterwards.
+        what: A description for messages.
+    """
 
     pair: Pair
     consumer: str | None
@@ -36,12 +42,15 @@ class _Change(NamedTuple):
 
 
 class PendingEntries:
-    """Checks `pop` of an entry, `claim`, completed with [entry, consumer, whether it was pending],
-    `ack`, and the answers of `look`, [entry, consumer or None, deliveries], and of `kept`, see
-    `KeptElements`."""
+    """Checks the reported owners and delivery counts of pending stream entries.
+
+    `pop`, `claim` and `ack` change an entry; `claim` completes with [entry, consumer, whether it
+    was pending]. `look` returns [entry, consumer or None, deliveries]. For `kept`, see
+    `HeldElements`.
+    """
 
     def __init__(self, holder: Callable[[str], str | None]) -> None:
-        """`holder`: returns for whom an entry is pending after a pop of a certain way, or None."""
+        """`holder` maps a kind of pop to the consumer that its entry is pending for, or None."""
         self._holder = holder
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -51,12 +60,12 @@ class PendingEntries:
         for (_, entry), pairs in entries.items():
             changes = self._changes(pairs)
             claimed += any(change.pair.invoke.f == "claim" for change in changes)
-            in_turn = all(a.pair.type == "ok" and a.pair.done is not None
+            sequential = all(a.pair.type == "ok" and a.pair.done is not None
                           and a.pair.done.index < b.pair.invoke.index
                           for a, b in pairwise(changes))  # fmt: skip
-            if in_turn and changes:
+            if sequential and changes:
                 for pair in pairs:
-                    _check(entry, pair, changes, findings)
+                    _check_reply(entry, pair, changes, findings)
         evidence: dict[str, Any] = {"entries": len(entries), "claimed": claimed}
         if findings:
             return findings.verdict(evidence)
@@ -74,7 +83,7 @@ class PendingEntries:
 
     @staticmethod
     def _entries(recorded: Recorded) -> dict[tuple[Hashable, Any], list[Pair]]:
-        """Return the operations on each entry that one client was told to have got."""
+        """Return the operations on each entry that exactly one successful pop returned."""
         found: dict[tuple[Hashable, Any], list[Pair]] = {}
         kept: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
@@ -87,11 +96,11 @@ class PendingEntries:
         for p in recorded.primary_pairs:
             if p.invoke.f in ("ack", "claim", "look") and p.type != "fail":
                 key, value = p.value
-                its = found.get((key, value[0] if isinstance(value, list) else value))
-                if its is not None:
-                    its.append(p)
-        for (key, _), its in found.items():
-            its += kept.get(key, [])
+                of_entry = found.get((key, value[0] if isinstance(value, list) else value))
+                if of_entry is not None:
+                    of_entry.append(p)
+        for (key, _), of_entry in found.items():
+            of_entry += kept.get(key, [])
         return found
 
     def _changes(self, pairs: list[Pair]) -> list[_Change]:
@@ -111,8 +120,8 @@ class PendingEntries:
         return changes
 
 
-def _check(entry: Any, pair: Pair, changes: list[_Change], findings: Findings) -> None:
-    """Report an answer about an entry that does not follow from its changes."""
+def _check_reply(entry: Any, pair: Pair, changes: list[_Change], findings: Findings) -> None:
+    """Report a reply about an entry that its changes do not explain."""
     if pair.type != "ok" or pair.done is None or pair.invoke.f in ("pop", "ack"):
         return
     if pair.invoke.f == "claim":
@@ -124,7 +133,7 @@ def _check(entry: Any, pair: Pair, changes: list[_Change], findings: Findings) -
         _, consumer, times = pair.value[1]
     else:
         consumer = next((who for who, entries in pair.value[1] if entry in entries), None)
-    # What the last change before it made, or one that was under way.
+    # The reply may reflect the last completed change, or any change in flight.
     before = [i for i, change in enumerate(changes)
               if change.pair.type == "ok" and change.pair.done is not None
               and change.pair.done.index < pair.invoke.index]  # fmt: skip
@@ -151,7 +160,7 @@ def _report(
     consumer: str | None,
     **fields: Any,
 ) -> None:
-    """`consumer`: for whom the entry was pending, according to the reply of `pair`."""
+    """Report a violation. `consumer` is the entry's owner according to the reply of `pair`."""
     last = changes[0] if pair.invoke.f != "claim" else next(
         change for change in reversed(changes) if change.pair.invoke.index < pair.invoke.index
     )  # fmt: skip

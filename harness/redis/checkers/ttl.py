@@ -1,13 +1,13 @@
-"""Keys that expire: every read against the deadlines that the clocks allow.
+"""Checks reads of keys with a TTL against the expiry times that the clocks allow.
 
-A server deletes a key when its own clock says so, and nobody else knows that instant. What is known
-is when the set was called and answered, and by how much clocks may err: so there is an earliest and
-a latest deadline, and only reads outside of both can contradict them. A fixed tolerance would hide
-small errors of good clocks, and accuse bad ones.
+A server expires a key by its own clock, at an instant that clients cannot observe. The invocation
+and reply of the `set`, and the clock error, give an earliest and a latest expiry time. Only a read
+outside that interval can contradict them. A fixed tolerance would miss small errors when clocks are
+accurate, and cause false positives when they are not.
 
-`TimesToLive` looks at one read at a time, or at two, and can say what is wrong with it.
-`LinearizableExpiry` takes the expiry as an operation of its own, of which the time is open, and
-asks whether some order explains all reads of a key together.
+`ExpiryTimes` examines one or two reads at a time, so it can name the anomaly. `LinearizableExpiry`
+treats the expiry as an operation, and searches for an order that explains all reads of a key
+together.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.expiry import (
-    RELATIVE,
+    RELATIVE_TTL_NOTE,
     ClockErrors,
     Deadline,
     check_expiring,
@@ -44,21 +44,25 @@ BACK = TYPES["key-reappeared"]
 WRONG = TYPES["key-never-set"]
 MOVED = TYPES["ttl-changed"]
 MS = 1_000_000  # in nanoseconds
-LONG_MS = 10_000  # from here on, a time to live is told in seconds or minutes
-EXPIRED_MIN = 5  # keys that must be seen absent after they were present
+LONG_MS = 10_000  # longer TTLs are shown in seconds or minutes
+MIN_EXPIRED_KEYS = 5  # keys that must be seen to expire for a verdict
 
 
-class TimesToLive:
-    """Checks `set` of a key to its own name (once, with its time to live in ms), `read` of its
-    value or None, `touch`, a write that changes nothing and returns the same, and `left`, the time
-    in ms that is left to it, or None, on the primary.
+class ExpiryTimes:
+    """Checks that keys on the primary expire neither early nor late.
 
-    A read that is invoked after the set was acknowledged, or after another read saw the value,
-    returns the value if it ends before the earliest deadline: the call of the set, plus the time to
-    live, less the clock error. A read that is invoked after the latest deadline returns None, and
-    so does one that is invoked after another read found the key absent after it had existed. The
-    time that is left ends between the earliest and the latest deadline, and tells that the key is
-    there, or absent, as a read does.
+    The operations are:
+
+    - `set`: Sets a key to its own name, once, with a TTL in ms.
+    - `read`: Returns the value, or None.
+    - `touch`: A write that changes nothing, and returns the same as `read`.
+    - `left`: Returns the remaining TTL in ms, or None. It also counts as a read.
+
+    The earliest expiry time is the invocation of the set, plus the TTL, minus the clock error. A
+    read that completes before then must return the value, if it was invoked after the set was
+    acknowledged or another read saw the value. A read must return None if it is invoked after the
+    latest expiry time, or after another read saw that the key had expired. A remaining TTL must end
+    between the earliest and the latest expiry time.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -66,15 +70,15 @@ class TimesToLive:
         clocks = ClockErrors(recorded)
         sets: dict[Hashable, Pair] = {}
         reads: dict[Hashable, list[Pair]] = {}
-        asked: list[Pair] = []
+        ttl_queries: list[Pair] = []
         for p in recorded.primary_pairs:
             if p.invoke.f == "set":
                 sets[p.invoke.value[0]] = p
             elif p.type == "ok":
                 reads.setdefault(p.invoke.value[0], []).append(p)
                 if p.invoke.f == "left":
-                    asked.append(p)
-        present = expired = in_time = after_all = 0
+                    ttl_queries.append(p)
+        present = expired = read_before = read_after = 0
         for key, of_key in reads.items():
             present += sum(_value(p) is not None for p in of_key)
             written = sets.get(key)
@@ -84,25 +88,25 @@ class TimesToLive:
                 first = _first_presence(written, of_key)
                 timed = [(p, _deadline_for(p, written, clocks, first)) for p in of_key]
                 expired += self._check_times(written, timed, findings)
-                in_time += any(
+                read_before += any(
                     _value(p) is not None and _end_time(p) < deadline.earliest
                     for p, deadline in timed
                 )
-                after_all += any(
+                read_after += any(
                     _value(p) is None and _is_after(p, deadline) for p, deadline in timed
                 )
-        told: dict[Hashable, list[Pair]] = {}
-        for p in asked:
+        consistent: dict[Hashable, list[Pair]] = {}
+        for p in ttl_queries:
             written = sets.get(p.invoke.value[0])
-            if self._check_left(p, written, clocks, findings):
-                told.setdefault(p.invoke.value[0], []).append(p)
-        for key, of_key in told.items():
-            self._check_together(sets[key], of_key, clocks, findings)
+            if self._check_remaining_ttl(p, written, clocks, findings):
+                consistent.setdefault(p.invoke.value[0], []).append(p)
+        for key, of_key in consistent.items():
+            self._check_ttls_agree(sets[key], of_key, clocks, findings)
         evidence: dict[str, Any] = {"keys": len(sets), "seen_present": present,
-                                    "seen_absent": expired, "read_before_deadline": in_time,
-                                    "read_after_deadline": after_all}  # fmt: skip
+                                    "seen_absent": expired, "read_before_deadline": read_before,
+                                    "read_after_deadline": read_after}  # fmt: skip
         if findings:
-            return findings.verdict(evidence, _known(recorded, findings))
+            return findings.verdict(evidence, _version_note(recorded, findings))
         if not present:
             return Verdict(
                 valid=UNKNOWN,
@@ -112,14 +116,14 @@ class TimesToLive:
                 ),
                 evidence=evidence,
             )
-        if expired < EXPIRED_MIN:
+        if expired < MIN_EXPIRED_KEYS:
             why = (
                 f"only {counted(expired, 'key was', 'keys were')} seen to expire, too few for a "
                 "verdict"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        if not in_time or not after_all:
-            which = "before" if not in_time else "after"
+        if not read_before or not read_after:
+            which = "before" if not read_before else "after"
             why = (
                 "expiry could not be checked: the servers' clocks may have been so wrong that no "
                 f"read is known to have happened {which} its key's expiry time"
@@ -132,40 +136,45 @@ class TimesToLive:
         return Verdict(valid=True, why=why, evidence=evidence)
 
     @staticmethod
-    def _check_left(
-        asked: Pair, written: Pair | None, clocks: ClockErrors, findings: Findings
+    def _check_remaining_ttl(
+        query: Pair, written: Pair | None, clocks: ClockErrors, findings: Findings
     ) -> bool:
-        """Report the time that is left to a key if it leads to another deadline than its set;
-        return whether it may lead to the same one."""
-        assert asked.done is not None
-        key, left_ms = asked.done.value
+        """Report a remaining TTL that contradicts the key's `set`. Return whether it agrees."""
+        assert query.done is not None
+        key, left_ms = query.done.value
         if left_ms is None or written is None or written.type == "fail":
             return False  # it was checked as a read
-        deadline = _deadline_for(asked, written, clocks, asked)
-        earliest, latest = _told_deadline(asked)
+        deadline = _deadline_for(query, written, clocks, query)
+        earliest, latest = _implied_expiry(query)
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):
             return True
         findings.report(
-            MOVED, [*_set_row(written), (asked, f"read a TTL of {left_ms} ms")], key=key,
-            first=written, wrong=asked, ttl=_ttl(written), later_ms=None,
+            MOVED, [*_set_row(written), (query, f"read a TTL of {left_ms} ms")], key=key,
+            first=written, wrong=query, ttl=_format_ttl_and_time(written), later_ms=None,
         )  # fmt: skip
         return False
 
     @staticmethod
-    def _check_together(
-        written: Pair, asked: Sequence[Pair], clocks: ClockErrors, findings: Findings
+    def _check_ttls_agree(
+        written: Pair, queries: Sequence[Pair], clocks: ClockErrors, findings: Findings
     ) -> None:
-        """Report two answers that lead to different deadlines, though the set may have either: it
-        took a while, and has one."""
-        late = max(asked, key=lambda p: _told_deadline(p)[0])
-        early = min(asked, key=lambda p: _told_deadline(p)[1])
-        apart = _told_deadline(late)[0] - _told_deadline(early)[1]
+        """Report two remaining TTLs that imply different expiry times.
+
+        Each may agree with the `set`, which spans an interval, but a key has only one expiry time.
+        """
+        late = max(queries, key=lambda p: _implied_expiry(p)[0])
+        early = min(queries, key=lambda p: _implied_expiry(p)[1])
+        apart = _implied_expiry(late)[0] - _implied_expiry(early)[1]
         if apart <= clocks.between(written.invoke.time, max(_end_time(early), _end_time(late))):
             return
         findings.report(
-            MOVED, [*_set_row(written), (early, _saw(early)), (late, _saw(late))],
-            key=written.invoke.value[0], first=early, wrong=late, later_ms=round(apart / MS),
-        )  # fmt: skip
+            MOVED,
+            [*_set_row(written), (early, _describe_read(early)), (late, _describe_read(late))],
+            key=written.invoke.value[0],
+            first=early,
+            wrong=late,
+            later_ms=round(apart / MS),
+        )
 
     @staticmethod
     def _check_value(key: Hashable, written: Pair | None, read: Pair, findings: Findings) -> None:
@@ -181,44 +190,52 @@ class TimesToLive:
         ):
             return
         findings.report(
-            WRONG, [*_set_row(written), (read, _saw(read))], key=key, value=value, wrong=read,
-            saw=_saw(read), failed=written is not None and written.type == "fail",
-        )  # fmt: skip
+            WRONG,
+            [*_set_row(written), (read, _describe_read(read))],
+            key=key,
+            value=value,
+            wrong=read,
+            saw=_describe_read(read),
+            failed=written is not None and written.type == "fail",
+        )
 
     def _check_times(
         self, written: Pair, timed: Sequence[tuple[Pair, Deadline]], findings: Findings
     ) -> int:
-        """Report reads at the wrong time; return 1 if the key was seen absent after it existed.
-        `timed`: the reads, each with the deadline that applies to it."""
+        """Report reads that show an early or late expiry. Return 1 if the key was seen to expire.
+
+        `timed` holds the reads, each with the expiry interval that applies to it.
+        """
         reads = [read for read, _ in timed]
         existed = _first_presence(written, reads)
-        absent: Pair | None = None  # the first read to end that found it absent after it existed
+        absent: Pair | None = None  # the first read to complete that saw the key expired
         for read, deadline in timed:
             assert read.done is not None
             if _value(read) is not None:
                 if _is_after(read, deadline):
                     _report(findings, LATE, written, read, existed, deadline=deadline.latest)
                 continue
-            if existed is None or read.invoke.index < _end(existed):
+            if existed is None or read.invoke.index < _end_index(existed):
                 continue
             if read.done.time < deadline.earliest:
-                is_stale = any(_value(p) is not None and p.invoke.index > _end(read) for p in reads)
+                is_stale = any(
+                    _value(p) is not None and p.invoke.index > _end_index(read) for p in reads
+                )
                 type = STALE if is_stale else EARLY
                 _report(findings, type, written, read, existed, deadline=deadline.earliest)
-            if absent is None or read.done.index < _end(absent):
+            if absent is None or read.done.index < _end_index(absent):
                 absent = read
         if absent is None:
             return 0
         for read in reads:
-            if _value(read) is not None and read.invoke.index > _end(absent):
+            if _value(read) is not None and read.invoke.index > _end_index(absent):
                 _report(findings, BACK, written, read, absent, absent=absent)
                 break
         return 1
 
 
 def _deadline_for(read: Pair, written: Pair, clocks: ClockErrors, shown: Pair | None) -> Deadline:
-    """Return the deadline that applies to a read. A clock fault that began after the read had ended
-    cannot have affected it."""
+    """Return the expiry interval for a read, ignoring clock faults that began after it."""
     return deadline_of(written, written.invoke.value[1], clocks, shown, until=_end_time(read))
 
 
@@ -234,24 +251,33 @@ def _report(
     other: Pair | None,
     **fields: Any,
 ) -> None:
-    """`other`: another operation that the proof needs."""
+    """Report a violation. `other` is a further operation that the counterexample needs."""
     key = written.invoke.value[0]
-    others = [] if other is None or other is written else [(other, _saw(other))]
+    others = [] if other is None or other is written else [(other, _describe_read(other))]
     findings.report(
-        type, [*_set_row(written), *others, (read, _saw(read))], key=key, value=key, first=written,
-        wrong=read, saw=_saw(read), ttl=_ttl(written),
-        age_ms=(read.invoke.time - written.invoke.time) / MS, **fields,
-    )  # fmt: skip
+        type,
+        [*_set_row(written), *others, (read, _describe_read(read))],
+        key=key,
+        value=key,
+        first=written,
+        wrong=read,
+        saw=_describe_read(read),
+        ttl=_format_ttl_and_time(written),
+        age_ms=(read.invoke.time - written.invoke.time) / MS,
+        **fields,
+    )
 
 
 class LinearizableExpiry:
-    """The claim that sets, reads and expiries of each key are linearizable."""
+    """Checks that the sets, reads and expiries of each key are linearizable."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        first: dict[Hashable, Pair] = {}  # of the reads that saw a value, the first to end
+        first: dict[Hashable, Pair] = {}  # the first read to complete that saw the value
         for p in recorded.primary_pairs:
             key = p.invoke.value[0]
-            if _value(p) is not None and (key not in first or _end(p) < _end(first[key])):
+            if _value(p) is not None and (
+                key not in first or _end_index(p) < _end_index(first[key])
+            ):
                 first[key] = p
 
         def time_to_live(p: Pair) -> list[tuple[Any, int]]:
@@ -260,20 +286,21 @@ class LinearizableExpiry:
         def shown_by(p: Pair) -> Pair | None:
             return first.get(p.invoke.value[0])
 
-        return check_expiring(recorded, Expiring(), time_to_live, _of_register, shown_by=shown_by)
+        return check_expiring(
+            recorded, Expiring(), time_to_live, _as_register_op, shown_by=shown_by
+        )
 
 
-def _known(recorded: Recorded, findings: Findings) -> str:
-    """Return what is known of the server's version, if keys lived too long after a failover."""
+def _version_note(recorded: Recorded, findings: Findings) -> str:
+    """Return a note on relative TTLs if they explain late expiries on Redis before 7.0."""
     version = recorded.record.target.version if recorded.record is not None else ""
     primaries = {p.done.node for p in recorded.primary_pairs if p.done is not None and p.done.node}
     explains = findings.counts.keys() <= {LATE, BACK, MOVED} and len(primaries) > 1
-    return f"{RELATIVE}: " if explains and re.match(r"Redis [0-6]\.", version) else ""
+    return f"{RELATIVE_TTL_NOTE}: " if explains and re.match(r"Redis [0-6]\.", version) else ""
 
 
-def _of_register(op: Op) -> Op:
-    """Return a set as a write of the key's own name, and a question for the time that is left as a
-    read of it."""
+def _as_register_op(op: Op) -> Op:
+    """Map an operation to the register model: `set` to a write, all others to reads."""
     key, value = op.value
     if op.f == "set":
         return replace(op, f="write", value=[key, key])
@@ -284,32 +311,34 @@ def _of_register(op: Op) -> Op:
     return op
 
 
-def _told_deadline(asked: Pair) -> tuple[int, int]:
-    """Return the earliest and the latest deadline that an answered time to live leads to."""
-    assert asked.done is not None
-    left_ms = asked.done.value[1]
-    return asked.invoke.time + left_ms * MS, asked.done.time + (left_ms + 1) * MS
+def _implied_expiry(query: Pair) -> tuple[int, int]:
+    """Return the earliest and the latest expiry time that a remaining TTL implies."""
+    assert query.done is not None
+    left_ms = query.done.value[1]
+    return query.invoke.time + left_ms * MS, query.done.time + (left_ms + 1) * MS
 
 
 def _value(p: Pair) -> Any:
-    """Return the value that a read saw. A key that has some time left is there."""
+    """Return the value that a read saw. A remaining TTL implies that the key exists."""
     if p.done is None or p.invoke.f == "set" or p.done.value[1] is None:
         return None
     return p.done.value[0] if p.invoke.f == "left" else p.done.value[1]
 
 
-def _saw(p: Pair) -> str:
-    """Return what a read told, in words."""
-    value, asked = _value(p), p.invoke.f == "left"
+def _describe_read(p: Pair) -> str:
+    """Describe the result of a read."""
+    value, is_ttl_query = _value(p), p.invoke.f == "left"
     if p.invoke.f == "touch" and value is not None:
         return f"wrote to the key and found {value}"
     if value is None:
-        return "queried the TTL and found the key absent" if asked else "found the key absent"
+        return (
+            "queried the TTL and found the key absent" if is_ttl_query else "found the key absent"
+        )
     assert p.done is not None
-    return f"read a TTL of {p.done.value[1]} ms" if asked else f"read {value}"
+    return f"read a TTL of {p.done.value[1]} ms" if is_ttl_query else f"read {value}"
 
 
-def _end(p: Pair) -> int:
+def _end_index(p: Pair) -> int:
     assert p.done is not None
     return p.done.index
 
@@ -320,21 +349,23 @@ def _end_time(p: Pair) -> int:
 
 
 def _first_presence(written: Pair, reads: list[Pair]) -> Pair | None:
-    """Return the first operation to end that shows that the key existed."""
+    """Return the first operation to complete that shows that the key existed."""
     showing = [p for p in reads if _value(p) is not None]
     if written.type == "ok":
         showing.append(written)
-    return min(showing, key=_end, default=None)
+    return min(showing, key=_end_index, default=None)
 
 
-def _ttl(written: Pair) -> str:
-    """Return for how long a key was set, and when: `657 ms at 1.204 s`."""
+def _format_ttl_and_time(written: Pair) -> str:
+    """Format a key's TTL and when it was set: `657 ms at 1.204 s`."""
     began, end = seconds(written.invoke.time), ended(written)
-    return f"{_lease(written)} " + (f"at {end}" if began == end else f"between {began} and {end}")
+    return f"{_format_ttl(written)} " + (
+        f"at {end}" if began == end else f"between {began} and {end}"
+    )
 
 
-def _lease(written: Pair) -> str:
-    """Return for how long a key was set: `657 ms`, `18 min`."""
+def _format_ttl(written: Pair) -> str:
+    """Format a key's TTL: `657 ms`, `18 min`."""
     ms = written.invoke.value[1]
     return f"{ms} ms" if ms < LONG_MS else lasting(ms)
 
@@ -343,4 +374,4 @@ def _set_row(written: Pair | None) -> list[tuple[Pair, str]]:
     if written is None:
         return []
     key = written.invoke.value[0]
-    return [(written, f"set key {key} to {key} with a TTL of {_lease(written)}")]
+    return [(written, f"set key {key} to {key} with a TTL of {_format_ttl(written)}")]

@@ -26,7 +26,9 @@ def without_tainted(
     writes: Callable[[Pair], bool],
 ) -> list[Pair]:
     """Return the operations that can be checked although the effects of `sources` are unknown.
-    An operation that was in flight when its keys became tainted is kept without its completion."""
+
+    An operation that was in flight when its keys became tainted is kept without its completion.
+    """
     tainted_at = {}  # by key: the history index from which its state is unknown
     for source in sorted(sources, key=lambda p: -p.invoke.index):
         tainted_at.update(dict.fromkeys(keys_of(source), source.invoke.index))

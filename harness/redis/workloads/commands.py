@@ -32,9 +32,9 @@ from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.commands import (
-    SILENT,
+    SILENT_COMMAND,
     LinearizableCommands,
-    UnlikeTheModel,
+    UnexplainedReplies,
     effects_of,
     error_in,
 )
@@ -259,7 +259,7 @@ class CommandsWorkload(KeyedWorkload):
             named = self._model.keys_of(words)
             at = self._names(op.value[0]).index(named[0]) if named else None
             return self._drawer.outcome(before, words, self.time_ms()), at
-        changed = name == SILENT and before != after
+        changed = name == SILENT_COMMAND and before != after
         return name if changed or self._model.had_effect(words, seen) else None, None
 
     def operations_of(self, group: int) -> int:
@@ -371,7 +371,7 @@ class CommandsWorkload(KeyedWorkload):
         linearizable = LinearizableCommands(self._model, self.is_of_fields)
         return {
             "linearizable": linearizable,
-            "unlike-the-model": UnlikeTheModel(linearizable),
+            "unlike-the-model": UnexplainedReplies(linearizable),
             **log_claims(self, self.options),
         }
 

@@ -43,7 +43,7 @@ from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.commands import error_in
 from harness.redis.checkers.dialogue_actions import FLUSHES
-from harness.redis.checkers.dialogues import ExplainedDialogues, UnlikeInDialogues
+from harness.redis.checkers.dialogues import LinearizableScenarios, UnexplainedScenarioReplies
 from harness.redis.client import RedisConnection, WrongReply
 from harness.redis.workloads.command_server import ask_server, model_of
 from harness.redis.workloads.dialogue_generator import Author, Drawers, Features, drawers_of
@@ -124,12 +124,12 @@ class Dialogues(Workload):
 
     def claims(self) -> dict[str, Checker]:
         promises = self.options.promises
-        explained = ExplainedDialogues(
+        explained = LinearizableScenarios(
             self._model, logged="log" in promises, closes="closes-when-down" in promises
         )
         return {
             "dialogues": explained,
-            "unlike-the-model": UnlikeInDialogues(explained),
+            "unlike-the-model": UnexplainedScenarioReplies(explained),
             **log_claims(self, self.options),
         }
 

@@ -24,7 +24,7 @@ from harness.generators import (
 )
 from harness.history.operations import Op
 from harness.redis.bindings import log_claims
-from harness.redis.checkers.pubsub import IN_VAIN, PUBLISHES, Messages, channel_of
+from harness.redis.checkers.pubsub import ABORTED_PUBLISH, PUBLISHES, MessageDelivery, channel_of
 from harness.redis.client import (
     Form,
     RedisConnection,
@@ -43,7 +43,7 @@ LIVE_KEYS: Final = 2
 PUBLISH_EVERY_NS: Final = NANOS // 100
 LISTENERS_PERCENT: Final = 50
 LISTEN_MS: Final = (60, 250, 1000)
-WAYS: Final = ("publish", "publish", "publish-exec", "publish-script", IN_VAIN)
+WAYS: Final = ("publish", "publish", "publish-exec", "publish-script", ABORTED_PUBLISH)
 _TOGETHER: Final = """
 redis.call('RPUSH', KEYS[1], ARGV[1])
 local heard = redis.call('PUBLISH', KEYS[2], ARGV[1])
@@ -96,7 +96,7 @@ class MessagesOfChannels(KeyedWorkload):
     name = "messages"
     reads = frozenset({"listen", "read"})
     forms: Mapping[str, Form] = {
-        "publish-exec": "exec", "publish-script": "plain-script", IN_VAIN: "exec",
+        "publish-exec": "exec", "publish-script": "plain-script", ABORTED_PUBLISH: "exec",
     }  # fmt: skip
     minimum: Mapping[str, int] = {"publish": 10, "publish-exec": 5, "publish-script": 5}
     least_timeout_s = LISTEN_MS[-1] / 1000 + 2 * SLACK_S
@@ -131,7 +131,7 @@ class MessagesOfChannels(KeyedWorkload):
 
     def claims(self) -> dict[str, Checker]:
         return {
-            "messages": Messages(logged="log" in self.options.promises),
+            "messages": MessageDelivery(logged="log" in self.options.promises),
             **log_claims(self, self.options),
         }
 
@@ -161,7 +161,7 @@ class MessagesOfChannels(KeyedWorkload):
             return op.completed("ok", value=[key, seen], role=role)
         channel, text = f"{self._name(key)}{channel_of(value)}", self._values.stored(value)
         publishes = [(command, channel, text) for command in (op.how or "PUBLISH").split()]
-        if op.f == IN_VAIN:
+        if op.f == ABORTED_PUBLISH:
             if not self._has_multi:
                 return op.completed("fail", error="not sent before a transaction has succeeded")
             try:
@@ -207,7 +207,7 @@ class MessagesOfChannels(KeyedWorkload):
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         """Return what stands in the log of a message."""
-        if not op.f.startswith("publish") or op.f == IN_VAIN:
+        if not op.f.startswith("publish") or op.f == ABORTED_PUBLISH:
             return []
         key, number = op.value
         channel = f"{self._name(key)}{channel_of(number)}"

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
-from harness.redis.checkers.pubsub import CHANNELS, EVERY, Heard, channel_of
+from harness.redis.checkers.pubsub import ALL_CHANNELS, CHANNELS, SubscriptionResult, channel_of
 from harness.redis.client import RedisConnection, WrongReply
 
 ENOUGH: Final = 400  # messages, so that they fit into a line of the history
@@ -38,9 +38,9 @@ class Listener:
         self._all = [
             f"{command} {channel}"
             for command in commands
-            for channel in (EVERY if command == _PATTERN else CHANNELS)
+            for channel in (ALL_CHANNELS if command == _PATTERN else CHANNELS)
         ]
-        self._found: dict[str, Heard] = {}
+        self._found: dict[str, SubscriptionResult] = {}
         self._over: set[str] = set()  # subscriptions whose end was confirmed, or told
         self._told: set[str] = set()  # those that the node has ended by itself
         self._anew: set[str] = set()  # those of them that it took once more, which nobody judges
@@ -50,7 +50,7 @@ class Listener:
         self._enough = asyncio.Event()
         self._began = asyncio.get_running_loop().time()
 
-    async def listen(self, for_s: float) -> dict[str, Heard]:
+    async def listen(self, for_s: float) -> dict[str, SubscriptionResult]:
         """Subscribe for so long, to some for half of that; return what each subscription heard.
         Raises the server's error if there was none."""
         ending = asyncio.create_task(self._end(for_s))
@@ -143,7 +143,7 @@ class Listener:
             return
         its = self._found.get(name)
         if its is None or name in self._over:
-            its = self._found.setdefault(name, Heard(since=self._now_us()))
+            its = self._found.setdefault(name, SubscriptionResult(since=self._now_us()))
             its.late.append(number)
         else:
             its.heard.append(number)
@@ -170,7 +170,7 @@ class Listener:
         elif name in self._over:
             self._anew.add(name)
         elif name not in self._found:
-            self._found[name] = Heard(since=self._now_us())
+            self._found[name] = SubscriptionResult(since=self._now_us())
 
     def _refuse(self, command: str, name: str, error: rx.ResponseError) -> None:
         """Take an error. A node that sends a new subscriber elsewhere has told those it had.

@@ -21,7 +21,7 @@ from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
-from harness.redis.checkers.ttl import LinearizableExpiry, TimesToLive
+from harness.redis.checkers.ttl import ExpiryTimes, LinearizableExpiry
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
 from harness.workloads.base import Workload, WorkloadOptions, beside, effects_by_way, final_reads
 
@@ -104,7 +104,7 @@ class Ttl(Workload):
 
     def claims(self) -> dict[str, Checker]:
         return {
-            "ttl": TimesToLive(),
+            "ttl": ExpiryTimes(),
             "linearizable": LinearizableExpiry(),
             **log_claims(self, self.options),
         }

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from harness.checkers.datatypes import lock as claim
-from harness.checkers.datatypes.lock import Exclusion, FencingTokens, LinearizableLeases
+from harness.checkers.datatypes.lock import FencingTokens, LinearizableLeases, MutualExclusion
 from tests.support.claims import Row, one_by_one, overlapping
 
 LEASE_MS = 100
@@ -78,7 +78,7 @@ def freed(owner: int, call: int, ret: int | None, type: str = "ok", held: bool =
 )
 def test_a_lock_is_granted_to_nobody_else_while_a_lease_lasts(rows: Any, valid: bool) -> None:
     recorded = overlapping(rows, final=[(0, 2)])
-    verdict = Exclusion(LEASE_MS).check(recorded)
+    verdict = MutualExclusion(LEASE_MS).check(recorded)
     assert verdict.valid is valid
     if not valid:
         (told,) = verdict.evidence["findings"]
@@ -88,9 +88,9 @@ def test_a_lock_is_granted_to_nobody_else_while_a_lease_lasts(rows: Any, valid: 
 
 def test_the_clock_error_that_the_target_declares_shortens_the_certain_lease() -> None:
     rows = [got(1, 1, 0, 10), got(2, 2, 20, 85)]
-    assert Exclusion(LEASE_MS).check(overlapping(rows)).valid is False
-    assert Exclusion(LEASE_MS).check(overlapping(rows, clock_error_ms=20)).valid is True
-    nothing = Exclusion(LEASE_MS).check(overlapping(rows, clock_error_ms=LEASE_MS))
+    assert MutualExclusion(LEASE_MS).check(overlapping(rows)).valid is False
+    assert MutualExclusion(LEASE_MS).check(overlapping(rows, clock_error_ms=20)).valid is True
+    nothing = MutualExclusion(LEASE_MS).check(overlapping(rows, clock_error_ms=LEASE_MS))
     assert nothing.valid == "unknown"
     assert nothing.why.startswith("the servers' clocks may have been wrong by more than the")
 

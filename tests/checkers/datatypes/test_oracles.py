@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from harness.checkers.datatypes.counter import CounterAccounting
-from harness.checkers.datatypes.lock import Exclusion, FencingTokens, LinearizableLeases
+from harness.checkers.datatypes.lock import FencingTokens, LinearizableLeases, MutualExclusion
 from harness.checkers.datatypes.queue import QueueAccounting
 from harness.checkers.datatypes.set import SetAccounting
 from harness.checkers.linearizability import Linearizable
@@ -28,7 +28,7 @@ from harness.models.list_queue import ListQueue
 from harness.models.register import CasRegister, Register
 from harness.models.set import GrowSet
 from harness.models.transactions import Transactions
-from harness.redis.checkers.ttl import LinearizableExpiry, TimesToLive
+from harness.redis.checkers.ttl import ExpiryTimes, LinearizableExpiry
 from tests.support.claims import Row, overlapping
 from tests.support.exploration import SEED
 
@@ -254,7 +254,7 @@ WORKLOADS: dict[str, Workload] = {
         ask_lock,
         serve_lock,
         wrong_pair,
-        [FencingTokens(), Exclusion(TTL_MS), LinearizableLeases(TTL_MS)],
+        [FencingTokens(), MutualExclusion(TTL_MS), LinearizableLeases(TTL_MS)],
         lambda f, answer: f == "acquire" and (answer is None or answer[1] is not None),
         final="all",
     ),
@@ -263,7 +263,7 @@ WORKLOADS: dict[str, Workload] = {
         lambda rng, i: ("set", TTL_MS) if i == 0 else ("read", None),
         serve_ttl,
         wrong_ttl,
-        [TimesToLive(), LinearizableExpiry()],
+        [ExpiryTimes(), LinearizableExpiry()],
         lambda f, answer: f == "set",
     ),
     "register": Workload(

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from harness.checkers.health.availability import Availability, hardly_served
+from harness.checkers.health.availability import Availability, low_availability_warning
 from harness.checkers.verdict import UNKNOWN, Valid
 from harness.history.events import FaultBegan, SlotsSeen, operations
 from harness.history.operations import History
@@ -54,7 +54,7 @@ def test_an_application_that_rests_is_not_kept_waiting() -> None:
     assert (kept.valid, rested.valid) == (False, True)
     measured = Availability(steady=False).check(overlapping(rows))
     assert (measured.judged, measured.why) == (False, "the longest write outage lasted 0.200 s")
-    assert hardly_served(measured) is None
+    assert low_availability_warning(measured) is None
 
 
 def test_a_driver_that_waits_for_a_primary_is_seen_by_the_writes_around_the_fault() -> None:
@@ -151,7 +151,7 @@ def test_failures_without_a_success_between_them_are_one_outage(
 def test_a_primary_that_is_missing_most_of_the_time_is_told(
     rows: list[Row], missing: str | None
 ) -> None:
-    told = hardly_served(Availability().check(overlapping(rows)))
+    told = low_availability_warning(Availability().check(overlapping(rows)))
     assert told is None if missing is None else f"for {missing} of the time" in str(told)
 
 
@@ -165,7 +165,9 @@ def test_the_primary_of_one_shard_may_be_missing() -> None:
         Recorded(History([*history, *more]))
     )
     assert "primary was available 100% of the time" in verdict.why
-    assert "s2 had no available primary for 90% of the time" in str(hardly_served(verdict))
+    assert "s2 had no available primary for 90% of the time" in str(
+        low_availability_warning(verdict)
+    )
 
 
 SHARD_KEYS = {"s1": "b", "s2": "c", "s3": "a"}  # in the order of their slots

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.checkers.replication.divergence import SameCopies
+from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 
@@ -18,4 +18,4 @@ def test_only_an_application_may_leave_nothing_to_compare(events: list[str], jud
     for i, name in enumerate(events):
         history.append(Op(2 * i, i, "invoke", "nemesis", name))
         history.append(Op(2 * i + 1, i, "info", "nemesis", name, values[name]))
-    assert SameCopies().check(Recorded(history)).judged is judged
+    assert ReplicasMatchPrimary().check(Recorded(history)).judged is judged

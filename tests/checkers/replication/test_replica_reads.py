@@ -7,8 +7,8 @@ from harness.checkers.replication.replica_reads import (
     Converged,
     GrowingPrefixes,
     LostReads,
+    NodeReadValues,
     Staleness,
-    ValuesOfNodes,
 )
 from harness.history import NEMESIS, History, Op
 from harness.history.recorded import Recorded
@@ -127,7 +127,7 @@ def test_convergence_on_nothing_is_unknown() -> None:
 
 
 def values(*rows):
-    return ValuesOfNodes().check(history(*rows))
+    return NodeReadValues().check(history(*rows))
 
 
 def test_nodes_return_only_values_that_were_appended_and_once() -> None:
@@ -139,7 +139,7 @@ def test_nodes_return_only_values_that_were_appended_and_once() -> None:
     assert values(append(1, 1, 0), read("n2", [], 5)).valid == "unknown"
     failed = history(append(1, 1, 0), read("n2", [1], 5))
     failed.history[1].type = "fail"
-    assert ValuesOfNodes().check(failed).valid is False
+    assert NodeReadValues().check(failed).valid is False
 
 
 def test_nodes_that_return_two_values_in_either_order_are_found() -> None:

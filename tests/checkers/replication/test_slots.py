@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.replication.slots import OneOwner
+from harness.checkers.replication.slots import SlotOwnership
 from harness.history import History
 from harness.history.events import SlotsRepaired, SlotsSeen, operations
 from harness.history.recorded import Recorded
@@ -31,13 +31,13 @@ SAME = {"n1": "0-99=s1 100-16383=s2", "n2": "0-99=s1 100-16383=s2"}
     ],
 )
 def test_the_verdict(seen: dict[str, Any], valid: object, why: str) -> None:
-    verdict = OneOwner().check(Recorded(History(operations(SlotsSeen(**seen), None, 0, 0))))
+    verdict = SlotOwnership().check(Recorded(History(operations(SlotsSeen(**seen), None, 0, 0))))
     assert verdict.valid == valid
     assert why in verdict.why
 
 
 def test_without_an_event_it_is_unknown() -> None:
-    assert OneOwner().check(Recorded(History([]))).valid == "unknown"
+    assert SlotOwnership().check(Recorded(History([]))).valid == "unknown"
 
 
 def test_slots_that_an_operator_had_to_give_an_owner_are_a_violation() -> None:
@@ -46,7 +46,7 @@ def test_slots_that_an_operator_had_to_give_an_owner_are_a_violation() -> None:
     events += operations(repair, None, 0, 2)
     repair = SlotsRepaired(since=90 * 10**9, until=96 * 10**9, slots=7, node="n1", known=True)
     events += operations(repair, None, 0, 4)
-    verdict = OneOwner().check(Recorded(History(events)))
+    verdict = SlotOwnership().check(Recorded(History(events)))
     assert verdict.valid is False
     assert "500 slots had no owner from 73.0 s" in verdict.why
     assert "assigned them to n2 at 79.0 s; n1 knew no owner for 7 slots" in verdict.why

@@ -7,7 +7,7 @@ import pytest
 from harness.history.events import Primaries, operations
 from harness.history.operations import History, Op, OpType
 from harness.history.recorded import Recorded
-from harness.redis.checkers.aborts import NEEDLESS, AbortedForAReason
+from harness.redis.checkers.aborts import NEEDLESS, JustifiedAborts
 
 ERROR = "WATCH abort"
 
@@ -38,7 +38,7 @@ def test_only_a_write_of_a_watched_key_is_a_reason(
     for i, (_, op) in enumerate(sorted(moments, key=lambda each: each[0])):
         op.index = op.time = i
         ops.append(op)
-    verdict = AbortedForAReason(ERROR).check(Recorded(ops))
+    verdict = JustifiedAborts(ERROR).check(Recorded(ops))
     assert verdict.valid is valid
     assert verdict.evidence.get("violations") == (None if valid else {NEEDLESS: 1})
 
@@ -52,4 +52,4 @@ def test_nothing_is_judged_after_a_failover_that_was_no_fault(
     ops = [Op(0, 2, "invoke", 0, "watched", watched),
            Op(1, 9, "fail", 0, "watched", watched, ERROR),
            *operations(primaries, None, 2, 30)]  # fmt: skip
-    assert AbortedForAReason(ERROR).check(Recorded(History(ops))).valid == valid
+    assert JustifiedAborts(ERROR).check(Recorded(History(ops))).valid == valid

@@ -12,7 +12,7 @@ from harness.history import History
 from harness.history.events import FaultBegan, operations
 from harness.history.recorded import Recorded
 from harness.redis.checkers import blocking_order as claim
-from harness.redis.checkers.blocking_order import ServedInTurn, over_by, too_many
+from harness.redis.checkers.blocking_order import BlockedClientOrder, exceeds_pops, pop_end_indices
 from tests.support.claims import Row, overlapping
 
 WAITS_MS = 200
@@ -42,7 +42,7 @@ def recorded(*rows: Row, looks: dict[int, list[int]], node: str = "n1") -> Recor
 
 
 def judge(*rows: Row, looks: dict[int, list[int]], node: str = "n1") -> Verdict:
-    return ServedInTurn(WAITS_MS).check(recorded(*rows, looks=looks, node=node))
+    return BlockedClientOrder(WAITS_MS).check(recorded(*rows, looks=looks, node=node))
 
 
 def kinds(verdict: Verdict) -> dict[str, int]:
@@ -63,7 +63,7 @@ def test_who_came_later_is_not_served_first(second: int) -> None:
     """The later one was called after the look, or is named only by the next one."""
     rows = pop(2, 0, 81), pop(1, second, 61), *PUSHES
     verdict = judge(*rows, looks={10: [0], 30: [0, 1]})
-    assert kinds(verdict) == {claim.TURN: 1}
+    assert kinds(verdict) == {claim.OVERTAKEN: 1}
     assert "client 1 received 1 at n1 at 0.061 s, although client 0 had been blocked" in verdict.why
 
 
@@ -89,7 +89,7 @@ def test_two_elements_that_were_pushed_at_a_time_may_go_to_either() -> None:
     assert verdict.valid is True
 
 
-@pytest.mark.parametrize(("ret", "found"), [(100, {claim.TURN: 1}), (230, {})])
+@pytest.mark.parametrize(("ret", "found"), [(100, {claim.OVERTAKEN: 1}), (230, {})])
 def test_who_got_nothing_was_passed_over_if_its_time_was_not_up(ret: int, found: Any) -> None:
     rows = pop(None, 0, 240), pop(1, 20, ret), push(1, ret - 10, ret + 1)
     assert kinds(judge(*rows, looks={10: [0]})) == found
@@ -98,7 +98,7 @@ def test_who_got_nothing_was_passed_over_if_its_time_was_not_up(ret: int, found:
 @pytest.mark.parametrize(
     ("row", "node", "found"),
     [
-        (push(1, 50, 60), "n1", {claim.VAIN: 1}),
+        (push(1, 50, 60), "n1", {claim.NOT_WOKEN: 1}),
         (push(1, 50, 210), "n1", {}),
         (push(1, 50, 60, node="n2"), "n2", {}),
     ],
@@ -118,7 +118,7 @@ def test_a_server_that_lets_nobody_wait_is_not_accused_of_that() -> None:
 
 def test_an_element_that_another_client_took_leaves_nothing() -> None:
     rows = pop(None, 0, 220), push(1, 50, 60), pop(1, 40, 61)
-    assert claim.VAIN not in kinds(judge(*rows, looks={10: [0]}))
+    assert claim.NOT_WOKEN not in kinds(judge(*rows, looks={10: [0]}))
 
 
 def read_next(elements: list[int], call: int, ret: int) -> Row:
@@ -146,9 +146,9 @@ def test_nobody_missed_what_came_before_it_certainly_waited() -> None:
 def test_a_replica_may_get_an_element_after_a_client_began_to_wait_there() -> None:
     late = read_next([1], 65, 66)._replace(node="n2")
     run = recorded(late, pop(1, 0, 61), PUSHES[0], looks={10: [1]})
-    assert not kinds(ServedInTurn(WAITS_MS).check(run))
+    assert not kinds(BlockedClientOrder(WAITS_MS).check(run))
     fenced = Recorded(run.history, run.record, fenced=True)
-    assert kinds(ServedInTurn(WAITS_MS).check(fenced)) == {claim.OLD: 1}
+    assert kinds(BlockedClientOrder(WAITS_MS).check(fenced)) == {claim.OLD: 1}
 
 
 def test_a_pop_that_was_answered_waits_no_more_whatever_its_client_is_called() -> None:
@@ -159,9 +159,9 @@ def test_a_pop_that_was_answered_waits_no_more_whatever_its_client_is_called() -
 
 def test_a_pop_is_over_when_a_node_names_it_no_more() -> None:
     left = pop(None, 0, 100, "info")
-    found = over_by(recorded(left, looks={10: [0], 120: []}))
+    found = pop_end_indices(recorded(left, looks={10: [0], 120: []}))
     assert list(found) == [0]
-    assert not over_by(recorded(left, looks={120: []}))  # it may not have arrived
+    assert not pop_end_indices(recorded(left, looks={120: []}))  # it may not have arrived
 
 
 @pytest.mark.parametrize("fault", ["client-pause", "server-failover"])
@@ -173,11 +173,11 @@ def test_what_a_server_names_while_it_holds_commands_back_does_not_count(fault: 
         if op.f == "waiting" and op.type == "ok":
             op.value = [0, [index + 2 for index in op.value[1]]]
     paused = Recorded(History(ops), run.record)
-    assert not kinds(ServedInTurn(WAITS_MS).check(paused))
+    assert not kinds(BlockedClientOrder(WAITS_MS).check(paused))
 
 
 def test_each_pop_takes_one_element_that_was_there_before_it_was_over() -> None:
-    assert not too_many([5, 1], [9, 6])
-    assert too_many([5, 1], [9])
-    assert too_many([7, 1], [6, 6])
-    assert not too_many([], [])
+    assert not exceeds_pops([5, 1], [9, 6])
+    assert exceeds_pops([5, 1], [9])
+    assert exceeds_pops([7, 1], [6, 6])
+    assert not exceeds_pops([], [])

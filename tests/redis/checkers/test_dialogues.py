@@ -15,7 +15,7 @@ from harness.history.dialogues import HANG_UP, REFUSED, Heard, Step, Transcript
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
 from harness.redis.checkers.commit_time import EARLY, SlowSyncs
-from harness.redis.checkers.dialogues import OUTLIVED, WRONG, ExplainedDialogues
+from harness.redis.checkers.dialogues import OUTLIVED, WRONG, LinearizableScenarios
 from harness.redis.workloads.command_server import model_of
 from tests.support.claims import MS, record
 
@@ -76,7 +76,7 @@ def judged(
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
-    claim = ExplainedDialogues(model_of(server), logged=logged, closes=closes)
+    claim = LinearizableScenarios(model_of(server), logged=logged, closes=closes)
     run = record(clock_error_ms=1)
     if simulated:
         environment = EnvironmentInfo(environment="simulated", simulated=True)

@@ -18,7 +18,7 @@ from harness.redis.checkers.driver import (
     DENIED,
     INVENTED,
     TWICE,
-    CallersBack,
+    CallerOutages,
     Outage,
     outages,
 )
@@ -169,7 +169,7 @@ def test_outages_last_from_the_first_failure_to_the_next_answer() -> None:
     assert sorted(outages(calls)) == [
         Outage(0, 1002 * MS, 1700 * MS), Outage(1, 1500 * MS, 2000 * MS), Outage(1, 2001 * MS, None)
     ]  # fmt: skip
-    verdict = CallersBack().check(recorded([], *calls))
+    verdict = CallerOutages().check(recorded([], *calls))
     assert verdict.evidence["never"] == [1]
     assert verdict.evidence["longest_s"] == pytest.approx(0.698)
     assert not verdict.judged

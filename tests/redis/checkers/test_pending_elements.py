@@ -14,7 +14,7 @@ from harness.history import History
 from harness.history.recorded import Recorded
 from harness.models.list_queue import ListQueue
 from harness.redis.checkers import pending_elements as claim
-from harness.redis.checkers.pending_elements import KeptElements, settled
+from harness.redis.checkers.pending_elements import HeldElements, resolve_indeterminate_pops
 from tests.support.claims import one_by_one, record
 
 HOLDERS = {"move": "list", "other": "else"}
@@ -35,7 +35,7 @@ def ack(value: int, type: str = "ok", *, pending: bool = True) -> tuple:
 def judge(
     *rows: tuple, kept: dict[str, list[int]] | None, left: list[int] | None = None
 ) -> Verdict:
-    return KeptElements(HOLDERS.get).check(recorded(*rows, kept=kept, left=left))
+    return HeldElements(HOLDERS.get).check(recorded(*rows, kept=kept, left=left))
 
 
 def recorded(
@@ -84,9 +84,9 @@ def test_what_was_taken_to_be_kept_is_there(rows: Any, kept: list[int], left: li
         (MOVED, {"list": [1, 2, 2]}, claim.TWICE),
         (MOVED, {"list": [1], "else": [2]}, claim.ELSEWHERE),
         (MOVED, {"list": [2, 1]}, claim.ORDER),
-        (MOVED, {"list": [1, 2, 7]}, claim.NOBODY),
+        (MOVED, {"list": [1, 2, 7]}, claim.NEVER_TAKEN),
         ([*MOVED, push(3), pop("take", 3)], {"list": [1, 2, 3]}, claim.ELSEWHERE),
-        ([*MOVED, push(3), pop("take", None, "info")], {"list": [1, 2, 3]}, claim.NOBODY),
+        ([*MOVED, push(3), pop("take", None, "info")], {"list": [1, 2, 3]}, claim.NEVER_TAKEN),
         ([*MOVED, push(3), pop("move", None, "info")], {"list": [1, 2]}, claim.GONE),
         ([*MOVED, ack(1)], {"list": [1, 2]}, claim.ELSEWHERE),
         ([*MOVED, ack(1, pending=False)], {"list": [2]}, claim.REFUSED),
@@ -123,6 +123,8 @@ def test_one_pop_explains_what_is_kept_and_that_another_found_nothing(
     nothing, and only one that moves elements leaves them where they are kept."""
     rows = [push(1), pop(first, None, "info"), pop("take", None), pop(then, None, "info")]
     run = recorded(*rows, kept={"list": [1]})
-    assert KeptElements(HOLDERS.get).check(run).valid is True
-    linearizable = Linearizable(ListQueue(), operations=partial(settled, holder=HOLDERS.get))
+    assert HeldElements(HOLDERS.get).check(run).valid is True
+    linearizable = Linearizable(
+        ListQueue(), operations=partial(resolve_indeterminate_pops, holder=HOLDERS.get)
+    )
     assert linearizable.check(run).valid is valid

@@ -11,7 +11,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.record import Found
 from harness.history.recorded import Recorded
 from harness.redis.checkers import pubsub as claim
-from harness.redis.checkers.pubsub import Messages
+from harness.redis.checkers.pubsub import MessageDelivery
 from harness.topology import Shard
 from tests.support.claims import Row, overlapping
 
@@ -39,7 +39,7 @@ def judge(*rows: Row, final: list[int], logged: bool = True) -> Verdict:
         op.how = BOTH if op.f.startswith("publish") else None
     shard = Shard(nodes=["n1", "n2"], primary="n1")
     of_shard = replace(recorded.record, found=Found(shards=[shard]))
-    return Messages(logged=logged).check(Recorded(recorded.history, of_shard))
+    return MessageDelivery(logged=logged).check(Recorded(recorded.history, of_shard))
 
 
 def test_who_is_subscribed_hears_everything_once_and_in_order() -> None:
@@ -75,7 +75,8 @@ def test_a_replica_may_deliver_much_later() -> None:
         ([listened(0, 50, heard=[0, 2], late=[2])], claim.LATE),
         ([listened(0, 50, by="SSUBSCRIBE a", heard=[0, 2], kept=True)], claim.KEPT),
         ([published(4, 30, type="fail"), listened(0, 50, heard=[0, 2, 4])], claim.NEVER),
-        ([published(4, 30, f=claim.IN_VAIN), listened(0, 50, heard=[0, 2, 4])], claim.NEVER),
+        ([published(4, 30, f=claim.ABORTED_PUBLISH), listened(0, 50, heard=[0, 2, 4])],
+         claim.NEVER),
         # Its element is not in the list in the end: the transaction was lost.
         ([published(4, 30, type="info"), listened(0, 50, heard=[0, 2, 4])], claim.NEVER),
         # The node that published it has delivered it by then.

@@ -13,7 +13,7 @@ import pytest
 import redis.exceptions as rx
 
 from harness import pipeline
-from harness.checkers.replication.routes import TrueRoutes
+from harness.checkers.replication.routes import CorrectTopology
 from harness.history import History
 from harness.history.events import RoutesSeen, operations
 from harness.history.record import Verdict
@@ -94,7 +94,7 @@ def test_nothing_is_claimed_of_servers_that_are_no_cluster(tmp_path: Path) -> No
 @pytest.mark.parametrize("answered", [[], ["n2"]])
 def test_without_an_answer_nothing_is_known(answered: list[str]) -> None:
     seen = RoutesSeen(nodes=answered, silent=["n1"])
-    verdict = TrueRoutes().check(Recorded(History(operations(seen, None, 0, 0))))
+    verdict = CorrectTopology().check(Recorded(History(operations(seen, None, 0, 0))))
     assert verdict.valid == "unknown"
 
 
@@ -158,7 +158,7 @@ def test_wrong_answers_prove_nothing_only_while_the_primaries_change(said_at, va
         return Node(name, said_at(next(opened) // 2))
 
     seen = asyncio.run(routes(["n1", "n2"], ["k"], open_to, itertools.count(0, 10**9).__next__))
-    assert TrueRoutes().check(Recorded(History(operations(seen, None, 0, 0)))).valid == valid
+    assert CorrectTopology().check(Recorded(History(operations(seen, None, 0, 0)))).valid == valid
 
 
 REFUSED = rx.NoPermissionError("this user has no permissions")

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from harness.history.events import ClocksSeen, FaultBegan, FaultEnded, operations
 from harness.history.recorded import Recorded
 from harness.redis.checkers import ttl as claim
-from harness.redis.checkers.ttl import EXPIRED_MIN, LinearizableExpiry, TimesToLive
+from harness.redis.checkers.ttl import MIN_EXPIRED_KEYS, ExpiryTimes, LinearizableExpiry
 from tests.support.claims import MS, Row, overlapping
 
 TTL_MS = 100
@@ -29,7 +29,7 @@ def left(ms: int | None, call: int) -> tuple:
     return "left", "ok", None, ms, call, call + 1
 
 
-def history(*rows: tuple, keys: int = EXPIRED_MIN, clock_error_ms: int = 0) -> Recorded:
+def history(*rows: tuple, keys: int = MIN_EXPIRED_KEYS, clock_error_ms: int = 0) -> Recorded:
     """Return these operations on each of some keys, at the same times."""
     made = []
     for key in range(1, keys + 1):
@@ -59,29 +59,29 @@ def history(*rows: tuple, keys: int = EXPIRED_MIN, clock_error_ms: int = 0) -> R
 )
 def test_each_violation_of_a_time_to_live_is_found(rows: Any, kind: str | None) -> None:
     recorded = history(*rows)
-    verdict = TimesToLive().check(recorded)
+    verdict = ExpiryTimes().check(recorded)
     if kind is None:
         assert verdict.valid is True, verdict.why
         assert LinearizableExpiry().check(recorded).valid is True
     else:
-        assert verdict.evidence["violations"] == {kind: EXPIRED_MIN}
+        assert verdict.evidence["violations"] == {kind: MIN_EXPIRED_KEYS}
         assert "{" not in verdict.why
         assert LinearizableExpiry().check(recorded).valid is False
 
 
 def test_a_set_of_unknown_outcome_may_take_effect_after_an_absent_read() -> None:
     rows = [put(type="info", ret=None), read(False, 20), read(True, 200), read(False, 250)]
-    assert TimesToLive().check(history(*rows)).valid == "unknown", "nothing to find"
+    assert ExpiryTimes().check(history(*rows)).valid == "unknown", "nothing to find"
     assert LinearizableExpiry().check(history(*rows)).valid is True
 
 
 def test_clocks_may_err_as_far_as_the_target_declares() -> None:
     rows = [put(), read(True, 20), read(False, 85), read(False, 200)]
-    assert TimesToLive().check(history(*rows)).valid is False
-    assert TimesToLive().check(history(*rows, clock_error_ms=20)).valid is True
+    assert ExpiryTimes().check(history(*rows)).valid is False
+    assert ExpiryTimes().check(history(*rows, clock_error_ms=20)).valid is True
     late = [put(), read(True, 20), read(True, 125), read(False, 160)]
-    assert TimesToLive().check(history(*late)).valid is False
-    assert TimesToLive().check(history(*late, clock_error_ms=20)).valid is True
+    assert ExpiryTimes().check(history(*late)).valid is False
+    assert ExpiryTimes().check(history(*late, clock_error_ms=20)).valid is True
 
 
 def with_jump(recorded: Recorded, at: int, healed: int | None) -> Recorded:
@@ -114,7 +114,7 @@ def test_clocks_may_err_by_what_a_fault_measured_of_them(
 ) -> None:
     """A key that was set at 100 ms for 100 ms is absent at 185 ms; it is also read at 500 ms."""
     made = history(put(100, 110), read(True, 120), read(False, 185), read(False, 500))
-    verdict = TimesToLive().check(with_jump(made, at, healed))
+    verdict = ExpiryTimes().check(with_jump(made, at, healed))
     assert (verdict.valid is not False) is early
     if healed is None:
         assert verdict.valid == "unknown"
@@ -123,10 +123,10 @@ def test_clocks_may_err_by_what_a_fault_measured_of_them(
 
 def test_a_jump_after_its_deadline_may_bring_a_key_back_but_explains_no_early_end() -> None:
     back = history(put(), read(True, 20), read(False, 150), read(True, 160), read(False, 300))
-    assert TimesToLive().check(with_jump(back, 155, 170)).valid is False, "it reappeared"
+    assert ExpiryTimes().check(with_jump(back, 155, 170)).valid is False, "it reappeared"
     present = history(put(), read(True, 20), read(True, 125), read(False, 500))
-    assert TimesToLive().check(present).valid is False
-    assert TimesToLive().check(with_jump(present, 115, 140)).valid is True
+    assert ExpiryTimes().check(present).valid is False
+    assert ExpiryTimes().check(with_jump(present, 115, 140)).valid is True
 
 
 @pytest.mark.parametrize("healed", [400, None])
@@ -143,23 +143,23 @@ def test_a_clock_fault_does_not_affect_reads_that_ended_before_it(
     rows: list[tuple], kind: str | None, healed: int | None
 ) -> None:
     recorded = with_jump(history(put(), read(True, 20), *rows), 300, healed)
-    verdict = TimesToLive().check(recorded)
+    verdict = ExpiryTimes().check(recorded)
     if kind is None:
         assert verdict.valid is True, verdict.why
     else:
-        assert verdict.evidence["violations"] == {kind: EXPIRED_MIN}
+        assert verdict.evidence["violations"] == {kind: MIN_EXPIRED_KEYS}
 
 
 def test_an_error_as_long_as_the_times_to_live_leaves_nothing_to_judge() -> None:
     rows = [put(), read(True, 20), read(False, 150), read(False, 600)]
-    assert TimesToLive().check(history(*rows, clock_error_ms=20)).valid is True
-    assert TimesToLive().check(history(*rows, clock_error_ms=TTL_MS)).valid == "unknown"
+    assert ExpiryTimes().check(history(*rows, clock_error_ms=20)).valid is True
+    assert ExpiryTimes().check(history(*rows, clock_error_ms=TTL_MS)).valid == "unknown"
 
 
 def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
-    assert TimesToLive().check(history(put(), read(True, 20))).valid == "unknown"
+    assert ExpiryTimes().check(history(put(), read(True, 20))).valid == "unknown"
     nothing = history(put(), read(False, 150))
-    assert TimesToLive().check(nothing).why.startswith("no read found a key before it expired, so")
+    assert ExpiryTimes().check(nothing).why.startswith("no read found a key before it expired, so")
     assert LinearizableExpiry().check(nothing).valid == "unknown"
 
 
@@ -174,7 +174,7 @@ def test_clocks_that_were_watched_err_as_little_as_was_seen(ahead: Any, valid: b
             op.node = "n1"
     seen = {} if ahead is None else {"n1": (ahead[0] * MS, ahead[1] * MS)}
     ops += operations(ClocksSeen(ahead=seen), None, len(ops), 3000 * MS)
-    verdict = TimesToLive().check(Recorded(ops, made.record))
+    verdict = ExpiryTimes().check(Recorded(ops, made.record))
     assert (verdict.valid is not False) is valid
 
 
@@ -189,7 +189,7 @@ def test_what_is_known_of_redis_6_is_told_of_keys_that_live_on(
     for i, op in enumerate(op for op in made.history if op.type != "invoke"):
         op.node = f"n{1 + i % nodes}"
     target = replace(made.record.target, version=version)
-    verdict = TimesToLive().check(Recorded(made.history, replace(made.record, target=target)))
+    verdict = ExpiryTimes().check(Recorded(made.history, replace(made.record, target=target)))
     assert verdict.valid is False
     assert verdict.why.startswith("before Redis 7.0, replicas receive a relative TTL") is known
 
@@ -200,5 +200,5 @@ def test_all_answers_lead_to_one_deadline(later: int, valid: bool) -> None:
     asked = [Row("set", "ok", [0, 100], [0, 100], 0, 80),
              Row("left", "ok", [0, None], [0, 95], 81, 82),
              Row("left", "ok", [0, None], [0, later], 100, 101)]  # fmt: skip
-    verdict = TimesToLive().check(overlapping(asked, clock_error_ms=2))
+    verdict = ExpiryTimes().check(overlapping(asked, clock_error_ms=2))
     assert (claim.MOVED not in verdict.evidence.get("violations", {})) is valid

@@ -12,8 +12,8 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History
 from harness.history.operations import wrong_reply
 from harness.history.recorded import Recorded
-from harness.redis.checkers.commands import LinearizableCommands, UnlikeTheModel
-from harness.redis.checkers.dialogues import ExplainedDialogues, UnlikeInDialogues
+from harness.redis.checkers.commands import LinearizableCommands, UnexplainedReplies
+from harness.redis.checkers.dialogues import LinearizableScenarios, UnexplainedScenarioReplies
 from harness.redis.workloads.command_server import model_of
 from tests.redis.checkers.test_dialogues import dialogue
 from tests.support.claims import Row, overlapping, record
@@ -36,7 +36,7 @@ def in_sequence(*steps: tuple[str, Any]) -> list[Row]:
 
 def checked(rows: Sequence[Row]) -> tuple[Verdict, Verdict]:
     recorded, linearizable = overlapping(rows), LinearizableCommands(MODEL)
-    return linearizable.check(recorded), UnlikeTheModel(linearizable).check(recorded)
+    return linearizable.check(recorded), UnexplainedReplies(linearizable).check(recorded)
 
 
 SETUP = ("HSET h f 1", 1), ("SET a 1", "OK"), ("SET b 1", "OK")
@@ -139,8 +139,8 @@ def dialogue_checked(text: str) -> tuple[Verdict, Verdict]:
     ops = dialogue(0, text)
     ops[1].index = 1
     recorded = Recorded(History(ops), record())
-    explained = ExplainedDialogues(MODEL, logged=False)
-    return explained.check(recorded), UnlikeInDialogues(explained).check(recorded)
+    explained = LinearizableScenarios(MODEL, logged=False)
+    return explained.check(recorded), UnexplainedScenarioReplies(explained).check(recorded)
 
 
 @pytest.mark.parametrize(

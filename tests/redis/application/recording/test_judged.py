@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from harness.checkers.replication.replies import RepliesOfTheRightKind
+from harness.checkers.replication.replies import WellFormedReplies
 from harness.history import events
 from harness.history.operations import History
 from harness.history.recorded import Recorded
@@ -36,7 +36,7 @@ def checked(tape, *, empty=True, **given):
         op.index = index
         history.append(op)
     options = WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15")
-    claims = {**Application(options).claims(), "replies": RepliesOfTheRightKind()}
+    claims = {**Application(options).claims(), "replies": WellFormedReplies()}
     return {name: claim.check(Recorded(history)) for name, claim in claims.items()}
 
 
