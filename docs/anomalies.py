@@ -83,8 +83,8 @@ class Example(NamedTuple):
         edges = [edge for its in witnesses(self.verdict().evidence) for edge in its.edges]
         its = [bars.operation(pairs[did.call], stuck=did is last and not edges)
                for did in self.operations]  # fmt: skip
-        look = picture.look_of(its, timed=False)
-        parts = filter(None, [picture.across(its, [], look), cycle.ring(edges, its, look)])
+        look = picture.style_of(its, timed=False)
+        parts = filter(None, [picture.draw_horizontal(its, [], look), cycle.ring(edges, its, look)])
         return _stacked(list(parts))
 
 

@@ -39,7 +39,7 @@ from harness.verdicts import UNKNOWN, worst_code
 if TYPE_CHECKING:
     from harness.checkers.witness import Witness
     from harness.pipeline import Judged
-    from harness.report.histories import Shown
+    from harness.report.histories import CheckedHistory
 
 
 @click.command(
@@ -275,7 +275,7 @@ class _Judging:
         self, how: Reading | None, report: Path | None, *, explain: bool, several: bool
     ) -> None:
         self.rows: list[Row] = []
-        self.shown: list[Shown] = []
+        self.shown: list[CheckedHistory] = []
         self.processes: list[frozenset[str]] = []
         self._noted: set[str] = set()
         self._how = how
@@ -352,11 +352,11 @@ class _Judging:
     ) -> None:
         """Keep a history for the page. `recorded`: None if it could not be judged; `its`: orders
         that explain it."""
-        from harness.report.histories import Shown
+        from harness.report.histories import CheckedHistory
 
         failed = recorded is None
         some = Recorded(History()) if recorded is None else recorded
-        self.shown.append(Shown(name, verdict, some, failed=failed, orders=its))
+        self.shown.append(CheckedHistory(name, verdict, some, failed=failed, orders=its))
 
 
 def _judged_again(path: Path, say: Callable[[str], None]) -> Judged:

@@ -1,4 +1,4 @@
-"""What to do after a run, as far as its record tells."""
+"""Suggests next steps after a run, such as commands that reproduce or minimize a failure."""
 
 from __future__ import annotations
 
@@ -15,37 +15,40 @@ from harness.violations import type_of
 
 
 class Advice(msgspec.Struct, kw_only=True):
-    """A sentence, and the command that it is about, if there is one. FOLDER stands for the folder
-    of the run."""
+    """A suggestion, with an optional command. FOLDER in a command is the run's folder."""
 
     text: str
     command: str = ""
 
 
 def advice(record: RunRecord, results: Results) -> list[Advice]:
-    """Return what to do next, the most useful first."""
+    """Return the suggested next steps, the most useful first."""
     simulated = record.environment.simulated
     repeat = Advice(text="Repeat the run: the same seed injects the same faults.",
                     command=record.command)  # fmt: skip
     if simulated:
         repeat.text = "Repeat the run: the same seed and code produce an identical history."
     if results.valid is False:
-        remedies = _outage(record) if _was_only_away(results) else _settings(record, results)
+        remedies = (
+            _outage_advice(record)
+            if _is_outage_only(results)
+            else _settings_advice(record, results)
+        )
         settings = [*_without_the_bug(record), *remedies]
-        smaller = [*_smaller(record)]
-        found = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
+        smaller = [*_minimization_advice(record)]
+        steps = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
         text = (
             "Each check with an unknown verdict says what evidence it lacks. A longer run "
             "(--time-limit) or more clients (--concurrency) often provide it."
         )
-        found = [Advice(text=text), repeat]
+        steps = [Advice(text=text), repeat]
     else:
-        found = [*_another_seed(record), repeat]
+        steps = [*_another_seed(record), repeat]
     if simulated:
         text = "Replay the simulation and show the first difference from this run, if any."
-        found.append(Advice(text=text, command="harness replay FOLDER"))
-    return found
+        steps.append(Advice(text=text, command="harness replay FOLDER"))
+    return steps
 
 
 def _without_the_bug(record: RunRecord) -> Iterator[Advice]:
@@ -54,13 +57,15 @@ def _without_the_bug(record: RunRecord) -> Iterator[Advice]:
         yield Advice(text=text, command=record.command.replace(f" --bug {record.spec.bug}", ""))
 
 
-def _was_only_away(results: Results) -> bool:
-    broken = {name for name, its in results.claims.items() if its.judged and its.valid is False}
-    return "availability" in broken and all(type_of(name).rank == "time" for name in broken)
+def _is_outage_only(results: Results) -> bool:
+    failed = {
+        name for name, check in results.claims.items() if check.judged and check.valid is False
+    }
+    return "availability" in failed and all(type_of(name).rank == "time" for name in failed)
 
 
-def _outage(record: RunRecord) -> Iterator[Advice]:
-    """Yield what would make an outage shorter."""
+def _outage_advice(record: RunRecord) -> Iterator[Advice]:
+    """Yield suggestions for shortening an outage."""
     if record.sooner:
         yield Advice(text=record.sooner, command=_with_options(record, record.sooner))
     yield Advice(
@@ -68,43 +73,42 @@ def _outage(record: RunRecord) -> Iterator[Advice]:
     )
 
 
-def _settings(record: RunRecord, results: Results) -> Iterator[Advice]:
-    """Yield what would have lost less, by the settings of the target: first why it lost
-    anything."""
+def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield target settings that would reduce data loss, starting with the cause of the loss."""
     if record.volatile is not None and results.by_settings:
         yield Advice(text=f"{record.volatile}.", command=_with_options(record, record.volatile))
     if results.violations and all(
         type_of(each.kind, each.id).rank == "crash" for each in results.violations
     ):
-        return  # the settings for durability are no remedy for a crash
-    for text in sorted(record.remedies, key=lambda each: bool(_options(record, each))):
+        return  # durability settings do not prevent a crash
+    for text in sorted(record.remedies, key=lambda each: bool(_suggested_options(record, each))):
         yield Advice(text=text, command=_with_options(record, text))
 
 
-def _options(record: RunRecord, sentence: str) -> dict[str, str]:
+def _suggested_options(record: RunRecord, sentence: str) -> dict[str, str]:
     stored = record.suggested_options
     return options_of(sentence) if stored is None else stored.get(sentence, {})
 
 
 def _with_options(record: RunRecord, sentence: str) -> str:
-    """Return the command with the options that a sentence suggests; empty if there are none."""
-    options = _options(record, sentence)
+    """Return the run's command with the options that `sentence` suggests, or "" without any."""
+    options = _suggested_options(record, sentence)
     if not options:
         return ""
-    words = shlex.split(record.command)
+    argv = shlex.split(record.command)
     replaced = {
         at + each
-        for at, (flag, value) in enumerate(pairwise(words))
+        for at, (flag, value) in enumerate(pairwise(argv))
         if flag == "--option" and value.partition("=")[0] in options
         for each in (0, 1)
     }
-    kept = [word for at, word in enumerate(words) if at not in replaced]
-    added = [word for name, value in options.items() for word in ("--option", f"{name}={value}")]
-    return shlex.join([*kept, *added])
+    remaining = [arg for at, arg in enumerate(argv) if at not in replaced]
+    added = [arg for name, value in options.items() for arg in ("--option", f"{name}={value}")]
+    return shlex.join([*remaining, *added])
 
 
-def _smaller(record: RunRecord) -> Iterator[Advice]:
-    """Yield how to get the same with less."""
+def _minimization_advice(record: RunRecord) -> Iterator[Advice]:
+    """Yield ways to reproduce the failure with a smaller run."""
     if record.environment.simulated:
         text = "Minimize the run to the fewest faults, operations and clients that still fail."
         yield Advice(text=text, command="harness shrink FOLDER")
@@ -117,16 +121,16 @@ def _smaller(record: RunRecord) -> Iterator[Advice]:
 
 
 def _another_seed(record: RunRecord) -> Iterator[Advice]:
-    words = shlex.split(record.command)
-    if "--seed" in words:
-        words[words.index("--seed") + 1] = str(record.spec.seed + 1)
+    argv = shlex.split(record.command)
+    if "--seed" in argv:
+        argv[argv.index("--seed") + 1] = str(record.spec.seed + 1)
         yield Advice(text="Try another seed, or add --nemesis all to inject every kind of fault.",
-                     command=shlex.join(words))  # fmt: skip
+                     command=shlex.join(argv))  # fmt: skip
 
 
 def _with_faults(record: RunRecord, kind: str) -> str:
-    words = shlex.split(record.command)
-    if "--nemesis" not in words:
+    argv = shlex.split(record.command)
+    if "--nemesis" not in argv:
         return ""
-    words[words.index("--nemesis") + 1] = kind
-    return shlex.join(words)
+    argv[argv.index("--nemesis") + 1] = kind
+    return shlex.join(argv)

@@ -1,8 +1,7 @@
-"""What the time axis of a report shows beside the operations: faults, the roles of nodes, when
-nothing succeeded, which acknowledged writes are lost, and how far replicas were behind.
+"""Computes the lanes of a report's time axis.
 
-The viewer draws it below the latencies of all operations, and reads lost writes in their columns.
-Times are in µs since the clients began, as in those columns.
+The lanes show lost writes, outages, faults, node roles and replication lag. The viewer draws them
+below the latency plot. Times are in µs since the clients started, as in the operation columns.
 """
 
 from __future__ import annotations
@@ -20,18 +19,26 @@ from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.history.wording import cut
-from harness.report.periods import down, without
+from harness.report.periods import down_intervals, subtract_intervals
 
-APART: Final = 0.03  # of the run: lost writes that are further from each other are told apart
+# Fraction of the run; a longer gap between lost writes starts a new period.
+LOSS_GAP_FRACTION: Final = 0.03
 
-ANSWERS_NS: Final = 500_000_000  # a primary that is silent for longer may be one no more
-SEEN_LATE_NS: Final = 300_000_000  # by so much what nodes say is seen too late
+# A primary that does not reply for longer may have been demoted.
+MAX_REPLY_GAP_NS: Final = 500_000_000
+# Roles are polled, so a shorter mismatch with the routing is ignored.
+ROLE_POLL_DELAY_NS: Final = 300_000_000
 
 
 class Period(msgspec.Struct, kw_only=True):
-    """A time on a lane. `kind`: `lost`, `outage`, `fault`, or of a node `primary` as clients were
-    told, `claims` to be it, too, or `restart`, a moment. `labels`: what its bar may say, the
-    longest first."""
+    """An interval on a lane.
+
+    Attributes:
+        kind: `lost`, `outage` or `fault`. On a node's lane: `primary` (clients were routed to the
+            node), `claims` (it reported the primary role, but clients were not routed to it) or
+            `restart` (an instant).
+        labels: Alternative labels for the bar, the longest first.
+    """
 
     begin: int
     end: int
@@ -41,8 +48,12 @@ class Period(msgspec.Struct, kw_only=True):
 
 
 class Lag(msgspec.Struct, kw_only=True):
-    """How many bytes, or what `unit` says, a replica was `behind` from each of some `times` on;
-    None where that is not known."""
+    """The replication lag of a replica, as a step function.
+
+    Attributes:
+        unit: The unit of `behind`, such as bytes.
+        behind: The lag from each of the `times` on; None where it is unknown.
+    """
 
     unit: str
     times: list[int]
@@ -50,8 +61,12 @@ class Lag(msgspec.Struct, kw_only=True):
 
 
 class Lane(msgspec.Struct, kw_only=True):
-    """A row of the axis: a kind of fault, or a node. `nothing`: what it says without periods.
-    `lag`: of a replica."""
+    """A row of the time axis, for one kind of fault or one node.
+
+    Attributes:
+        nothing: The text to show if there are no periods.
+        lag: The node's replication lag, if it was measured.
+    """
 
     name: str
     periods: list[Period]
@@ -60,12 +75,13 @@ class Lane(msgspec.Struct, kw_only=True):
 
 
 class Axis(msgspec.Struct, kw_only=True):
-    """What the time axis shows beside the operations.
+    """The content of the time axis, apart from the operations.
 
-    `end`: of the last operation or fault. `lanes`: when writes were acknowledged that are lost;
-    when clients tried and nothing succeeded; the faults, by kind; and the roles of the nodes.
-    `lost`: these writes, by the positions of their invocations in the history, each as the
-    difference to the one before."""
+    Attributes:
+        end: When the last operation or fault ended.
+        lanes: Lost writes, outages, faults by kind, and node roles, in this order.
+        lost: The history indices of the lost writes' invocations, delta-encoded.
+    """
 
     end: int
     lanes: list[Lane]
@@ -73,12 +89,11 @@ class Axis(msgspec.Struct, kw_only=True):
 
 
 def axis(recorded: Recorded, nodes: Sequence[str], results: Results) -> Axis:
-    """Return what happened beside the operations. `nodes`: those of the run; `results`: its
-    verdict, which names the lost writes."""
+    """Build the time axis of a run. `results` identifies the lost writes."""
     roles = {name: Lane(name=name, periods=[]) for name in nodes}
     for name, period in _primaries(recorded):
         roles.setdefault(name, Lane(name=name, periods=[])).periods.append(period)
-    for name, period in list(_claims(recorded, roles)):
+    for name, period in list(_reported_primaries(recorded, roles)):
         roles.setdefault(name, Lane(name=name, periods=[])).periods.append(period)
     for lane in roles.values():
         lane.periods.sort(key=lambda period: period.begin)
@@ -91,36 +106,36 @@ def axis(recorded: Recorded, nodes: Sequence[str], results: Results) -> Axis:
     ends = [p.done.time // 1000 for p in recorded.pairs if p.done is not None]
     ends += [period.end for lane in faults for period in lane.periods]
     return Axis(
-        end=max(ends, default=0),  # what comes then is only the harness' own
+        end=max(ends, default=0),  # later events are only the harness's own
         lanes=[*losses, *_outages(results), *faults, *roles.values()],
         lost=[b - a for a, b in pairwise([0, *sorted(lost)])],
     )
 
 
 def _losses(recorded: Recorded, lost: Iterable[int]) -> Lane:
-    """Return when writes were acknowledged that are lost, together if they are near each other."""
+    """Return a lane with the acknowledgement times of lost writes, grouped into bursts."""
     done = [recorded.by_index[index].done for index in lost]
     periods: list[list[int]] = []
     for time in sorted(op.time for op in done if op is not None):
-        if not periods or time - periods[-1][-1] > recorded.ended_at * APART:
+        if not periods or time - periods[-1][-1] > recorded.ended_at * LOSS_GAP_FRACTION:
             periods.append([])
         periods[-1].append(time)
     lane = Lane(name="lost writes", periods=[])
     for times in periods:
         count = sentences.counted(len(times), "acknowledged write")
-        told = f"{count} {'were' if times[1:] else 'was'} lost"
+        sentence = f"{count} {'were' if times[1:] else 'was'} lost"
         labels = [sentences.counted(len(times), "write"), str(len(times))]
-        lane.periods.append(_period(times[0], times[-1], "lost", told, *labels))
+        lane.periods.append(_period(times[0], times[-1], "lost", sentence, *labels))
     return lane
 
 
 def _outages(results: Results) -> Iterator[Lane]:
-    """Yield a lane with what was measured of availability, if it was."""
+    """Yield a lane with the outages, if availability was measured."""
     for claim in results.claims.values():
         if "windows" in claim.evidence:
-            told = "no operation on the primary succeeded"
+            sentence = "no operation on the primary succeeded"
             periods = [
-                _period(each["from"], each["to"], "outage", told, "unavailable")
+                _period(each["from"], each["to"], "outage", sentence, "unavailable")
                 for each in claim.evidence["windows"]
             ]
             nothing = f"none of {MIN_OUTAGE_NS / 1e9:g} s or longer"
@@ -128,7 +143,7 @@ def _outages(results: Results) -> Iterator[Lane]:
 
 
 def _lag(recorded: Recorded, lane: Lane) -> Lag | None:
-    """Return how far a node was behind, until it was the primary; None if nobody looked."""
+    """Return a node's replication lag while it was a replica; None if it was never polled."""
     seen = [event.what for event in recorded.events.of(LagSeen) if lane.name in event.what.behind]
     if not seen:
         return None
@@ -147,15 +162,15 @@ def _faults(recorded: Recorded) -> list[Lane]:
         if began.happened:
             name, did = began.what.fault, began.what.did
             until = recorded.ended_at if healed is None else healed.ended or healed.time
-            told = sentences.did(name, did)
-            labels = dict.fromkeys([str(told), told.what, _short(did)])
-            period = _period(began.time, until, "fault", str(told), *labels)
+            sentence = sentences.did(name, did)
+            labels = dict.fromkeys([str(sentence), sentence.what, _short_label(did)])
+            period = _period(began.time, until, "fault", str(sentence), *labels)
             lanes.setdefault(name, Lane(name=name, periods=[])).periods.append(period)
     return list(lanes.values())
 
 
-def _short(did: Mapping[str, Any]) -> str:
-    """Return to whom a fault happened, in a few words."""
+def _short_label(did: Mapping[str, Any]) -> str:
+    """Return a short label that names the nodes affected by a fault."""
     if did.get("grudge"):
         return cut(did["grudge"]).removeprefix("cut ")
     if "new" in did:
@@ -164,61 +179,70 @@ def _short(did: Mapping[str, Any]) -> str:
     return " ".join(named) if isinstance(named, list) else str(named)
 
 
-def _claims(recorded: Recorded, roles: Mapping[str, Lane]) -> Iterator[tuple[str, Period]]:
-    """Yield when nodes said that they were the primary though clients were told otherwise, and when
-    one began another replication history although nobody had promoted it."""
-    said: dict[str, list[NodeRole]] = {}
+def _reported_primaries(
+    recorded: Recorded, roles: Mapping[str, Lane]
+) -> Iterator[tuple[str, Period]]:
+    """Yield the periods in which a node reported the primary role but received no clients.
+
+    Also yield the instants at which a primary started a new replication history without having been
+    promoted.
+    """
+    changes_by_node: dict[str, list[NodeRole]] = {}
     for seen in recorded.events.of(RolesSeen):
         for change in seen.what.changes:
-            said.setdefault(change.node, []).append(change)
-    for node, its in said.items():
+            changes_by_node.setdefault(change.node, []).append(change)
+    for node, changes in changes_by_node.items():
         known = (
             [(p.begin * 1000, p.end * 1000) for p in roles[node].periods] if node in roles else []
         )
-        ends = [*(change.since for change in its[1:]), recorded.ended_at]
-        terms = groupby(zip(its, ends, strict=True), lambda each: each[0].role == "primary")
+        ends = [*(change.since for change in changes[1:]), recorded.ended_at]
+        terms = groupby(zip(changes, ends, strict=True), lambda each: each[0].role == "primary")
         for _, term in (each for each in terms if each[0]):
             (first, until), *later = term
-            for begin, end in without(known, first.since, later[-1][1] if later else until):
-                if end - begin > SEEN_LATE_NS:
-                    told = f"{node} reports the primary role, but clients are not routed to it"
-                    yield node, _period(begin, end, "claims", told, "reports primary")
-        for last, change in pairwise(change for change in its if change.role is not None):
+            for begin, end in subtract_intervals(
+                known, first.since, later[-1][1] if later else until
+            ):
+                if end - begin > ROLE_POLL_DELAY_NS:
+                    sentence = f"{node} reports the primary role, but clients are not routed to it"
+                    yield node, _period(begin, end, "claims", sentence, "reports primary")
+        for last, change in pairwise(change for change in changes if change.role is not None):
             if last.role == change.role == "primary" and last.history != change.history:
-                # After a restart, and once more when the first replica is back.
-                told = f"{node} starts a new replication history"
-                yield node, _period(change.since, change.since, "restart", told)
+                # This happens after a restart, and again when the first replica reconnects.
+                sentence = f"{node} starts a new replication history"
+                yield node, _period(change.since, change.since, "restart", sentence)
 
 
 def _primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
-    """Yield when clients were told that a node was the primary. The history has that once the run
-    is over."""
+    """Yield the periods in which clients were routed to each node as the primary.
+
+    The routing is recorded at the end of a run. Until then, it is inferred from replies.
+    """
     routed = recorded.events.of(Primaries)
     if not routed:
-        yield from _answering(recorded)
+        yield from _primaries_from_replies(recorded)
     by_shard: dict[str, list[tuple[int, str | None]]] = {}
     for event in routed:
         for nanos, shard, node in event.what.changes:
             by_shard.setdefault(shard, []).append((nanos, node))
-    ended = down(recorded)
+    downtime = down_intervals(recorded)
     for shard, changes in by_shard.items():
         of = f" of {shard}" if len(by_shard) > 1 else ""
         for (since, node), (until, _) in pairwise([*changes, (recorded.ended_at, None)]):
             if node is not None:
-                told = f"{node} is the primary{of}"
-                for up in without(ended.get(node, ()), since, until):
-                    yield node, _period(*up, "primary", told, f"primary{of}", "primary")
+                sentence = f"{node} is the primary{of}"
+                for up in subtract_intervals(downtime.get(node, ()), since, until):
+                    yield node, _period(*up, "primary", sentence, f"primary{of}", "primary")
 
 
-def _answering(recorded: Recorded) -> Iterator[tuple[str, Period]]:
-    """Yield when a node answered as the primary, without longer breaks."""
+def _primaries_from_replies(recorded: Recorded) -> Iterator[tuple[str, Period]]:
+    """Yield the periods in which a node replied as the primary without a long gap."""
     by_node: defaultdict[str, list[int]] = defaultdict(list)
-    for pair in recorded.primary_pairs:  # only reads ask a node for its role
+    for pair in recorded.primary_pairs:  # only reads query a node's role
         if (done := pair.done) is not None and done.type == "ok" and done.node is not None:
             by_node[done.node].append(done.time)
     for node, times in sorted(by_node.items()):
         times.sort()
-        breaks = [(last, time) for last, time in pairwise(times) if time - last > ANSWERS_NS]
+        breaks = [(last, time) for last, time in pairwise(times) if time - last > MAX_REPLY_GAP_NS]
         edges = [times[0], *chain.from_iterable(breaks), times[-1]]
         for begin, end in zip(edges[::2], edges[1::2], strict=True):
             yield node, _period(begin, end, "primary", f"{node} replies as the primary", "primary")

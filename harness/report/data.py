@@ -1,10 +1,11 @@
 """The content of a report as one JSON document: `document` computes it, `page` renders it.
 
-Whatever a report says is decided here, as data that tests can compare; the template only lays it
-out. All of it comes from the files of the run, so that a run can be reported again, also by a later
-release and on another machine.
+All content is decided here, as data that tests can compare; the template only lays it out. The only
+input is the run's files, so a report can be regenerated later, by a newer release or on another
+machine.
 
-Times count from the start of the clients: in seconds where a name ends in `_s`, else nanoseconds.
+Times are measured from the start of the clients: in seconds if a name ends in `_s`, otherwise in
+nanoseconds.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from harness.report import happened
 from harness.report.advice import Advice, advice
 from harness.report.axis import Axis, axis
 from harness.report.evidence import Table, evidence_rows, evidence_tables
-from harness.report.explained import Alike, explained
+from harness.report.explained import ViolationGroup, explained
 from harness.report.happened import EventRow, FaultRow
 from harness.report.logs import Logs, logs
 from harness.report.operations import Operations, operations
@@ -40,8 +41,13 @@ from harness.verdicts import WORDS
 
 
 class ClaimRow(msgspec.Struct, kw_only=True):
-    """A claim: its verdict as a word, the reason, and its evidence as (name, text). `tables`: the
-    parts of the evidence that the page shows as tables, by name."""
+    """A row in the table of checks.
+
+    Attributes:
+        judged: Whether the check counts towards the run's verdict.
+        evidence: The fields of the evidence, as (label, text).
+        tables: The fields of the evidence that are shown as tables, by label.
+    """
 
     name: str
     verdict: str
@@ -52,14 +58,22 @@ class ClaimRow(msgspec.Struct, kw_only=True):
 
 
 class Document(msgspec.Struct, kw_only=True):
-    """All that the report of a run shows.
+    """Everything that the report of a run shows.
 
-    `record`: test.json. `headline`: the result in a sentence. `extent`: how much is wrong, in
-    sentences. `tested_lines`: what was `tested`, in words. `table`: all operations; `logs`: of
-    processes. `operations`: their number; `counts`: by kind and outcome. `series`: latency and rate
-    over time, see `performance.series`. `explained`: the violations by kind, the worst first.
-    `terms`: the lost writes of an application. `ladder`: the models of consistency that held at
-    each. `next`: what to do now.
+    Attributes:
+        record: The content of test.json.
+        headline: The result in one sentence.
+        extent: Sentences that quantify the violations.
+        explained: The violations, grouped by type, the most severe first.
+        tested_lines: `tested` as text.
+        table: All client operations.
+        logs: The logs of the processes.
+        operations: The number of operations.
+        counts: The number of operations by function and outcome.
+        series: Latency and throughput over time; see `performance.series`.
+        terms: An application's lost writes, by the primary that acknowledged them.
+        ladder: The consistency models that held, for each group of reads.
+        next: Suggested next steps.
     """
 
     record: RunRecord
@@ -71,7 +85,7 @@ class Document(msgspec.Struct, kw_only=True):
     expect: str
     warnings: list[str]
     claims: list[ClaimRow]
-    explained: list[Alike]
+    explained: list[ViolationGroup]
     tested: Scope | None
     tested_lines: list[str]
     table: Operations
@@ -99,16 +113,20 @@ def document(
     keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
     folder: Path | None = None,
 ) -> Document:
-    """Return the document of a judged run. `keys_of`: returns the keys that an operation uses.
-    `folder`: that of the run, if its logs are to be shown."""
-    if results.headline is None:  # judged by an earlier release
+    """Build the report document of a checked run.
+
+    Args:
+        keys_of: Returns the keys that an operation uses.
+        folder: The run's folder. Without it, the report has no logs.
+    """
+    if results.headline is None:  # checked by an earlier release
         results = with_headlines(results, recorded)
     terms = lost_writes(results)
     nodes = _nodes(record, recorded)
     lanes = axis(recorded, nodes, results)
     when = violation_interval(results, recorded)
-    told = explained(results, recorded, None if when is None else when.loss)
-    shown = Document(
+    groups = explained(results, recorded, None if when is None else when.loss)
+    report = Document(
         record=record,
         verdict=WORDS[results.valid],
         headline=results.headline or results.why,
@@ -118,7 +136,7 @@ def document(
         expect=results.expect,
         warnings=_warnings(record, results),
         claims=[_claim_row(name, claim) for name, claim in results.claims.items()],
-        explained=told,
+        explained=groups,
         tested=results.tested,
         tested_lines=lines(results.tested, results) if results.tested else [],
         table=operations(
@@ -129,7 +147,7 @@ def document(
             # Sentences about an application's commands name keys as the server does.
             names_of=None if record.spec.is_recorded else key_names,
         ),
-        logs=logs(folder, record, recorded, told),
+        logs=logs(folder, record, recorded, groups),
         operations=len(recorded.pairs),
         counts=results.claims["coverage"].evidence.get("operations", {}),
         series=series(recorded.pairs),
@@ -145,7 +163,7 @@ def document(
         ],
         next=advice(record, results),
     )
-    extended: Document = compat().extend_document(shown, results, recorded)
+    extended: Document = compat().extend_document(report, results, recorded)
     return extended
 
 
@@ -161,13 +179,13 @@ def _claim_row(name: str, claim: Verdict) -> ClaimRow:
 
 
 def _warnings(record: RunRecord, results: Results) -> list[str]:
-    """Return warnings without the one with which the advice begins."""
-    told = record.volatile if results.by_settings else None
-    return [each for each in results.warnings if each != told]
+    """Return the warnings, except the one that the advice already starts with."""
+    in_advice = record.volatile if results.by_settings else None
+    return [each for each in results.warnings if each != in_advice]
 
 
 def lost_writes(results: Results) -> list[Term]:
-    """Return the lost writes of an application, as its claim tells them."""
+    """Return an application's lost writes, from the evidence of the checks."""
     return [
         msgspec.convert(each, Term)
         for claim in results.claims.values()

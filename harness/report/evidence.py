@@ -9,7 +9,7 @@ import msgspec
 
 from harness.violations import TYPES
 
-MAX_ROWS: Final = 50  # of a table, and items of a list
+MAX_ROWS: Final = 50  # rows of a table, or items of a list
 MAX_COLUMNS: Final = 6  # a wider table with few rows is transposed
 # Fields that have their own section or picture in a report.
 SHOWN_ELSEWHERE: Final = frozenset(
@@ -146,5 +146,5 @@ def _joined(items: Sequence[str]) -> str:
 
 
 def _is_command(value: Sequence[Any]) -> bool:
-    words = all(isinstance(each, str) and each and " " not in each for each in value)
-    return words and len(value) > 1 and value[0].isalpha() and value[0].isupper()
+    are_tokens = all(isinstance(each, str) and each and " " not in each for each in value)
+    return are_tokens and len(value) > 1 and value[0].isalpha() and value[0].isupper()

@@ -1,5 +1,7 @@
-"""Explains a violation step by step: what its operations did in an order that explains some of
-them, and why no other one can come next; or why each transaction of a cycle precedes the next.
+"""Explains a violation step by step.
+
+An explanation either lists a valid partial order of the operations and why no other operation can
+come next, or says why each transaction of a cycle precedes the next.
 """
 
 from __future__ import annotations
@@ -24,19 +26,29 @@ from harness.judging.violation_time import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report.drawings import cycle, picture
-from harness.report.drawings.bars import Operation, Values, operation
-from harness.report.drawings.marks import Happened, Mark
+from harness.report.drawings.bars import Operation, ValueHighlighter, operation
+from harness.report.drawings.marks import FaultMarks, Mark
 
 # A step does not mention success. Earlier releases stored it as "answered".
 SUCCESS: Final = re.compile(rf"^(?:{OUTCOMES['ok']}|answered)(?:; )?")
-NO_WORDS: Final = " object at 0x"  # in a state that its model does not tell
-SHOWN_MAX: Final = 8  # operations that are drawn; the others are folded
+DEFAULT_REPR: Final = " object at 0x"  # marks a model state that has no readable representation
+MAX_DRAWN_OPERATIONS: Final = 8  # operations that are drawn; earlier ones are collapsed
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
-    """A step of an explanation. `who` did `what`, `when`; `then`: the state after it, or why it
-    can't be. `kind`: did, stuck, edge or mark. `operations`: that it is about, by their
-    invocations; `fault`: the number of a fault. `time`: in ns."""
+    """One step of an explanation.
+
+    Attributes:
+        kind: `did` (an operation), `stuck` (an operation that no order explains), `edge` (of a
+            cycle) or `mark` (a fault or promotion).
+        what: The action.
+        time: In nanoseconds.
+        who: The client and the node.
+        when: The time as text.
+        then: The state after the step, or the reason why the step is impossible.
+        operations: The history indices of the invocations that the step refers to.
+        fault: The number of the fault that the step refers to.
+    """
 
     kind: str
     what: str
@@ -48,10 +60,14 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     fault: int | None = None
 
 
-class Explained(msgspec.Struct, frozen=True, kw_only=True):
-    """What a page shows of a violation, or of operations that have an order. `before`: steps that
-    are folded, as the state after them tells enough. `notes`: what else is to be said. `others`:
-    orders that get no further, in words."""
+class Explanation(msgspec.Struct, frozen=True, kw_only=True):
+    """The explanation of one violation, or of a valid order of operations.
+
+    Attributes:
+        before: Earlier steps, which are collapsed because the resulting state summarizes them.
+        notes: Caveats about the counterexample.
+        others: Descriptions of other orders that also reach a dead end.
+    """
 
     sentence: str
     operations: Sequence[Operation]
@@ -64,38 +80,43 @@ class Explained(msgspec.Struct, frozen=True, kw_only=True):
     timed: bool = True
 
     def drawn(self, link: str) -> Markup:
-        """Return the pictures. `link`: where an operation is found, with `{}` for its position."""
+        """Return the SVG drawings. `link` is an operation's URL, with `{}` for its index."""
         if not self.operations:
             return Markup()
-        look = picture.look_of(self.operations, self.marks, timed=self.timed, link=link)
-        graph = cycle.draw(self.edges, self.operations, look)
-        return graph + picture.draw(self.operations, self.marks, look)
+        style = picture.style_of(self.operations, self.marks, timed=self.timed, link=link)
+        graph = cycle.draw(self.edges, self.operations, style)
+        return graph + picture.draw(self.operations, self.marks, style)
 
     def marked(self, text: str) -> Markup:
-        """Return a text in which the values of the operations are marked."""
-        return Markup(Values.of(self.operations).marked(text, "b"))
+        """Return `text` as HTML, with the operations' values highlighted."""
+        return Markup(ValueHighlighter.of(self.operations).marked(text, "b"))
 
 
-class Alike(msgspec.Struct, frozen=True, kw_only=True):
-    """Violations of one type, `id`. `count`: how many there are; some are `explained`. `others`: an
-    operation of each other one, by the position of its invocation, as the difference to the one
-    before; runs of earlier releases have none."""
+class ViolationGroup(msgspec.Struct, frozen=True, kw_only=True):
+    """The violations of one type.
+
+    Attributes:
+        id: The violation type.
+        count: The number of violations; only some of them are `explained`.
+        others: One operation for each remaining violation, as delta-encoded history indices. Empty
+            for runs of earlier releases.
+    """
 
     claim: str
     id: str = ""
     kind: str
     count: int
-    explained: list[Explained]
+    explained: list[Explanation]
     others: list[int] = []
 
 
-class Explaining:
-    """Explains what was found in one history. `timed`: whether its times are those of a clock."""
+class Explainer:
+    """Explains the violations of one history. `timed`: whether it has real timestamps."""
 
     def __init__(self, recorded: Recorded, *, timed: bool = True) -> None:
         self._recorded = recorded
         self._timed = timed
-        self._happened = Happened(recorded) if timed else None
+        self._fault_marks = FaultMarks(recorded) if timed else None
 
     def witness(
         self,
@@ -103,47 +124,53 @@ class Explaining:
         sentence: str,
         *,
         keyed: bool = False,
-        gone: LossWindow | None = None,
-    ) -> Explained:
-        """Explain operations that contradict each other. `keyed`: their values are [key, value].
-        `gone`: when it was lost what is missing."""
+        loss_window: LossWindow | None = None,
+    ) -> Explanation:
+        """Explain a counterexample: a set of operations that contradict each other.
+
+        Args:
+            keyed: Whether the operations' values are [key, value] pairs.
+            loss_window: The interval in which the missing write was lost.
+        """
         keys = _keys(witness.edges)
-        made: dict[int, Operation] = {}
-        for index, its in zip_longest(witness.operations, witness.shown):
-            stuck = bool(its and its.get("stuck") and not witness.edges)
+        by_index: dict[int, Operation] = {}
+        for index, evidence in zip_longest(witness.operations, witness.shown):
+            stuck = bool(evidence and evidence.get("stuck") and not witness.edges)
             pair = self._recorded.by_index[index]
-            one = operation(pair, its, stuck=stuck, keys=keys, keyed=keyed)
-            made[index] = _joined(made[index], one) if index in made else one
-        found = list(made.values())
+            one = operation(pair, evidence, stuck=stuck, keys=keys, keyed=keyed)
+            by_index[index] = _merged(by_index[index], one) if index in by_index else one
+        operations_shown = list(by_index.values())
         if witness.orders and not witness.orders[0].next:
-            found = _numbered(found, witness.orders[0])
+            operations_shown = _numbered(operations_shown, witness.orders[0])
         return self._explained(
-            found,
+            operations_shown,
             witness.orders,
             sentence=sentence,
             edges=witness.edges,
             notes=_notes(witness),
             others=[order.words for order in witness.orders[1:]],
-            gone=gone,
+            loss_window=loss_window,
         )
 
-    def violation(self, its: Violation, gone: LossWindow | None = None) -> Explained:
-        """Explain a violation of a claim. `gone`: when it was lost what is missing."""
-        if its.witness is not None:
-            return self.witness(its.witness, its.sentence, gone=gone)
-        found = []
-        for did in its.operations:
-            pair, stuck = self._recorded.by_index[did.index], did.index == its.wrong
-            if its.finding is None:  # an anomaly of transactions
-                found.append(_on_key(pair, its.key, stuck=stuck))
+    def violation(self, violation: Violation, loss_window: LossWindow | None = None) -> Explanation:
+        """Explain a violation. `loss_window` is the interval in which its write was lost."""
+        if violation.witness is not None:
+            return self.witness(violation.witness, violation.sentence, loss_window=loss_window)
+        operations_shown = []
+        for did in violation.operations:
+            pair, stuck = self._recorded.by_index[did.index], did.index == violation.wrong
+            if violation.finding is None:  # a transactional anomaly
+                operations_shown.append(_on_key(pair, violation.key, stuck=stuck))
             else:
-                found.append(operation(pair, did=did.what, stuck=stuck))
-        rows = () if its.finding is None else its.finding.rows
-        return self._explained(found, (), sentence=its.sentence, rows=rows, gone=gone)
+                operations_shown.append(operation(pair, did=did.what, stuck=stuck))
+        rows = () if violation.finding is None else violation.finding.rows
+        return self._explained(
+            operations_shown, (), sentence=violation.sentence, rows=rows, loss_window=loss_window
+        )
 
     def _explained(
         self,
-        found: Sequence[Operation],
+        operations_shown: Sequence[Operation],
         orders: Sequence[Order],
         *,
         sentence: str,
@@ -151,25 +178,28 @@ class Explaining:
         edges: Sequence[Edge] = (),
         notes: Sequence[str] = (),
         others: Sequence[str] = (),
-        gone: LossWindow | None = None,
-    ) -> Explained:
-        by_index = {o.index: o for o in found}
-        look = picture.look_of(found, timed=self._timed)
+        loss_window: LossWindow | None = None,
+    ) -> Explanation:
+        by_index = {o.index: o for o in operations_shown}
+        style = picture.style_of(operations_shown, timed=self._timed)
         if edges and edges[0].operations:
-            steps = list(_of_edges(edges, by_index, look))
+            steps = list(_edge_steps(edges, by_index, style))
         elif orders:
-            steps = list(_of_order(orders[0], by_index, look))
+            steps = list(_order_steps(orders[0], by_index, style))
         else:
-            steps = list(_of_rows(rows, by_index, look)) or [_did(o, look) for o in found]
-        whole = edges or (orders and not orders[0].next)  # which must be seen as one
-        hidden = 0 if whole else max(0, len(steps) - SHOWN_MAX)
+            steps = list(_row_steps(rows, by_index, style)) or [
+                _operation_step(o, style) for o in operations_shown
+            ]
+        # A cycle or a complete order is never collapsed.
+        show_all = edges or (orders and not orders[0].next)
+        hidden = 0 if show_all else max(0, len(steps) - MAX_DRAWN_OPERATIONS)
         seen = {index for step in steps[hidden:] for index in step.operations}
-        drawn = [o for o in found if o.index in seen] if hidden else found
-        marks = self._happened.between(drawn, gone) if self._happened else []
-        return Explained(
+        drawn = [o for o in operations_shown if o.index in seen] if hidden else operations_shown
+        marks = self._fault_marks.between(drawn, loss_window) if self._fault_marks else []
+        return Explanation(
             sentence=sentence,
             operations=drawn,
-            steps=steps if edges else list(_with(marks, steps[hidden:], look)),
+            steps=steps if edges else list(_with_marks(marks, steps[hidden:], style)),
             before=steps[:hidden],
             marks=marks,
             edges=edges,
@@ -180,39 +210,43 @@ class Explaining:
 
 
 def _on_key(pair: Pair, key: Any, *, stuck: bool) -> Operation:
-    """Return a transaction of which the steps on a key are told. Its value may have the group of
-    its keys before the steps; then the key begins with it."""
+    """Return a transaction for drawing, with only its steps on `key`.
+
+    The value may name a key group before the steps. In that case `key` starts with the group.
+    """
     steps = pair.value
     if not is_transaction(steps):
         steps = in_group(*steps)
-    its = {"f": pair.invoke.f, "value": steps, "outcome": pair.type}
-    return operation(pair, its, stuck=stuck, keys=[str(key)])
+    evidence = {"f": pair.invoke.f, "value": steps, "outcome": pair.type}
+    return operation(pair, evidence, stuck=stuck, keys=[str(key)])
 
 
-def _joined(one: Operation, other: Operation) -> Operation:
-    """Return what evidence tells as two operations, and was one in the history."""
+def _merged(one: Operation, other: Operation) -> Operation:
+    """Merge two operations of the evidence that are a single operation in the history."""
     kind = other.kind if other.kind == "stuck" else one.kind
     lines = [*one.lines, *other.lines]
     return msgspec.structs.replace(one, lines=lines, parts=(one.lines, other.lines), kind=kind)
 
 
 def _numbered(operations: Sequence[Operation], order: Order) -> list[Operation]:
-    """Return operations that tell their place in an order which explains them all."""
-    places: dict[int, list[str]] = {}
-    for place, index in enumerate(order.order, 1):
-        places.setdefault(index, []).append(str(place))
-    found = []
+    """Label each operation with its position in a complete, valid order."""
+    positions: dict[int, list[str]] = {}
+    for position, index in enumerate(order.order, 1):
+        positions.setdefault(index, []).append(str(position))
+    operations_shown = []
     for o in operations:
-        its, parts = places.get(o.index, []), o.parts
-        if len(its) == 2:  # a transaction that reads, and writes later
+        own_positions, parts = positions.get(o.index, []), o.parts
+        if len(own_positions) == 2:  # a transaction that reads, and writes later
             reads = [line for line in o.lines if line.startswith("read ")]
             parts = reads, [line for line in o.lines if line not in reads]
-        found.append(msgspec.structs.replace(o, place=" and ".join(its), parts=parts))
-    return found
+        operations_shown.append(
+            msgspec.structs.replace(o, place=" and ".join(own_positions), parts=parts)
+        )
+    return operations_shown
 
 
 def _keys(edges: Sequence[Edge]) -> frozenset[str]:
-    """Return the keys that a cycle is about."""
+    """Return the keys involved in a cycle."""
     every = [*edges, *(each for edge in edges for each in edge.because)]
     return frozenset(str(edge.key) for edge in every if edge.key is not None)
 
@@ -226,108 +260,124 @@ def _notes(witness: Witness) -> list[str]:
     return notes
 
 
-def _did(o: Operation, look: picture.Look, *, kind: str = "did", then: str = "") -> Step:
+def _operation_step(
+    o: Operation, style: picture.DrawingStyle, *, kind: str = "did", then: str = ""
+) -> Step:
     ending = "" if then.startswith(o.ending) else o.ending  # `then` may be the outcome in full
     return Step(
         kind=kind,
         who=o.who,
         what=", ".join(filter(None, [*o.lines, ending])),
-        when=look.moment(o.call, o.index),
+        when=style.moment(o.call, o.index),
         time=o.ret if kind == "stuck" and o.ret is not None else o.call,
         then=then,
         operations=[o.index],
     )
 
 
-def _of_order(
-    order: Order, by_index: Mapping[int, Operation], look: picture.Look
+def _order_steps(
+    order: Order, by_index: Mapping[int, Operation], style: picture.DrawingStyle
 ) -> Iterator[Step]:
-    """Yield the operations of an order, each with the state after it, and those that can't be
-    next. Results of earlier releases have the last state alone."""
+    """Yield each operation of an order with the resulting state, then those that cannot follow.
+
+    Results of earlier releases store only the final state.
+    """
     states = order.states or [*[""] * (len(order.order) - 1), order.leaves]
     for i, (index, state) in enumerate(zip(order.order, states, strict=False)):
         o = by_index[index]
         if o.parts:
             lines = o.parts[order.order[:i].count(index)]
             o = msgspec.structs.replace(o, lines=lines)
-        told = state and NO_WORDS not in state
-        yield _did(o, look, then=f"the state is {state}" if told else "")
+        readable = state and DEFAULT_REPR not in state
+        yield _operation_step(o, style, then=f"the state is {state}" if readable else "")
     for each in order.next:
         why = f"this operation cannot come next: {each['why']}"
-        yield _did(by_index[each["index"]], look, kind="stuck", then=why)
+        yield _operation_step(by_index[each["index"]], style, kind="stuck", then=why)
 
 
-def _of_edges(
-    edges: Sequence[Edge], by_index: Mapping[int, Operation], look: picture.Look
+def _edge_steps(
+    edges: Sequence[Edge], by_index: Mapping[int, Operation], style: picture.DrawingStyle
 ) -> Iterator[Step]:
     """Yield a sentence for each edge of a cycle."""
     for edge in edges:
-        one, other = (_named(by_index[index], by_index, look) for index in edge.operations)
+        one, other = (
+            _transaction_name(by_index[index], by_index, style) for index in edge.operations
+        )
         yield Step(
             kind="edge",
-            when=cycle.named(edge),
+            when=cycle.edge_label(edge),
             who=f"{one} precedes {other}",
             what=edge.why,
             operations=list(edge.operations),
         )
 
 
-def _named(o: Operation, others: Mapping[int, Operation], look: picture.Look) -> str:
-    """Return the client of a transaction, and when it began where that client has several."""
+def _transaction_name(
+    o: Operation, others: Mapping[int, Operation], style: picture.DrawingStyle
+) -> str:
+    """Name a transaction by its client, and by its start time if that client has several."""
     alone = sum(each.process == o.process for each in others.values()) == 1
-    return client_name(o.process) + ("" if alone else f" at {look.moment(o.call, o.index)}")
+    return client_name(o.process) + ("" if alone else f" at {style.moment(o.call, o.index)}")
 
 
-def _of_rows(
-    rows: Sequence[Row], by_index: Mapping[int, Operation], look: picture.Look
+def _row_steps(
+    rows: Sequence[Row], by_index: Mapping[int, Operation], style: picture.DrawingStyle
 ) -> Iterator[Step]:
-    """Yield what belongs to a finding, without the faults: `marks` has those that matter."""
+    """Yield the rows of a finding as steps. Faults are omitted: `marks` has the relevant ones."""
     for row in rows:
         time, outcome = round(row.begin_s * 1e9), SUCCESS.sub("", row.outcome)
         if row.index is not None:
-            yield _did(by_index[row.index], look, then=outcome)
+            yield _operation_step(by_index[row.index], style, then=outcome)
         elif row.fault is None:
-            when = look.moment(time, 0)
+            when = style.moment(time, 0)
             yield Step(kind="did", who=row.who, what=row.what, when=when, time=time, then=outcome)
 
 
-def _with(marks: Sequence[Mark], steps: Sequence[Step], look: picture.Look) -> Iterator[Step]:
-    """Yield steps with what happened to the nodes before each of them."""
+def _with_marks(
+    marks: Sequence[Mark], steps: Sequence[Step], style: picture.DrawingStyle
+) -> Iterator[Step]:
+    """Interleave faults and promotions with the steps, in time order."""
     left = list(marks)
     for step in steps:
         while left and left[0].time <= step.time:
             mark = left.pop(0)
-            when = look.moment(mark.time, 0)
+            when = style.moment(mark.time, 0)
             yield Step(kind="mark", what=mark.label, when=when, time=mark.time, fault=mark.fault)
         yield step
 
 
-def explained(results: Results, recorded: Recorded, gone: LossWindow | None = None) -> list[Alike]:
-    """Explain the violations that the claims of a run tell, the worst first. `gone`: when it was
-    lost what the first one misses."""
-    explaining = Explaining(recorded)
-    alike: dict[tuple[str, str], Alike] = {}
+def explained(
+    results: Results, recorded: Recorded, loss_window: LossWindow | None = None
+) -> list[ViolationGroup]:
+    """Explain the violations of a run, the most severe first.
+
+    `loss_window` is the interval in which the write of the first violation was lost.
+    """
+    explainer = Explainer(recorded)
+    groups: dict[tuple[str, str], ViolationGroup] = {}
     for i, each in enumerate(violations(results, recorded)):
         evidence = results.claims[each.claim].evidence
         # Earlier releases counted by kind.
         by, name = ("_by_id", each.id) if "violations_by_id" in evidence else ("", each.kind)
-        its = Alike(claim=each.claim, id=each.id, kind=each.kind, explained=[],
+        group = ViolationGroup(claim=each.claim, id=each.id, kind=each.kind, explained=[],
                     count=evidence.get(f"violations{by}", {}).get(name, 0),
                     others=evidence.get(f"others{by}", {}).get(name, []))  # fmt: skip
-        told = explaining.violation(each, None if i else gone)
-        alike.setdefault((each.claim, each.id), its).explained.append(told)
-    return list(alike.values())
+        explanation = explainer.violation(each, None if i else loss_window)
+        groups.setdefault((each.claim, each.id), group).explained.append(explanation)
+    return list(groups.values())
 
 
 def explanations(
     verdict: Verdict, recorded: Recorded, orders: Sequence[Witness] = ()
-) -> list[Explained]:
-    """Explain the verdict on a history that was checked against a model. `orders`: that explain the
-    answers of a valid one."""
-    explaining = Explaining(recorded, timed=are_real(recorded.history))
+) -> list[Explanation]:
+    """Explain the verdict on a history that was checked against a model.
+
+    `orders` are the orders of operations that show a valid history to be valid.
+    """
+    explainer = Explainer(recorded, timed=are_real(recorded.history))
     keyed = bool(verdict.evidence.get("keyed"))
     return [
-        explaining.witness(each, each.sentence or verdict.why, keyed=keyed)
+        explainer.witness(each, each.sentence or verdict.why, keyed=keyed)
         for each in (*orders, *witnesses(verdict.evidence))
         if each.operations
     ]

@@ -1,4 +1,4 @@
-"""What happened in a run beside its operations: faults, what they did, and the run's own events."""
+"""Builds the report's tables of faults and of other events, such as crashes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from harness.history.recorded import Recorded
 
 
 class FaultRow(msgspec.Struct, kw_only=True):
-    """A fault: when it began and ended, what was done, its measured effect, in words."""
+    """A row in the table of faults. `did` describes the action, `effect` its measured effect."""
 
     fault: str
     number: int
@@ -23,8 +23,12 @@ class FaultRow(msgspec.Struct, kw_only=True):
 
 
 class EventRow(msgspec.Struct, kw_only=True):
-    """An event of the run itself, such as healing, settling, crashes: its name, and a sentence
-    without its end."""
+    """A row in the table of events, such as a heal or a crash.
+
+    Attributes:
+        what: The event's name.
+        said: Its description, without a final period.
+    """
 
     time_s: float
     what: str
@@ -43,7 +47,7 @@ def faults(recorded: Recorded) -> list[FaultRow]:
                 number=began.what.number,
                 start_s=began.time / 1e9,
                 end_s=end / 1e9,
-                did=_did(began),
+                did=_action(began),
                 effect="" if ended is None else _effect(ended),
                 effective=ended is not None and ended.what.effective,
                 skipped=began.what.skipped is not None,
@@ -52,7 +56,7 @@ def faults(recorded: Recorded) -> list[FaultRow]:
     return rows
 
 
-def _did(began: Event[FaultBegan]) -> str:
+def _action(began: Event[FaultBegan]) -> str:
     if began.ended is None:
         return "not completed"
     if began.what.skipped is not None:
@@ -65,10 +69,10 @@ def _effect(ended: Event[FaultEnded]) -> str:
 
 
 def events(recorded: Recorded) -> list[EventRow]:
-    """Return the events that say something, and that the page does not show elsewhere."""
+    """Return the events that have a description, except faults, which have their own table."""
     others = [e for e in recorded.events if not isinstance(e.what, FaultBegan | FaultEnded)]
     return [
-        EventRow(time_s=event.time / 1e9, what=event.what.NAME, said=said)
+        EventRow(time_s=event.time / 1e9, what=event.what.NAME, said=description)
         for event in others
-        if (said := notes.told(event))
+        if (description := notes.told(event))
     ]

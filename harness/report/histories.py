@@ -1,4 +1,4 @@
-"""A page about histories that were checked against a model: `harness check --report`."""
+"""The page that `harness check --report` writes for histories checked against a model."""
 
 from __future__ import annotations
 
@@ -24,9 +24,13 @@ from harness.verdicts import WORDS
 WORST_FIRST: Final = ("error", "invalid", "unknown", "valid")
 
 
-class Shown(NamedTuple):
-    """A history that was checked. `failed`: it could not be judged, as the verdict says. `orders`:
-    that explain a valid one."""
+class CheckedHistory(NamedTuple):
+    """A history and its verdict.
+
+    Attributes:
+        failed: Whether checking ended with an error, which the verdict describes.
+        orders: Orders of operations that show the history to be valid.
+    """
 
     name: str
     verdict: Verdict
@@ -35,64 +39,70 @@ class Shown(NamedTuple):
     orders: Sequence[Witness] = ()
 
 
-def write_histories(path: Path, model: str, histories: Sequence[Shown]) -> None:
-    """Write the page. `model`: the name of what they were checked against. Raises `HistoryError`
-    when it can't be written."""
+def write_histories(path: Path, model: str, histories: Sequence[CheckedHistory]) -> None:
+    """Write the page for histories checked against `model`. Raises `HistoryError` on failure."""
     template = TEMPLATES / "histories.html.j2"
-    folder = _folder([shown.name for shown in histories])
-    parts = sorted((_part(shown, folder) for shown in histories), key=itemgetter("rank"))
-    words = [word for word in WORST_FIRST if any(part["word"] == word for part in parts)]
+    folder = _common_folder([checked.name for checked in histories])
+    parts = sorted((_section(checked, folder) for checked in histories), key=itemgetter("rank"))
+    labels = [label for label in WORST_FIRST if any(part["word"] == label for part in parts)]
     counts = Counter(part["word"] for part in parts)
-    counted = ", ".join(f"{counts[word]} {word}" for word in words)
-    page = rendered(template, model=model, histories=parts, counted=counted, folder=folder,
-                    worst="invalid" if words[:1] == ["error"] else "".join(words[:1]))  # fmt: skip
+    counted = ", ".join(f"{counts[label]} {label}" for label in labels)
+    page = rendered(
+        template,
+        model=model,
+        histories=parts,
+        counted=counted,
+        folder=folder,
+        worst="invalid" if labels[:1] == ["error"] else "".join(labels[:1]),
+    )
     write_whole(path, page)
 
 
-def _folder(names: Sequence[str]) -> str:
-    """Return the folder that all files are in, with a slash; "" if there is none."""
+def _common_folder(names: Sequence[str]) -> str:
+    """Return the files' common folder with a trailing slash, or "" if there is none."""
     try:
         return os.path.join(os.path.commonpath(os.path.dirname(name) for name in names), "")
-    except ValueError:  # there are none, or some are absolute
+    except ValueError:  # no names, or a mix of absolute and relative ones
         return ""
 
 
-def shortened(text: str, most: int = 64) -> str:
-    """Return a text without its middle if it is long: both ends tell paths apart."""
-    if len(text) <= most:
+def shortened(text: str, max_length: int = 64) -> str:
+    """Elide the middle of a long path, since both ends are needed to distinguish paths."""
+    if len(text) <= max_length:
         return text
-    return f"{text[: most // 3]}…{text[1 + most // 3 - most :]}"
+    return f"{text[: max_length // 3]}…{text[1 + max_length // 3 - max_length :]}"
 
 
-def _part(shown: Shown, folder: str) -> Mapping[str, Any]:
-    verdict, recorded = shown.verdict, shown.recorded
+def _section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
+    verdict, recorded = checked.verdict, checked.recorded
     evidence = verdict.evidence
     details = {name: value for name, value in evidence.items() if name != "models"}
     pairs = recorded.pairs
     timed = are_real(recorded.history)
-    word = "error" if shown.failed else WORDS[verdict.valid]
+    label = "error" if checked.failed else WORDS[verdict.valid]
     counts: dict[str, dict[str, int]] = {}
     for p in pairs:
         by_type = counts.setdefault(p.invoke.f, {})
         by_type[p.type] = by_type.get(p.type, 0) + 1
     return {
-        "name": shown.name,
-        "short": shortened(shown.name.removeprefix(folder).removesuffix("/history.jsonl")),
-        "word": word,
-        "rank": WORST_FIRST.index(word),
-        "why": verdict.why.removeprefix(f"{shown.name}: "),
+        "name": checked.name,
+        "short": shortened(checked.name.removeprefix(folder).removesuffix("/history.jsonl")),
+        "word": label,
+        "rank": WORST_FIRST.index(label),
+        "why": verdict.why.removeprefix(f"{checked.name}: "),
         "operations": len(pairs) or None,
         "holds": holds(evidence),
         "witness": witness_size(evidence),
         "models": [
-            (n, WORDS[its["valid"]], its["why"]) for n, its in evidence.get("models", {}).items()
+            (n, WORDS[result["valid"]], result["why"])
+            for n, result in evidence.get("models", {}).items()
         ],
-        "explained": explanations(verdict, recorded, shown.orders),
+        "explained": explanations(verdict, recorded, checked.orders),
         "anomalies": [a for a in evidence.get("anomalies", ()) if a["why"] not in verdict.why],
         "evidence": evidence_rows(details),
         "tables": evidence_tables(details),
         "counts": counts,
-        "still": charts.still(series(pairs))
+        "still": charts.static_chart(series(pairs))
         if timed and len(pairs) >= MIN_OPS_PER_WINDOW
         else None,
     }

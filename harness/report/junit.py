@@ -1,6 +1,7 @@
-"""JUnit XML: a suite for each run or file, a test case for each judged claim.
+"""JUnit XML output: a test suite per run or file, and a test case per check that counts.
 
-There is no standard. What is written meets the schemas of Ant and of Jenkins, which readers follow.
+JUnit XML has no standard. The output conforms to the schemas of Ant and Jenkins, which other tools
+follow.
 """
 
 from __future__ import annotations
@@ -19,30 +20,36 @@ from harness.printing import as_shown
 from harness.report.scope import lines
 from harness.results import write_whole
 
-NOBODY = datetime(1970, 1, 1, tzinfo=UTC)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Suite:
-    """A run, or a file that was checked. `name`: the same each time that it is repeated, so that CI
-    can compare; what differs is in `properties`. `began`, `seconds`: when, and how long it took; of
-    a run, which is a test case, too. `forgiven`: claims whose failure does not count.
-    `allow_unknown`: nor do unknown verdicts."""
+    """A run, or a history file that was checked.
+
+    Attributes:
+        name: Stable across repetitions, so that CI can compare them.
+        properties: The details that differ between repetitions.
+        began: The start time.
+        seconds: The duration of a run. If it is set, the run itself is also a test case.
+        forgiven: Checks whose failures are reported as skipped.
+        allow_unknown: Whether unknown verdicts are reported as skipped.
+    """
 
     name: str
     results: Results
     properties: Mapping[str, str] = field(default_factory=dict)
-    began: datetime = NOBODY
+    began: datetime = EPOCH
     seconds: float | None = None
     forgiven: Container[str] = ()
     allow_unknown: bool = False
 
 
 def write_junit(path: Path, suites: Sequence[Suite]) -> None:
-    """Write all suites so far by `write_whole`. Raises `UsageError` when that fails.
+    """Write the suites atomically. Raises `UsageError` on failure.
 
-    An invalid claim is a failure with the witness in words, an unknown one an error, and one that
-    does not count is skipped. With `--expect invalid` the verdict as a whole is the only claim.
+    An invalid check is a failure with its counterexample as text, an unknown check is an error, and
+    an allowed failure is skipped. With `--expect invalid`, the overall verdict is the only check.
     """
     root = ET.Element("testsuites")
     names: dict[str, int] = {}
@@ -66,41 +73,41 @@ def _suite(suite: Suite, name: str, id: str) -> ET.Element:
         claims = {"expected-invalid": expected}
     else:
         claims = {n: v for n, v in results.claims.items() if v.judged}
-    made = ET.Element(
+    element = ET.Element(
         "testsuite", name=name, id=id, package="harness", hostname="localhost",
         timestamp=suite.began.strftime("%Y-%m-%dT%H:%M:%S"), time=f"{suite.seconds or 0:.3f}",
     )  # fmt: skip
-    properties = ET.SubElement(made, "properties")
+    properties = ET.SubElement(element, "properties")
     for key, value in suite.properties.items():
         ET.SubElement(properties, "property", name=key, value=as_shown(value))
     if suite.seconds is not None and "run" not in claims:
-        ET.SubElement(made, "testcase", classname=name, name="run", time=f"{suite.seconds:.3f}")
+        ET.SubElement(element, "testcase", classname=name, name="run", time=f"{suite.seconds:.3f}")
     counts = {"failure": 0, "error": 0, "skipped": 0}
     output = [
         f"tested: {line}" for line in (lines(results.tested, results) if results.tested else ())
     ]
     output += [f"warning: {warning}" for warning in results.warnings]
     for claim, verdict in claims.items():
-        case = ET.SubElement(made, "testcase", classname=name, name=claim, time="0.000")
+        case = ET.SubElement(element, "testcase", classname=name, name=claim, time="0.000")
         kind = _kind(suite, claim, verdict)
         if kind is None:
             output.append(f"{claim}: {verdict.why}")
             continue
         counts[kind] += 1
-        told = ET.SubElement(case, kind, message=as_shown(verdict.headline or verdict.why))
-        told.text = _text(_words(verdict))
+        problem = ET.SubElement(case, kind, message=as_shown(verdict.headline or verdict.why))
+        problem.text = _text(_details(verdict))
         if kind != "skipped":
-            told.set("type", "invalid" if kind == "failure" else "unknown")
-    ET.SubElement(made, "system-out").text = _text(output)
-    ET.SubElement(made, "system-err")
-    made.set("tests", str(len(made.findall("testcase"))))
+            problem.set("type", "invalid" if kind == "failure" else "unknown")
+    ET.SubElement(element, "system-out").text = _text(output)
+    ET.SubElement(element, "system-err")
+    element.set("tests", str(len(element.findall("testcase"))))
     for kind, attribute in (("failure", "failures"), ("error", "errors"), ("skipped", "skipped")):
-        made.set(attribute, str(counts[kind]))
-    return made
+        element.set(attribute, str(counts[kind]))
+    return element
 
 
 def _kind(suite: Suite, claim: str, verdict: Verdict) -> str | None:
-    """Return the element that tells of a claim that does not hold; None if it does."""
+    """Return the name of the XML element for a check that did not pass; None if it passed."""
     if verdict.valid is True:
         return None
     if verdict.valid is False:
@@ -108,7 +115,7 @@ def _kind(suite: Suite, claim: str, verdict: Verdict) -> str | None:
     return "skipped" if suite.allow_unknown else "error"
 
 
-def _words(verdict: Verdict) -> Iterator[str]:
+def _details(verdict: Verdict) -> Iterator[str]:
     yield verdict.why
     for witness in witnesses(verdict.evidence):
         if witness.sentence:
@@ -116,5 +123,5 @@ def _words(verdict: Verdict) -> Iterator[str]:
 
 
 def _text(lines: Iterable[str]) -> str:
-    """Return lines in which each character is visible, and allowed in XML."""
+    """Join lines, escaping characters that are invisible or not allowed in XML."""
     return "\n".join(map(as_shown, lines))

@@ -1,9 +1,8 @@
-"""What the processes of a run logged, on the time axis of its history, so that a page can show it
-beside an operation.
+"""Aligns the process logs of a run with its history, so that a report can show both together.
 
-`clients_began` of test.json tells when that axis begins. Lines begin with a time as servers print
-it: seconds, an ISO date, or a format that a plug-in knows; a date may lack its zone. A line without
-a time, as in a traceback, belongs to the line before it.
+`clients_began` in test.json is the origin of the time axis. A log line starts with a timestamp:
+Unix seconds, an ISO date, or a format that a plug-in parses. A date may lack a time zone. A line
+without a timestamp, as in a traceback, inherits that of the previous line.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ import msgspec
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.registry import plugins
-from harness.report.explained import Alike
+from harness.report.explained import ViolationGroup
 from harness.report.operations import packed
 
-READ = 1 << 23  # bytes of a file; of longer ones the end is read
-LINE = 400  # characters of a line; of longer ones the beginning is told
-TOLD = 1_000_000  # characters of all lines, which deflate to a quarter or less
-BESIDE_S = 60  # before the clients began and after they ended; other lines are of other runs
+MAX_FILE_BYTES = 1 << 23  # only the tail of a longer file is read
+MAX_LINE_CHARS = 400  # longer lines are truncated
+MAX_TOTAL_CHARS = 1_000_000  # of all lines together, which deflate to a quarter or less
+MARGIN_S = 60  # around the clients' activity; lines outside it belong to other runs
 
 _SECONDS: Final = re.compile(r"\d+\.\d+(?= )")
 _ISO: Final = re.compile(
@@ -36,8 +35,13 @@ _ISO: Final = re.compile(
 
 
 class LogFile(msgspec.Struct, kw_only=True):
-    """A file below logs/. `lines`: how many it has, of which `told` are on the page; none if their
-    times are not known on the axis of the history."""
+    """A file under logs/.
+
+    Attributes:
+        lines: The number of lines in the file.
+        told: The number of lines included in the page; 0 if they cannot be aligned with the
+            history.
+    """
 
     name: str
     lines: int
@@ -45,15 +49,19 @@ class LogFile(msgspec.Struct, kw_only=True):
 
 
 class Logs(msgspec.Struct, kw_only=True):
-    """What processes logged. `packed`: a line each, deflated and in base 64, in order of time: µs
-    since the clients began, the number of the file, and what it says, with tabs between them."""
+    """The process logs of a run.
+
+    Attributes:
+        packed: The lines in time order, deflated and base64-encoded. Each has three tab-separated
+            fields: µs since the clients started, the index in `files`, and the text.
+    """
 
     files: list[LogFile]
     packed: str
 
 
 class _Line(NamedTuple):
-    """A line of a log. `time`: in µs. `number`: its place in the file."""
+    """A log line. `time` is in µs, and `number` is the line number within the file."""
 
     time: int
     file: int
@@ -61,21 +69,25 @@ class _Line(NamedTuple):
     text: str
 
 
-def logs(folder: Path | None, record: RunRecord, recorded: Recorded, told: Sequence[Alike]) -> Logs:
-    """Return the logs of the run in a folder. `told`: its violations. If there are too many lines,
-    the page has those that are near them or near the faults."""
+def logs(
+    folder: Path | None, record: RunRecord, recorded: Recorded, violations: Sequence[ViolationGroup]
+) -> Logs:
+    """Return the logs of the run in `folder`.
+
+    If they are too large, keep the lines closest in time to the violations and faults.
+    """
     files: list[LogFile] = []
     lines: list[_Line] = []
     if folder is None:
         return Logs(files=files, packed=packed(b""))
     for path in sorted(folder.glob("logs/**/*.log")):
-        texts = _end_of(path).splitlines()
+        texts = _read_tail(path).splitlines()
         if texts:
-            lines += _placed(texts, len(files), record, recorded.ended_at / 1e9)
+            lines += _aligned(texts, len(files), record, recorded.ended_at / 1e9)
             name = path.relative_to(folder / "logs").as_posix()
             files.append(LogFile(name=name, lines=len(texts), told=0))
     moments = [event.time for event in recorded.events]
-    moments += [o.call for alike in told for each in alike.explained for o in each.operations]
+    moments += [o.call for group in violations for each in group.explained for o in each.operations]
     lines = sorted(_nearest(lines, sorted(time // 1000 for time in moments)))
     for line in lines:
         files[line.file].told += 1
@@ -83,23 +95,23 @@ def logs(folder: Path | None, record: RunRecord, recorded: Recorded, told: Seque
     return Logs(files=files, packed=packed(text.encode(errors="replace")))
 
 
-def _end_of(path: Path) -> str:
-    """Return the text of a file, of a long one the end; none if it can't be read."""
+def _read_tail(path: Path) -> str:
+    """Return the text of a file, or its tail if it is large; "" if it is unreadable."""
     try:
         with path.open("rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - READ))
+            file.seek(max(0, file.seek(0, os.SEEK_END) - MAX_FILE_BYTES))
             return file.read().decode(errors="replace")
     except OSError:
         return ""
 
 
-def _placed(texts: Sequence[str], file: int, record: RunRecord, end_s: float) -> list[_Line]:
+def _aligned(texts: Sequence[str], file: int, record: RunRecord, end_s: float) -> list[_Line]:
     """Return the lines of a file that were logged during the run."""
     if not record.clients_began:  # recorded by an earlier release
         return []
     began = datetime.fromisoformat(record.clients_began)
     stamped = [(_date(text), text) for text in texts]
-    # Processes of this machine have its zone, those in containers mostly UTC.
+    # Local processes use the local zone, containers mostly UTC. Use the zone that fits more lines.
     zones = dict.fromkeys((began.tzinfo, UTC))
     tried = (list(_within(stamped, file, began, zone, end_s)) for zone in zones)
     return max(tried, key=len)
@@ -112,47 +124,52 @@ def _within(
     zone: tzinfo | None,
     end_s: float,
 ) -> Iterator[_Line]:
-    """Yield the lines of the run, if dates without a zone are of this one."""
+    """Yield the lines logged during the run, assuming `zone` for dates that have none."""
     since: float | None = None
     for number, (date, text) in enumerate(stamped):
         if date is not None:
             aware = date if date.tzinfo else date.replace(tzinfo=zone)
             since = (aware - began).total_seconds()
-        if since is not None and -BESIDE_S <= since <= end_s + BESIDE_S:
-            yield _Line(round(since * 1e6), file, number, text[:LINE] + "…" * (len(text) > LINE))
+        if since is not None and -MARGIN_S <= since <= end_s + MARGIN_S:
+            yield _Line(
+                round(since * 1e6),
+                file,
+                number,
+                text[:MAX_LINE_CHARS] + "…" * (len(text) > MAX_LINE_CHARS),
+            )
 
 
 def _date(text: str) -> datetime | None:
-    """Return the time with which a line begins."""
+    """Parse the timestamp at the start of a line."""
     try:
         for plugin in plugins():
             date: datetime | None = plugin.log_time(text)
             if date is not None:
                 return date
-        if found := _SECONDS.match(text):
-            return datetime.fromtimestamp(float(found[0]), UTC)
-        if found := _ISO.match(text):
-            return datetime.fromisoformat(found[1])
+        if match := _SECONDS.match(text):
+            return datetime.fromtimestamp(float(match[0]), UTC)
+        if match := _ISO.match(text):
+            return datetime.fromisoformat(match[1])
     except (ValueError, OverflowError, OSError):
         pass
     return None
 
 
 def _nearest(lines: Sequence[_Line], moments: Sequence[int]) -> Iterable[_Line]:
-    """Return as many lines as the page may have, those that are nearest to a moment."""
-    if sum(len(line.text) for line in lines) <= TOLD:
+    """Return the lines closest to any of the `moments`, up to the page's size limit."""
+    if sum(len(line.text) for line in lines) <= MAX_TOTAL_CHARS:
         return lines
 
-    def far(line: _Line) -> int:
+    def distance(line: _Line) -> int:
         at = bisect_left(moments, line.time)
         return min(
             (abs(line.time - moment) for moment in moments[max(0, at - 1) : at + 1]), default=0
         )
 
-    told, room = [], TOLD
-    for line in sorted(lines, key=far):
-        room -= len(line.text)
-        if room < 0:
+    selected, budget = [], MAX_TOTAL_CHARS
+    for line in sorted(lines, key=distance):
+        budget -= len(line.text)
+        if budget < 0:
             break
-        told.append(line)
-    return told
+        selected.append(line)
+    return selected

@@ -1,12 +1,12 @@
-"""All operations of clients as columns, packed so that a page can hold a million of them.
+"""Packs all client operations into compressed columns, so that a page can hold a million.
 
-A column is an array of integers or, of `value`, lines of JSON; each is deflated, which browsers
-undo by themselves, and written in base 64. A row of HTML for each operation would take a gigabyte,
-and a minute to draw. What repeats, such as names of clients, is numbered in `names`; times are
-differences, which are small and so deflate well.
+A column is an array of integers or, for `value`, JSON lines. Each column is deflated, which
+browsers can undo natively, and base64-encoded. An HTML row per operation would take a gigabyte, and
+a minute to render. Repeated strings, such as client names, are dictionary-encoded in `names`. Times
+are delta-encoded, because small numbers compress well.
 
-Every column is made by functions that loop in C, as a loop in Python over a million operations
-takes longer than all the rest.
+Columns are built with functions that loop in C: a Python loop over a million operations would take
+longer than the rest of the report.
 """
 
 from __future__ import annotations
@@ -26,27 +26,35 @@ import msgspec
 from harness.history.operations import Op, Pair
 from harness.report.drawings.bars import label
 
-LONGEST = 2000  # bytes of a value; of longer ones the page has the beginning
-ALL = 1 << 28  # bytes of all values, if none were longer than their share
-WORDS = 200  # characters of a long value in words
-PART = 2000  # operations that are looked at together, while the processor has them at hand
+MAX_VALUE_BYTES = 2000  # longer values are truncated
+MAX_TOTAL_VALUE_BYTES = 1 << 28  # each value is also limited to an equal share of this
+MAX_SUMMARY_CHARS = 200  # of the summary of a truncated value
+BATCH_SIZE = 2000  # operations processed together, while they are in the CPU cache
 OUTCOMES = {"ok": 0, "fail": 1, "info": 2}
-LEVEL = 4  # of deflate: 6 takes twice as long for 5 % less
-OPEN = Op(-1, -1, "info", -1, "")  # stands for the completion that an operation does not have
+DEFLATE_LEVEL = 4  # level 6 takes twice as long for 5 % less output
+NO_COMPLETION = Op(-1, -1, "info", -1, "")  # placeholder for a missing completion
 
 
 class Operations(msgspec.Struct, kw_only=True):
-    """The operations of clients, in order of invocation.
+    """The client operations in invocation order, as columns.
 
-    `count`: how many. `timed`: times are µs since the clients began, else positions in the history.
-    `names`: by column, the texts that its numbers stand for; of `key` several keys are separated by
-    line breaks. `columns`: `call`, when an operation began, as the difference to the one before;
-    `took`, one more than the time until its completion, or 0 without one; `index`, the position of
-    its invocation in the history, as a difference; `outcome`: 0 ok, 1 fail, 2 unknown; `process`,
-    `f`, `key`, `stored` (the name of the key on the server, if `key` is another), `node`, which
-    answered, and `error`, by number; `value`, a line of JSON each, or of a long one `…` and a JSON
-    object: `words`, what was done, `begins`, its first characters, and the number of its
-    `bytes`."""
+    Attributes:
+        timed: Whether times are µs since the clients started; otherwise they are history indices.
+        names: For each dictionary-encoded column, the strings that its numbers stand for. In `key`,
+            several keys are separated by newlines.
+        columns: The packed columns, by name.
+
+    Columns:
+        call: The invocation time, delta-encoded.
+        took: The latency plus one, or 0 without a completion.
+        index: The history index of the invocation, delta-encoded.
+        outcome: 0 for ok, 1 for fail, 2 for info.
+        process, f, key, error: Dictionary-encoded.
+        stored: The key's name on the server, if `key` has another name; dictionary-encoded.
+        node: The node that replied; dictionary-encoded.
+        value: One JSON line per operation. A truncated value is `…` and a JSON object with `words`
+            (a summary), `begins` (a prefix) and `bytes` (the full size).
+    """
 
     count: int
     timed: bool
@@ -54,30 +62,30 @@ class Operations(msgspec.Struct, kw_only=True):
     columns: dict[str, str]
 
 
-class Packing:
-    """Data as a page unpacks it: deflated, in base 64."""
+class Compressor:
+    """Incrementally deflates data and encodes it in base64, for the viewer to unpack."""
 
     def __init__(self) -> None:
-        self._deflate = zlib.compressobj(LEVEL)
+        self._deflate = zlib.compressobj(DEFLATE_LEVEL)
         self._parts: list[bytes] = []
 
     def add(self, data: bytes) -> None:
         self._parts.append(self._deflate.compress(data))
 
     def text(self) -> str:
-        """Return the whole, after which nothing can be added."""
+        """Finish the stream and return it. Nothing can be added afterwards."""
         whole = b"".join([*self._parts, self._deflate.flush()])
         return binascii.b2a_base64(whole, newline=False).decode("ascii")
 
 
 def packed(data: bytes) -> str:
-    packing = Packing()
-    packing.add(data)
-    return packing.text()
+    compressor = Compressor()
+    compressor.add(data)
+    return compressor.text()
 
 
-class _Names:
-    """A column of what repeats: each value by its number in `names`."""
+class _DictionaryColumn:
+    """A dictionary-encoded column: each value is stored as its index in `names`."""
 
     def __init__(self) -> None:
         self.column = array("I")
@@ -102,23 +110,29 @@ def operations(
     prefix: str = "",
     names_of: Callable[[Op], Sequence[str]] | None = None,
 ) -> Operations:
-    """Return the operations as columns. `keys_of`: returns the keys that an operation uses on the
-    server. `names_of`: returns the names that the rest of the page uses for these keys. Without it,
-    the names are those on the server without their `prefix`."""
-    names = {name: _Names() for name in ("process", "f", "key", "stored", "node", "error")}
+    """Pack the operations into columns.
+
+    Args:
+        keys_of: Returns the server-side keys that an operation uses.
+        prefix: Removed from the server-side keys for display, unless `names_of` is set.
+        names_of: Returns the names that the rest of the page uses for an operation's keys.
+    """
+    names = {
+        name: _DictionaryColumn() for name in ("process", "f", "key", "stored", "node", "error")
+    }
     numbers = {name: array("q") for name in ("call", "took", "index", "outcome")}
-    values = _Values(pairs)
+    values = _ValueColumn(pairs)
     last = 0
-    for at in range(0, len(pairs), PART):
-        invokes = [p.invoke for p in pairs[at : at + PART]]
-        dones = [p.done or OPEN for p in pairs[at : at + PART]]
-        # A clock may have been set back.
+    for at in range(0, len(pairs), BATCH_SIZE):
+        invokes = [p.invoke for p in pairs[at : at + BATCH_SIZE]]
+        dones = [p.done or NO_COMPLETION for p in pairs[at : at + BATCH_SIZE]]
+        # Keep the times monotonic, since the clock may have been set back.
         calls = list(accumulate(_times(invokes, timed=timed), max, initial=last))[1:]
         last = calls[-1]
         numbers["call"].fromlist(calls)
         numbers["took"].fromlist(
             [
-                0 if done is OPEN else end - call + 1 if end > call else 1
+                0 if done is NO_COMPLETION else end - call + 1 if end > call else 1
                 for done, call, end in zip(dones, calls, _times(dones, timed=timed), strict=True)
             ]
         )
@@ -150,7 +164,7 @@ def operations(
         names=texts,
         columns={
             **{name: packed(_narrow(column).tobytes()) for name, column in columns.items()},
-            "value": values.packing.text(),
+            "value": values.compressor.text(),
         },
     )
 
@@ -161,7 +175,7 @@ def _times(ops: Iterable[Op], *, timed: bool) -> list[int]:
 
 def _keys_of_all(invokes: Sequence[Op], keys_of: Callable[[Op], Sequence[str]]) -> list[str]:
     try:
-        return [key for (key,) in map(keys_of, invokes)]  # most have one
+        return [key for (key,) in map(keys_of, invokes)]  # fast path: exactly one key each
     except (TypeError, ValueError, LookupError, AttributeError):
         return [_keys(invoke, keys_of) for invoke in invokes]
 
@@ -170,38 +184,41 @@ def _keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
     try:
         keys = keys_of(invoke)
         return keys[0] if len(keys) == 1 else "\n".join(dict.fromkeys(keys))
-    except (TypeError, ValueError, LookupError, AttributeError):  # what an application sent
+    # Applications send arbitrary commands.
+    except (TypeError, ValueError, LookupError, AttributeError):
         return ""
 
 
 def _differences(numbers: array[int]) -> array[int]:
-    """Return the first number, and by how much each other one is larger than the one before."""
+    """Delta-encode numbers: return the first, then the difference between neighbours."""
     return array("q", [*numbers[:1], *map(sub, numbers[1:], numbers)])
 
 
 def _narrow(numbers: array[int]) -> array[Any]:
-    """Return numbers as the narrowest array that holds them; JavaScript has no integers of 64 bits
-    among its numbers, so the widest one is of floats."""
-    most = max(numbers, default=0)
+    """Return the numbers in the narrowest array type that holds them.
+
+    JavaScript's numbers include no 64-bit integers, so the widest type is a double.
+    """
+    largest = max(numbers, default=0)
     for kind in "BHI":
         parts = array(kind, numbers.tobytes())
-        if most >> 8 * parts.itemsize == 0:
-            return parts[:: numbers.itemsize // parts.itemsize]  # the lowest comes first
+        if largest >> 8 * parts.itemsize == 0:
+            return parts[:: numbers.itemsize // parts.itemsize]  # little-endian
     return array("d", numbers)
 
 
-class _Values:
-    """The values of operations as lines of JSON, see `Operations`."""
+class _ValueColumn:
+    """Encodes the `value` column as JSON lines; see `Operations`."""
 
     def __init__(self, pairs: Sequence[Pair]) -> None:
-        self.packing = Packing()
-        self._longest = min(LONGEST, ALL // max(1, len(pairs)))
+        self.compressor = Compressor()
+        self._longest = min(MAX_VALUE_BYTES, MAX_TOTAL_VALUE_BYTES // max(1, len(pairs)))
         self._encode = msgspec.json.Encoder(enc_hook=str).encode_lines
-        # Values are [key, value] all or none, and the key has a column.
-        self._keyed = all(_is_keyed(p.invoke.value) for p in pairs[:PART])
+        # Either all values are [key, value] pairs or none is. The key has its own column.
+        self._keyed = all(_is_keyed(p.invoke.value) for p in pairs[:BATCH_SIZE])
 
     def add(self, invokes: Sequence[Op], dones: Sequence[Op]) -> None:
-        """Add what was done by each operation: its answer, or what it asked."""
+        """Add each operation's value: the completion's if it is ok, else the invocation's."""
         values = [
             done.value if done.type == "ok" else invoke.value
             for invoke, done in zip(invokes, dones, strict=True)
@@ -210,41 +227,41 @@ class _Values:
             values = [value[1] if _is_keyed(value) else value for value in values]
         try:
             text = self._encode(values)
-        except UnicodeEncodeError:  # halves of characters
-            text = b"".join(_exact(value) + b"\n" for value in values)
+        except UnicodeEncodeError:  # lone surrogates
+            text = b"".join(_encode_lenient(value) + b"\n" for value in values)
         lines = text.split(b"\n")
         changed = False
         usual = text.count(b"null") == values.count(None) and max(map(len, lines)) <= self._longest
         for i, line in enumerate(() if usual else lines[:-1]):
-            if b"null" in line and values[i] is not None and _has_no_json(values[i]):
-                lines[i], changed = _exact(values[i]), True
+            if b"null" in line and values[i] is not None and _has_non_finite(values[i]):
+                lines[i], changed = _encode_lenient(values[i]), True
             if len(line) > self._longest:
-                lines[i] = _cut(line, self._longest, invokes[i], dones[i], values[i])
+                lines[i] = _truncated(line, self._longest, invokes[i], dones[i], values[i])
                 changed = True
-        self.packing.add(b"\n".join(lines) if changed else text)
+        self.compressor.add(b"\n".join(lines) if changed else text)
 
 
 def _is_keyed(value: Any) -> bool:
     return type(value) is list and len(value) == 2 and type(value[0]) is not list
 
 
-def _exact(value: Any) -> bytes:
-    """Return a value with what JSON lacks, as Python and JavaScript write it."""
+def _encode_lenient(value: Any) -> bytes:
+    """Encode a value that strict JSON cannot hold, such as NaN, in JavaScript's syntax."""
     return json.dumps(value, default=str).encode()
 
 
-def _has_no_json(value: Any) -> bool:
-    """Return whether a value contains a number that JSON lacks, of which `msgspec` makes null."""
+def _has_non_finite(value: Any) -> bool:
+    """Return whether a value contains NaN or infinity, which `msgspec` encodes as null."""
     if isinstance(value, dict):
-        return any(map(_has_no_json, value.values()))
+        return any(map(_has_non_finite, value.values()))
     if isinstance(value, list | tuple):
-        return any(map(_has_no_json, value))
+        return any(map(_has_non_finite, value))
     return isinstance(value, float) and not math.isfinite(value)
 
 
-def _cut(line: bytes, longest: int, invoke: Op, done: Op, value: Any) -> bytes:
-    """Return the line of a long value: what it says in words, and its beginning."""
-    words = label({"f": invoke.f, "value": value, "outcome": done.type})
+def _truncated(line: bytes, longest: int, invoke: Op, done: Op, value: Any) -> bytes:
+    """Return the line for a truncated value: a summary, a prefix and the full size."""
+    summary = label({"f": invoke.f, "value": value, "outcome": done.type})
     begins = line[:longest].decode(errors="ignore")
-    told = {"words": words[:WORDS], "begins": begins, "bytes": len(line)}
-    return "…".encode() + json.dumps(told).encode()
+    fields = {"words": summary[:MAX_SUMMARY_CHARS], "begins": begins, "bytes": len(line)}
+    return "…".encode() + json.dumps(fields).encode()

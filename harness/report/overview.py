@@ -1,4 +1,4 @@
-"""Many runs on one page: verdicts by test, latencies, availability, what was lost."""
+"""The overview page of many runs: verdicts, latency, availability and data loss by test."""
 
 from __future__ import annotations
 
@@ -23,16 +23,15 @@ VERDICTS = ("error", "invalid", "unknown", "running", "valid")  # the worst firs
 NO_VERDICT = {"running": "without a verdict", "error": "did not run"}
 
 
-class Group(NamedTuple):
-    """Runs that failed in the same way. `what`: target, workload and the claims that failed, or
-    that were not decided."""
+class FailureGroup(NamedTuple):
+    """Runs that failed in the same way. `what` is their common `failure_signature`."""
 
     what: str
     runs: Sequence[Entry]
 
 
 class Test(NamedTuple):
-    """The runs of one test, whose seeds differ. Medians are None where nothing was measured."""
+    """The runs of one test with different seeds. A figure is None if it was not measured."""
 
     name: str
     target: str
@@ -47,19 +46,19 @@ class Test(NamedTuple):
 
     @property
     def faults(self) -> str:
-        """The nemesis, by what it did."""
+        """The faults that were actually injected, or else the name of the nemesis."""
         return next((run.faults for run in self.runs if run.faults), self.nemesis)
 
     @property
     def verdict(self) -> str:
-        """The worst one."""
+        """The worst verdict of the runs."""
         return next(v for v in VERDICTS if self.verdicts.get(v))
 
 
-def tests(found: Sequence[Entry]) -> list[Test]:
-    """Return the tests of some runs, by name."""
+def tests(entries: Sequence[Entry]) -> list[Test]:
+    """Group runs into tests by target, workload and nemesis, sorted in that order."""
     by_name: dict[tuple[str, str, str], list[Entry]] = {}
-    for each in found:
+    for each in entries:
         by_name.setdefault((each.target, each.workload, each.nemesis), []).append(each)
     return [
         Test(
@@ -72,8 +71,8 @@ def tests(found: Sequence[Entry]) -> list[Test]:
     ]  # fmt: skip
 
 
-def failure(run: Entry) -> str:
-    """Return what runs have in common that fail alike; "" for a valid one."""
+def failure_signature(run: Entry) -> str:
+    """Return a run's target, workload and failed or undecided checks; "" if it is valid."""
     if run.verdict == "valid":
         return ""
     claims = ", ".join(run.failed or run.undecided)
@@ -81,19 +80,19 @@ def failure(run: Entry) -> str:
     return f"{run.target} {run.workload}: {how}"
 
 
-def grouped(found: Sequence[Entry]) -> list[Group]:
-    """Return the failures by kind, the most frequent first."""
+def grouped(entries: Sequence[Entry]) -> list[FailureGroup]:
+    """Group the failed runs by signature: the worst verdict first, then the most frequent."""
     groups: dict[str, list[Entry]] = {}
-    for each in found:
-        if what := failure(each):
+    for each in entries:
+        if what := failure_signature(each):
             groups.setdefault(what, []).append(each)
-    made = [Group(what, runs) for what, runs in groups.items()]
-    worst = {id(g): VERDICTS.index(g.runs[0].verdict) for g in made}
-    return sorted(made, key=lambda group: (worst[id(group)], -len(group.runs), group.what))
+    failures = [FailureGroup(what, runs) for what, runs in groups.items()]
+    worst = {id(g): VERDICTS.index(g.runs[0].verdict) for g in failures}
+    return sorted(failures, key=lambda group: (worst[id(group)], -len(group.runs), group.what))
 
 
 class Row(NamedTuple):
-    """A row of a grid. `cells`: the runs of each target, by seed."""
+    """A row of the grid. `cells` has the runs of each target, sorted by seed."""
 
     workload: str
     faults: str
@@ -101,18 +100,21 @@ class Row(NamedTuple):
 
 
 class Grid(NamedTuple):
-    """Runs by workload and faults, and by target. `verdicts`: those that occur, the worst first."""
+    """Runs in a grid, with a row per workload and nemesis and a column per target.
+
+    Attributes:
+        verdicts: The verdicts that occur, the worst first.
+    """
 
     targets: list[str]
     rows: list[Row]
     verdicts: list[str]
 
 
-def grid(found: Sequence[Entry]) -> Grid:
-    """Return runs as a grid."""
-    targets = sorted({run.target for run in found})
+def grid(entries: Sequence[Entry]) -> Grid:
+    targets = sorted({run.target for run in entries})
     by_name: dict[tuple[str, str], list[Entry]] = {}
-    for run in sorted(found, key=lambda run: (run.seed, run.started)):
+    for run in sorted(entries, key=lambda run: (run.seed, run.started)):
         by_name.setdefault((run.workload, run.nemesis), []).append(run)
     rows = [
         Row(
@@ -122,18 +124,21 @@ def grid(found: Sequence[Entry]) -> Grid:
         )
         for (workload, nemesis), runs in sorted(by_name.items())
     ]
-    return Grid(targets, rows, [v for v in VERDICTS if any(run.verdict == v for run in found)])
+    return Grid(targets, rows, [v for v in VERDICTS if any(run.verdict == v for run in entries)])
 
 
-def counted(found: Sequence[Entry]) -> str:
-    """Return how many runs have each verdict, in words."""
-    counts: Counter[str] = Counter(run.verdict for run in found)
+def counted(entries: Sequence[Entry]) -> str:
+    """Return the number of runs with each verdict, as text."""
+    counts: Counter[str] = Counter(run.verdict for run in entries)
     return ", ".join(f"{counts[v]} {NO_VERDICT.get(v, v)}" for v in VERDICTS if counts[v])
 
 
 def differences(old: Test, new: Test) -> tuple[list[str], bool]:
-    """Return what differs, in words, and whether it is worse: a smaller share of the runs is valid,
-    a larger one is invalid or has no verdict, or another claim fails."""
+    """Compare two results of a test. Return the differences, and whether they are a regression.
+
+    It is a regression if a smaller share of the runs is valid, a larger share is invalid or has no
+    verdict, or an additional check fails.
+    """
     before, now = (
         {verdict: t.verdicts.get(verdict, 0) / len(t.runs) for verdict in VERDICTS}
         for t in (old, new)
@@ -145,11 +150,11 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
         changed.append(f"valid {valid[0]} -> {valid[1]}")
         changed += [f"{new.verdicts[v]} {NO_VERDICT.get(v, v)}" for v in more]
     failed = [{claim for run in test.runs for claim in run.failed} for test in (old, new)]
-    # Of a claim that no run decides, nothing is known.
-    open_now = {claim for run in new.runs for claim in run.undecided}
+    # A check that is now undecided must not be reported as passing.
+    undecided_now = {claim for run in new.runs for claim in run.undecided}
     decided = any(run.verdict in ("valid", "invalid") for run in new.runs)
     changed += [f"{claim} now fails" for claim in sorted(failed[1] - failed[0])]
-    held = failed[0] - failed[1] - open_now if decided else set()
+    held = failed[0] - failed[1] - undecided_now if decided else set()
     changed += [f"{claim} now passes" for claim in sorted(held)]
     for label, figure, form in FIGURES:
         one, other = getattr(old, figure), getattr(new, figure)
@@ -160,10 +165,10 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     return changed, worse or bool(more and not improved) or bool(failed[1] - failed[0])
 
 
-def table(found: Sequence[Entry]) -> list[str]:
+def table(entries: Sequence[Entry]) -> list[str]:
     """Return a table of tests as lines of text."""
     rows = [("test", "valid", "ops/s", "p99 ms", "available", "writes lost")]
-    for test in tests(found):
+    for test in tests(entries):
         rows.append(
             (
                 test.name,
@@ -181,25 +186,25 @@ def table(found: Sequence[Entry]) -> list[str]:
     ]
 
 
-def write_overview(path: Path, found: Sequence[Entry], *, title: str) -> None:
-    """Write a page of runs, next to their folders. Raises `HistoryError`."""
+def write_overview(path: Path, entries: Sequence[Entry], *, title: str) -> None:
+    """Write the overview page next to the runs' folders. Raises `HistoryError`."""
     page = rendered(
         TEMPLATES / "overview.html.j2",
-        title=title, worst=_worst(found), tests=tests(found), groups=grouped(found), text=_text,
-        shown=grid(found), counted=counted(found), figures=FIGURES, address=_address,
+        title=title, worst=_worst_verdict(entries), tests=tests(entries), groups=grouped(entries),
+        text=_text, shown=grid(entries), counted=counted(entries), figures=FIGURES,
+        address=_report_url,
     )  # fmt: skip
     write_whole(path, page)
 
 
-def _address(run: Entry) -> str:
-    """Return where the report of a run is, seen from the page; "" without one."""
-    has = run.path and run.verdict != "running"
-    return f"{quote(run.path)}/report.html" if has else ""
+def _report_url(run: Entry) -> str:
+    """Return the relative URL of a run's report, or "" if it has none."""
+    has_report = run.path and run.verdict != "running"
+    return f"{quote(run.path)}/report.html" if has_report else ""
 
 
-def _worst(found: Sequence[Entry]) -> str:
-    """Return the worst verdict of some runs."""
-    return next(verdict for verdict in VERDICTS if any(run.verdict == verdict for run in found))
+def _worst_verdict(entries: Sequence[Entry]) -> str:
+    return next(verdict for verdict in VERDICTS if any(run.verdict == verdict for run in entries))
 
 
 def _median(values: Sequence[float | None]) -> float | None:

@@ -1,4 +1,4 @@
-"""The report of a run as one HTML file, rendered from the document of `data`."""
+"""Renders the report of a run as one HTML file, from the document that `data` computes."""
 
 from __future__ import annotations
 
@@ -28,37 +28,43 @@ def write_report(
     recorded: Recorded,
     keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
 ) -> None:
-    """Write report.html; raises `HistoryError` when it can't be written. `keys_of`: returns the
-    keys that an operation uses."""
+    """Write report.html. Raises `HistoryError` on failure.
+
+    `keys_of` returns the keys that an operation uses.
+    """
     with uncollected():
-        shown = document(record, results, recorded, keys_of, path.parent)
-    write_whole(path, render(shown, path.parent))
+        report = document(record, results, recorded, keys_of, path.parent)
+    write_whole(path, render(report, path.parent))
 
 
 def render(
-    shown: Document, folder: Path, template: Path = TEMPLATE, connect: str = "'none'"
+    report: Document, folder: Path, template: Path = TEMPLATE, connect: str = "'none'"
 ) -> str:
-    """Return the report of the run in a folder as HTML. `template`: one that extends the usual one.
-    `connect`: whom the page may ask for more."""
-    record = shown.record
+    """Return the HTML report of the run in `folder`.
+
+    Args:
+        template: The report template, or one that extends it.
+        connect: The `connect-src` of the page's Content Security Policy.
+    """
+    record = report.record
     return rendered(
         template,
-        document=shown.embedded(),
+        document=report.embedded(),
         connect=connect,
-        shown=shown,
+        shown=report,
         spec=record.spec,
         world=record.spec.world,
-        kinds=list(dict.fromkeys(named(fault.fault, shown.tested) for fault in shown.faults)),
-        still=charts.still(shown.series, shown.axis.lanes),
-        ladder=ladder(shown.ladder),
-        where=_where(record),
+        kinds=list(dict.fromkeys(named(fault.fault, report.tested) for fault in report.faults)),
+        still=charts.static_chart(report.series, report.axis.lanes),
+        ladder=ladder(report.ladder),
+        where=_setup_rows(record),
         logs=sorted(each.name for each in folder.glob("logs/*")),
         folder=shlex.quote(str(folder)),
     )
 
 
-def _where(record: RunRecord) -> dict[str, str]:
-    """Return target, environment and versions by name, without the unknown ones."""
+def _setup_rows(record: RunRecord) -> dict[str, str]:
+    """Return the known details of the target, the environment and the versions, by name."""
     target, environment = record.target, record.environment
     rows = {
         "target": target.target,
@@ -73,17 +79,19 @@ def _where(record: RunRecord) -> dict[str, str]:
 
 
 def ladder(places: Sequence[SourceResult]) -> list[tuple[str, list[str]]]:
-    """Return a row for each model that was judged somewhere, the strongest first: its name, and
-    `holds`, `violated`, `unknown` or nothing for each place."""
-    rows = [(model, [_word(model, place) for place in places]) for model in ALL_MODELS]
-    return [(model, words) for model, words in rows if any(words)]
+    """Return a row for each consistency model that was checked, the strongest first.
+
+    A row has the model's name and, for each of `places`, `holds`, `violated`, `unknown` or "".
+    """
+    rows = [(model, [_model_status(model, place) for place in places]) for model in ALL_MODELS]
+    return [(model, statuses) for model, statuses in rows if any(statuses)]
 
 
-def _word(model: str, place: SourceResult) -> str:
+def _model_status(model: str, place: SourceResult) -> str:
     if model in place.broke:
         return "violated"
     if model in place.unknown:
         return "unknown"
-    # The strongest one implies all others.
+    # The strongest model implies all others.
     held = model in place.held or ALL_MODELS[0] in place.held
     return "holds" if held or any(model in implied(each) for each in place.held) else ""

@@ -1,4 +1,4 @@
-"""When nodes were down, and what is left of other times without that."""
+"""Computes when nodes were down, and subtracts those intervals from others."""
 
 from __future__ import annotations
 
@@ -8,20 +8,22 @@ from harness.history.faults import has_tag
 from harness.history.recorded import Recorded
 
 
-def down(recorded: Recorded) -> dict[str, list[tuple[int, int]]]:
-    """Return when the process of each node was down, in order of time."""
-    found: dict[str, list[tuple[int, int]]] = {}
+def down_intervals(recorded: Recorded) -> dict[str, list[tuple[int, int]]]:
+    """Return the intervals in which each node's process was down, in time order."""
+    intervals: dict[str, list[tuple[int, int]]] = {}
     for began, healed in recorded.events.faults():
         if began.happened and has_tag(began.what.fault, "down"):
             until = recorded.ended_at if healed is None else healed.ended or healed.time
-            its = began.what.did
-            for node in its.get("nodes") or [its.get("node")]:
-                found.setdefault(node, []).append((began.time, until))
-    return found
+            action = began.what.did
+            for node in action.get("nodes") or [action.get("node")]:
+                intervals.setdefault(node, []).append((began.time, until))
+    return intervals
 
 
-def without(others: Iterable[tuple[int, int]], since: int, until: int) -> Iterator[tuple[int, int]]:
-    """Yield the parts of a time that are not in others, which are in order."""
+def subtract_intervals(
+    others: Iterable[tuple[int, int]], since: int, until: int
+) -> Iterator[tuple[int, int]]:
+    """Yield the parts of the interval from `since` to `until` outside the sorted `others`."""
     for begin, end in others:
         if begin < until and end > since:
             if begin > since:

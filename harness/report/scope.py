@@ -1,4 +1,4 @@
-"""What a run has tested, in words."""
+"""Describes in text what a run covered: operations, nodes, links and failovers."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from harness.history.record import Results, Scope
 from harness.history.sentences import counted, listed, were
 
 LINKS: Final = {"nodes": "node-to-node", "clients": "client", "bus": "cluster bus"}
-NAMED: Final = 5  # commands that a line names
+MAX_COMMANDS: Final = 5  # in one line
 
 
 def lines(tested: Scope, results: Results | None = None) -> list[str]:
-    """Return a line or two. With `results`, they also say if no loss was found."""
+    """Return one or two lines of text. With `results`, they also say if no loss was found."""
     operations = ", ".join(f"{count:,} {f}" for f, count in tested.operations.items())
     succeeded = f"successful operations: {operations}" if operations else "no operation succeeded"
     first = [succeeded, *_effects(tested.effects), *_nodes(tested)]
@@ -27,13 +27,17 @@ def lines(tested: Scope, results: Results | None = None) -> list[str]:
 def _effects(effects: Mapping[str, int] | None) -> Iterator[str]:
     if effects is None:
         return
-    if len(effects) <= NAMED:
+    if len(effects) <= MAX_COMMANDS:
         yield "commands that took effect: " + ", ".join(
             f"{count:,} {name}" for name, count in effects.items()
         )
         return
     never = [name for name, count in effects.items() if not count]
-    others = f" (not {', '.join(never[:NAMED])}{' …' * (len(never) > NAMED)})" if never else ""
+    others = (
+        f" (not {', '.join(never[:MAX_COMMANDS])}{' …' * (len(never) > MAX_COMMANDS)})"
+        if never
+        else ""
+    )
     yield f"{len(effects) - len(never)} of {len(effects)} kinds of command took effect{others}"
 
 
@@ -52,12 +56,15 @@ def _nodes(tested: Scope) -> Iterator[str]:
 
 def _links(links: Mapping[str, int] | None) -> Iterator[str]:
     if links:
-        told = [counted(n, f"{LINKS.get(kind, kind)} link") for kind, n in links.items()]
-        yield f"faults blocked traffic on {listed(told)}"
+        parts = [counted(n, f"{LINKS.get(kind, kind)} link") for kind, n in links.items()]
+        yield f"faults blocked traffic on {listed(parts)}"
 
 
 def _found_no_loss(results: Results) -> bool:
-    """A valid run can still lose writes: within --max-loss, or where loss is only measured."""
+    """Return whether no write was lost.
+
+    A valid run can still lose writes: within --max-loss, or where loss is only measured.
+    """
     return results.valid is True and all(
         check.valid is not False and "losses" not in check.evidence
         for check in results.claims.values()

@@ -1,4 +1,4 @@
-"""A summary of runs as a Markdown table, for the page that CI shows of a job."""
+"""Summarizes runs as a Markdown table, for the summary page of a CI job."""
 
 from __future__ import annotations
 
@@ -9,13 +9,18 @@ from typing import NamedTuple
 from harness.errors import UsageError
 from harness.printing import as_shown
 
-LONGEST = 300  # characters of a reason
+MAX_CELL_CHARS = 300
 
 
 class Row(NamedTuple):
-    """A run. `seed`: None if it did not begin. `report`: the path of its page; `again`: the command
-    that repeats the run; both are empty if there is none. `passes`: the job does, whatever the
-    verdict, as where the failure is known."""
+    """A run in the summary table.
+
+    Attributes:
+        seed: None if the run did not start.
+        report: The path of the report; empty if there is none.
+        again: The command that reproduces the run; empty if there is none.
+        passes: Whether the job passes regardless of the verdict, as for a known failure.
+    """
 
     name: str
     seed: int | None
@@ -27,8 +32,10 @@ class Row(NamedTuple):
 
 
 def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: bool = True) -> None:
-    """Append a row of a table to a file; `header`: after the head of the table. `notes` are put
-    before the reason. Raises `UsageError`."""
+    """Append a table row to a file, after the table header if `header` is set.
+
+    `notes` precede the reason. Raises `UsageError`.
+    """
     lines = ["", "| run | seed | verdict | reason | report |", "|---|---|---|---|---|"]
     lines = lines if header else []
     mark = f"{row.verdict} (allowed)" if row.passes else f"**{row.verdict}**"
@@ -46,9 +53,9 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
 
 
 def _cell(text: str) -> str:
-    return _escaped(text if len(text) <= LONGEST else f"{text[:LONGEST]}…")
+    return _escaped(text if len(text) <= MAX_CELL_CHARS else f"{text[:MAX_CELL_CHARS]}…")
 
 
 def _escaped(text: str) -> str:
-    """Return text such that Markdown shows it as it is, in a cell of a table."""
+    """Escape text for a Markdown table cell."""
     return "".join(f"\\{each}" if each in "\\`*_[]<>|&~$" else each for each in as_shown(text))

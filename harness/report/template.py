@@ -1,8 +1,8 @@
-"""HTML pages from templates; all data is escaped.
+"""Renders HTML pages from templates, with all data escaped.
 
-A page says everything in words and still pictures; the viewer, a script of ours, brings them to
-life. It is the only script that runs: the page names its hash in a policy of its own, so whatever a
-history contains stays text even where it was not escaped.
+A page is complete as text and static drawings; the viewer script makes it interactive. The page's
+Content Security Policy allows only that script, by its hash, so the content of a history cannot run
+as code even if it were not escaped.
 """
 
 from __future__ import annotations
@@ -35,29 +35,34 @@ def rendered(
     connect: str = "'none'",
     **data: Any,
 ) -> str:
-    """Render a template with `data`, the common style and the viewer. `document`: what the viewer
-    shows. `connect`: whom it may ask for more."""
+    """Render a page with `data`, the shared style sheet and the viewer.
+
+    Args:
+        document: The data to embed for the viewer.
+        connect: The `connect-src` of the page's Content Security Policy.
+    """
     return _templates(template.parent).get_template(template.name).render(
         style=_style(), script=Markup(viewer()), policy=policy(connect),
-        document="" if document is None else _inert(msgspec.json.encode(document)), **data,
+        document="" if document is None else _embeddable_json(msgspec.json.encode(document)),
+        **data,
     )  # fmt: skip
 
 
-def part(template: Path, **data: Any) -> str:
-    """Render a template that is a part of pages."""
+def render_fragment(template: Path, **data: Any) -> str:
+    """Render a page fragment."""
     return _templates(template.parent).get_template(template.name).render(**data)
 
 
 @functools.cache
 def viewer() -> str:
-    """Return the script of all pages."""
+    """Return the viewer's JavaScript, which all pages share."""
     parts = [(VIEWER / f"{name}.js").read_text(encoding="utf-8") for name in SCRIPTS]
     return "\n".join([*parts, "start();"])
 
 
 @functools.cache
 def policy(connect: str = "'none'") -> str:
-    """Return what a page may do: run the viewer, and ask nobody but `connect`."""
+    """Return the Content Security Policy: run only the viewer, and connect only to `connect`."""
     digest = base64.b64encode(hashlib.sha256(viewer().encode()).digest()).decode()
     return (
         f"default-src 'none'; script-src 'sha256-{digest}'; style-src 'unsafe-inline'; "
@@ -71,23 +76,26 @@ def _style() -> Markup:
     return Markup("\n".join(file.read_text(encoding="utf-8") for file in files))
 
 
-def _inert(json: bytes) -> Markup:
-    """Return JSON such that no text in it is markup."""
+def _embeddable_json(json: bytes) -> Markup:
+    """Escape JSON so that it can be embedded in HTML without being parsed as markup."""
     return Markup(json.replace(b"<", b"\\u003c").replace(b"&", b"\\u0026").decode())
 
 
 @functools.cache
 def _templates(folder: Path) -> jinja2.Environment:
-    """Return the templates of a folder, which are compiled once."""
+    """Return the Jinja environment for a folder, cached so that templates compile once."""
     environment = jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True,
-        loader=jinja2.FileSystemLoader([folder, TEMPLATES]), finalize=_shown,
+        loader=jinja2.FileSystemLoader([folder, TEMPLATES]), finalize=_make_visible,
     )  # fmt: skip
     environment.filters["check_title"] = title
     return environment
 
 
-def _shown(value: Any) -> Any:
-    """Return texts such that each character can be seen: autoescape leaves marks of direction, by
-    which a value would turn what stands beside it."""
+def _make_visible(value: Any) -> Any:
+    """Make invisible characters in strings visible.
+
+    Autoescaping keeps bidirectional control characters, with which a value could reverse the text
+    next to it.
+    """
     return "\n".join(map(as_shown, value.split("\n"))) if type(value) is str else value

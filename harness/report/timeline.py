@@ -1,6 +1,6 @@
-"""The run at a glance: who was the primary, which faults stood, and when the violation showed.
+"""The summary timeline of a run: primaries, faults, and the time of the violation.
 
-Positions are percentages of the run's length, so that the page needs no script and has any width.
+Positions are percentages of the run's length, so the timeline needs no script and fits any width.
 """
 
 from __future__ import annotations
@@ -14,15 +14,20 @@ from harness.checkers.durability.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
 from harness.history.sentences import did
 from harness.judging.violation_time import ViolationInterval
-from harness.report.periods import down, without
+from harness.report.periods import down_intervals, subtract_intervals
 
-LINES_MAX: Final = 4  # kinds of fault that have a line of their own
-LEAST: Final = 0.6  # percent: what is shorter could not be seen
-LABELLED: Final = 5.0  # percent that a label of a few characters needs
+MAX_ROWS: Final = 4  # for kinds of fault, and for shards
+MIN_WIDTH_PERCENT: Final = 0.6  # a narrower segment would be invisible
+MIN_LABELLED_PERCENT: Final = 5.0  # the width that a short label needs
 
 
-class Piece(msgspec.Struct, kw_only=True):
-    """A part of a line, from `left` on, `width` wide. `said`: what happened then, with times."""
+class Segment(msgspec.Struct, kw_only=True):
+    """A segment of a timeline row.
+
+    Attributes:
+        left, width: In percent of the run's length.
+        said: What happened in the segment, with times.
+    """
 
     left: float
     width: float
@@ -31,16 +36,21 @@ class Piece(msgspec.Struct, kw_only=True):
 
 
 class Line(msgspec.Struct, kw_only=True):
-    """`kind`: `primary`, `fault` or `violation`."""
+    """A row of the timeline. `kind` is `primary`, `fault` or `violation`."""
 
     name: str
     kind: str
-    pieces: list[Piece]
+    pieces: list[Segment]
 
 
 class Timeline(msgspec.Struct, kw_only=True):
-    """`seconds`: how long the run was. `when`: the time of the violation in words. `told`: what
-    happened then, as (seconds, text)."""
+    """The summary timeline of a run.
+
+    Attributes:
+        seconds: The length of the run.
+        when: The time of the violation, as text.
+        told: The events at that time, as (seconds, text).
+    """
 
     seconds: float
     when: str
@@ -49,64 +59,69 @@ class Timeline(msgspec.Struct, kw_only=True):
 
 
 def timeline(recorded: Recorded, moment: ViolationInterval | None) -> Timeline:
-    """Return the time line of a run. `moment`: of its worst violation."""
+    """Build the timeline of a run. `moment` is the time of its most severe violation."""
     end = max(1, recorded.ended_at)
     lines = [*_primaries(recorded, end), *_faults(recorded, end)]
-    when, told = "", []
+    when, events = "", []
     if moment is not None:
         begin, end_s = (f"{time / 1e9:.3f} s" for time in (moment.begin, moment.end))
         when = f"at {begin}" if begin == end_s else f"from {begin} to {end_s}"
-        piece = _piece(
+        segment = _segment(
             moment.begin, moment.end, end, "; ".join(text for _, text in moment.annotations)
         )
-        told = [(at / 1e9, text) for at, text in moment.annotations]
-        lines.append(Line(name="violation", kind="violation", pieces=[piece]))
-    return Timeline(seconds=end / 1e9, when=when, lines=lines, told=told)
+        events = [(at / 1e9, text) for at, text in moment.annotations]
+        lines.append(Line(name="violation", kind="violation", pieces=[segment]))
+    return Timeline(seconds=end / 1e9, when=when, lines=lines, told=events)
 
 
-def _piece(begin: int, until: int, end: int, said: str, label: str = "") -> Piece:
-    left = min(100 * begin / end, 100 - LEAST)
-    width = max(LEAST, 100 * (min(until, end) - begin) / end)
+def _segment(begin: int, until: int, end: int, description: str, label: str = "") -> Segment:
+    left = min(100 * begin / end, 100 - MIN_WIDTH_PERCENT)
+    width = max(MIN_WIDTH_PERCENT, 100 * (min(until, end) - begin) / end)
     times = f"{begin / 1e9:.2f} s to {until / 1e9:.2f} s"
-    return Piece(
-        left=round(left, 2), width=round(min(width, 100 - left), 2), said=f"{times}: {said}",
-        label=label if width >= LABELLED else "",
+    return Segment(
+        left=round(left, 2), width=round(min(width, 100 - left), 2), said=f"{times}: {description}",
+        label=label if width >= MIN_LABELLED_PERCENT else "",
     )  # fmt: skip
 
 
 def _primaries(recorded: Recorded, end: int) -> Iterator[Line]:
     """Yield a line for the primaries of each shard."""
-    ended = down(recorded)
+    downtime = down_intervals(recorded)
     by_shard: dict[str, list[tuple[int, str | None]]] = {}
     for since, shard, node in terms_of_primaries(recorded):
-        its = by_shard.setdefault(shard, [])
-        if not its or its[-1][1] != node:
-            its.append((since, node))
-    for shard, its in sorted(by_shard.items())[:LINES_MAX]:
-        ends = [*(since for since, _ in its[1:]), end]
-        pieces = [
-            _piece(*up, end, f"{node} was the primary", node)
-            for (since, node), until in zip(its, ends, strict=True)
+        changes = by_shard.setdefault(shard, [])
+        if not changes or changes[-1][1] != node:
+            changes.append((since, node))
+    for shard, changes in sorted(by_shard.items())[:MAX_ROWS]:
+        ends = [*(since for since, _ in changes[1:]), end]
+        segments = [
+            _segment(*up, end, f"{node} was the primary", node)
+            for (since, node), until in zip(changes, ends, strict=True)
             if node is not None
-            # One that was killed as soon as it was known has been the primary, too.
-            for up in [*without(ended.get(node, ()), since, until)] or [(since, since)]
+            # A primary that was killed immediately still gets a segment.
+            for up in [*subtract_intervals(downtime.get(node, ()), since, until)]
+            or [(since, since)]
         ]
         name = "primary" if len(by_shard) == 1 else f"{shard} primary"
-        yield Line(name=name, kind="primary", pieces=pieces)
+        yield Line(name=name, kind="primary", pieces=segments)
 
 
 def _faults(recorded: Recorded, end: int) -> Iterator[Line]:
     """Yield a line for each of the first kinds of fault, and one for all others."""
-    by_kind: dict[str, list[Piece]] = {}
+    by_kind: dict[str, list[Segment]] = {}
     for began, healed in recorded.events.faults():
         if began.happened:
             until = end if healed is None else healed.ended or healed.time
-            said = str(did(began.what.fault, began.what.did))
-            by_kind.setdefault(began.what.fault, []).append(_piece(began.time, until, end, said))
+            description = str(did(began.what.fault, began.what.did))
+            by_kind.setdefault(began.what.fault, []).append(
+                _segment(began.time, until, end, description)
+            )
     kinds = list(by_kind)
-    alone = kinds if len(kinds) <= LINES_MAX else kinds[: LINES_MAX - 1]
-    for kind in alone:
+    with_own_row = kinds if len(kinds) <= MAX_ROWS else kinds[: MAX_ROWS - 1]
+    for kind in with_own_row:
         yield Line(name=kind, kind="fault", pieces=by_kind[kind])
-    others = [piece for kind in kinds[len(alone) :] for piece in by_kind[kind]]
+    others = [segment for kind in kinds[len(with_own_row) :] for segment in by_kind[kind]]
     if others:
-        yield Line(name=f"{len(kinds) - len(alone)} other faults", kind="fault", pieces=others)
+        yield Line(
+            name=f"{len(kinds) - len(with_own_row)} other faults", kind="fault", pieces=others
+        )

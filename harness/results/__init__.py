@@ -1,4 +1,4 @@
-"""What runs leave on disk: the folder of one run (`runs`), and the list of many (`listing`)."""
+"""Results on disk: the folder of one run (`runs`), and summaries of many runs (`listing`)."""
 
 from harness.results.runs import (
     Run,

@@ -1,4 +1,4 @@
-"""The runs in a folder, a line each: for tables of many runs, and to compare them."""
+"""Finds the runs in a folder and summarizes each, for tables and comparisons."""
 
 from __future__ import annotations
 
@@ -17,18 +17,27 @@ from harness.results import Run
 from harness.spec import system_name
 from harness.verdicts import UNKNOWN, WORDS, Valid
 
-DEPTH = 4  # how far below a folder runs are looked for
-FAILED = "failed.json"  # the runs of a matrix that have no verdict, which may have no folder
+MAX_DEPTH = 4  # folder levels that are searched for runs
+# Lists a matrix's runs that ended in an error; they may have no folder.
+FAILED = "failed.json"
 Verdict = Literal["valid", "invalid", "unknown", "running", "error"]
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """A run. `path`: its folder, below the one that was looked through. `failed`: the judged claims
-    that are invalid, `undecided`: those that are unknown. `p99_ms`: of its slowest kind of
-    operation. `available`: the share of the time in which some operation succeeded. `lost`:
-    acknowledged writes, `lost_s`: the seconds of writes that were lost at worst. `faults`: the
-    nemesis by what it did, if that is less than its name says. What was not measured is None.
-    `verdict`: `running` without one, `error` if it could not run; then it may have no path."""
+    """The summary of a run. A figure that was not measured is None.
+
+    Attributes:
+        path: The run's folder, relative to the folder that was searched. It may be empty if the
+            verdict is `error`.
+        verdict: `running` if there is none yet, `error` if the run could not be carried out.
+        failed: The invalid checks that count towards the verdict.
+        undecided: The unknown checks that count towards the verdict.
+        p99_ms: The p99 latency of the slowest kind of operation.
+        available: The fraction of time in which some operation succeeded.
+        lost: The number of acknowledged writes that were lost.
+        lost_s: The largest loss, in seconds of writes.
+        faults: The faults actually injected, if they are fewer than `nemesis` names.
+    """
 
     path: str
     test: str
@@ -83,13 +92,13 @@ class _Loss(msgspec.Struct):
 
 
 class _Term(msgspec.Struct):
-    """What an application has lost of one primary."""
+    """An application's lost writes that one primary had acknowledged."""
 
     writes: int
 
 
 class _Evidence(msgspec.Struct):
-    """What a line tells of, from the evidence of some claims."""
+    """The evidence fields that a summary needs."""
 
     latency_ms: dict[str, _Latency] = {}
     ops_per_s: float | None = None
@@ -103,11 +112,11 @@ class _Claim(msgspec.Struct):
     judged: bool = True
     evidence: msgspec.Raw = msgspec.Raw(b"{}")
 
-    def told(self) -> _Evidence:
-        """Return the evidence, which is decoded for the few claims that a line tells of."""
+    def decoded_evidence(self) -> _Evidence:
+        """Decode the evidence. This is lazy, since a summary needs only a few checks."""
         try:
             return msgspec.json.decode(self.evidence, type=_Evidence)
-        except msgspec.MsgspecError:  # of another version
+        except msgspec.MsgspecError:  # written by another version
             return _Evidence()
 
 
@@ -120,19 +129,20 @@ class _Results(msgspec.Struct):
 
 
 def entries(folder: Path) -> list[Entry]:
-    """Return the runs in a folder, oldest first; what can't be read is left out. The folder may be
-    that of a run itself."""
-    found = [each for path in runs_below(folder) if (each := entry(path, folder)) is not None]
+    """Return the readable runs in a folder, oldest first. The folder may itself be a run."""
+    summaries = [each for path in runs_below(folder) if (each := entry(path, folder)) is not None]
     with contextlib.suppress(OSError, msgspec.MsgspecError):
         failed = msgspec.json.decode((folder / FAILED).read_bytes(), type=list[Entry])
         known = {(each.test, each.seed) for each in failed}  # they may have a folder, too
-        found = [e for e in found if e.verdict != "running" or (e.test, e.seed) not in known]
-        found += failed
-    return sorted(found, key=lambda each: (each.started, each.path))
+        summaries = [
+            e for e in summaries if e.verdict != "running" or (e.test, e.seed) not in known
+        ]
+        summaries += failed
+    return sorted(summaries, key=lambda each: (each.started, each.path))
 
 
-def runs_below(folder: Path, depth: int = DEPTH) -> Iterator[Path]:
-    """Yield the folders of runs in a folder. Links, such as `latest`, are not followed."""
+def runs_below(folder: Path, depth: int = MAX_DEPTH) -> Iterator[Path]:
+    """Yield the run folders under `folder`, without following links such as `latest`."""
     if (folder / "test.json").exists():
         yield folder
         return
@@ -141,25 +151,27 @@ def runs_below(folder: Path, depth: int = DEPTH) -> Iterator[Path]:
     try:
         with os.scandir(folder) as inside:
             below = sorted(each.path for each in inside if each.is_dir(follow_symlinks=False))
-    except OSError:  # somebody else's, or removed meanwhile
+    except OSError:  # no permission, or removed concurrently
         return
     for path in below:
         yield from runs_below(Path(path), depth - 1)
 
 
 def entry(path: Path, root: Path) -> Entry | None:
-    """Return the line of a run; None if its files can't be read. One of a later format is there,
-    too, so that nobody takes it for lost."""
+    """Return the summary of a run; None if its files are unreadable.
+
+    A run in a newer format is listed as an error, so that it does not appear to be missing.
+    """
     run = Run(path)
     try:
         test = to_utf8(run.test.read_bytes())
-        found = msgspec.json.decode(test, type=_Format).format
-        if found > FORMAT:
+        version = msgspec.json.decode(test, type=_Format).format
+        if version > FORMAT:
             return Entry(
                 path=str(path.relative_to(root)), test=path.parent.name, target="", version="",
                 workload="", nemesis="", seed=0, started="", verdict="error",
-                why=f"this run was written by a later version of harness (format {found}); update "
-                "harness to read it",
+                why=f"this run was written by a later version of harness (format {version}); "
+                "update harness to read it",
             )  # fmt: skip
         record = msgspec.json.decode(test, type=_Record)
         results = (
@@ -170,36 +182,36 @@ def entry(path: Path, root: Path) -> Entry | None:
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
         return None
     spec = record.spec
-    made = Entry(
+    summary = Entry(
         path=str(path.relative_to(root)), test=path.parent.name,
         target=system_name(spec.target, spec.program),
         version=record.target.version, workload=spec.workload,
         nemesis=spec.nemesis if spec.plan is None else "plan",
         seed=spec.seed, started=record.started, verdict="running",
     )  # fmt: skip
-    return made if results is None else _judged(made, results)
+    return summary if results is None else _with_results(summary, results)
 
 
 def _lost(claims: Mapping[str, _Claim], loss: _Evidence) -> int | None:
     """Return how many acknowledged writes are lost, None if that is not known."""
     if "loss" in claims:
         return sum(each.writes for each in loss.losses)
-    kept = claims.get("kept-writes")
-    if kept is None or kept.valid == UNKNOWN:
+    durability = claims.get("kept-writes")
+    if durability is None or durability.valid == UNKNOWN:
         return None
-    return sum(term.writes for term in kept.told().terms)
+    return sum(term.writes for term in durability.decoded_evidence().terms)
 
 
-def _judged(made: Entry, results: _Results) -> Entry:
+def _with_results(summary: Entry, results: _Results) -> Entry:
     claims = results.claims
     performance, availability, loss = (
-        claims[name].told() if name in claims else _Evidence()
+        claims[name].decoded_evidence() if name in claims else _Evidence()
         for name in ("performance", "availability", "loss")
     )
-    faults = named(made.nemesis, results.tested)
+    faults = named(summary.nemesis, results.tested)
     return msgspec.structs.replace(
-        made,
-        faults=faults if faults != made.nemesis else "",
+        summary,
+        faults=faults if faults != summary.nemesis else "",
         verdict=WORDS[results.valid],
         why=results.headline or results.why,
         failed=[n for n, claim in claims.items() if claim.judged and claim.valid is False],

@@ -2,8 +2,8 @@
 
 <target>-<workload>-<nemesis>/<UTC time>/
     test.json       spec, seed, plan of faults, versions, environment
-    history.jsonl   every operation, appended while the run goes on
-    results.json    the verdict and every claim
+    history.jsonl   every operation, appended during the run
+    results.json    the verdict and every check
     report.html     the report, a self-contained page
     logs/<node>/    the output of each process; logs/proxy.log
     hashes.json     of a simulated run: the hashes that `harness replay` compares
@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 
 class Run:
-    """The folder of one run. `links`: those that lead to the newest of several runs."""
+    """The folder of one run. `links` are the `latest` symlinks that should point to it."""
 
     def __init__(self, path: Path, links: Sequence[Path] = ()) -> None:
         self.path = path
@@ -56,8 +56,7 @@ class Run:
             ) from e
 
     def link_latest(self) -> None:
-        """Point the links here, where the file system allows links, and where nothing else has
-        their names."""
+        """Point the `latest` links at this run. Skip a link if that fails or its name is taken."""
         for link in self._links:
             if link.exists() and not link.is_symlink():
                 continue
@@ -70,8 +69,7 @@ class Run:
         write_json(self.test, record)
 
     def read_record(self) -> RunRecord:
-        """Return the record of a run of any format up to today's; raises `UsageError`, as the other
-        readers do."""
+        """Read test.json, upgrading older formats. Raises `UsageError`, like the other readers."""
         data = self._read(self.test, dict[str, Any], "does not describe a run")
         try:
             return msgspec.convert(upgraded(data, self.test, self._recorded), RunRecord)
@@ -95,7 +93,7 @@ class Run:
     def read_hashes(self) -> Hashes:
         return self._read(self.hashes, Hashes, "does not contain the hashes of a run")
 
-    def _read(self, path: Path, kind: type[T], complaint: str) -> T:
+    def _read(self, path: Path, kind: type[T], problem: str) -> T:
         try:
             return msgspec.json.decode(to_utf8(path.read_bytes()), type=kind)
         except FileNotFoundError as e:
@@ -103,32 +101,37 @@ class Run:
         except OSError as e:
             raise UsageError(f"cannot read {path}: {e.strerror}") from e
         except (msgspec.MsgspecError, UnicodeError) as e:
-            raise UsageError(f"{path} {complaint}: {e}") from e
+            raise UsageError(f"{path} {problem}: {e}") from e
 
 
 def write_json(path: Path, data: Any) -> None:
-    """Write indented JSON by `write_whole`."""
+    """Write indented JSON atomically."""
     text = msgspec.json.format(msgspec.json.encode(data), indent=2)
     write_whole(path, text.decode())
 
 
 def is_replaceable(path: Path) -> bool:
-    """Return whether another file may take the place of this one: it may be no device or pipe. What
-    links such as /dev/stdout stand for is written by others, too."""
+    """Return whether a rename may replace `path`.
+
+    Devices and pipes may not be replaced, nor may the target of a link such as /dev/stdout, which
+    other processes also write to.
+    """
     shared = path.is_symlink() and path.absolute().is_relative_to("/dev")
     return not shared and (path.is_file() or not path.exists())
 
 
 def write_whole(path: Path, text: str | bytes) -> None:
-    """Replace a file atomically; write to what is none, as /dev/null. Raises `HistoryError` if that
-    fails, as on a full disk."""
+    """Replace a file atomically, or write directly to a special file such as /dev/null.
+
+    Raises `HistoryError` on failure, for example on a full disk.
+    """
     data = text.encode() if isinstance(text, str) else text
     try:
         if is_replaceable(path):
-            place = path.resolve()  # a link stays
-            partial = place.with_name(f"{place.name}.partial")
+            destination = path.resolve()  # preserve a symlink
+            partial = destination.with_name(f"{destination.name}.partial")
             partial.write_bytes(data)
-            partial.replace(place)
+            partial.replace(destination)
         else:
             path.write_bytes(data)
     except OSError as e:
@@ -136,14 +139,14 @@ def write_whole(path: Path, text: str | bytes) -> None:
 
 
 def plan_run(root: Path, test: str) -> Run:
-    """Return a run folder named by the time of day; `Run.create` makes it."""
+    """Return a new run whose folder is named after the current time. `Run.create` creates it."""
     stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
     root = root.resolve()
     return Run(root / test / stamp, [root / test / "latest", root / "latest"])
 
 
 def find_run(path: Path) -> Run:
-    """Return the run of a folder or of a history file; raises `UsageError`."""
+    """Return the run that a folder or history file belongs to. Raises `UsageError`."""
     if path.is_file() and path.name != "history.jsonl":
         raise UsageError(
             f"{path} is not the history.jsonl of a run; pass --model to check it as a standalone "

@@ -1,4 +1,4 @@
-"""Answers the requests of a browser: a list of runs, their files, a comparison, an archive."""
+"""The HTTP routes of `harness serve`: the list of runs, their files, comparisons and archives."""
 
 from __future__ import annotations
 
@@ -29,22 +29,25 @@ from harness.report.overview import FIGURES, differences, tests
 from harness.report.template import policy, rendered
 from harness.results.listing import Entry
 from harness.serve.index import Index
-from harness.serve.live import news
+from harness.serve.live import update_since
 from harness.serve.reports import Reports
-from harness.serve.runs import FILTERS, Query, listed
+from harness.serve.runs import FILTERS, Query, list_page
 
-BLOCK = 1 << 18  # bytes of an archive that are sent at once
+CHUNK_BYTES = 1 << 18  # when streaming an archive
 REPORT = "report.html"
 
 
 def headers(connect: str = "'none'") -> dict[str, str]:
-    """Return what each answer says: no script runs but the viewer of this release, whatever a
-    history might smuggle in, and it asks nobody but `connect`."""
+    """Return the security headers for a response.
+
+    They allow only this release's viewer script, whatever a history contains, and connections only
+    to `connect`.
+    """
     return {"Content-Security-Policy": policy(connect), "X-Content-Type-Options": "nosniff"}
 
 
-class Files(StaticFiles):
-    """The files of runs. What a browser would not show is shown as text."""
+class RunFiles(StaticFiles):
+    """Serves the files of runs. Histories and logs are sent as text, so browsers display them."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(directory=folder)
@@ -52,16 +55,16 @@ class Files(StaticFiles):
 
     async def get_response(self, path: str, scope: Any) -> Response:
         if Path(path).name == REPORT and scope["method"] in ("GET", "HEAD"):
-            page = await run_in_threadpool(self._made, str(Path(path).parent))
+            page = await run_in_threadpool(self._generated_page, str(Path(path).parent))
             if page is not None:
                 return HTMLResponse(page, headers=headers("'self'"))
         return await super().get_response(path, scope)
 
-    def _made(self, path: str) -> str | None:
-        """Return the page of the run in a folder, if its file does not do."""
+    def _generated_page(self, path: str) -> str | None:
+        """Return a generated page for the run at `path`; None to serve its report.html."""
         try:
             folder, found = self.lookup_path(path)
-        except (OSError, ValueError):  # no name of a file
+        except (OSError, ValueError):  # not a valid file name
             return None
         return self._reports.page(Path(folder)) if found else None
 
@@ -74,17 +77,17 @@ class Files(StaticFiles):
 
 
 class Pages:
-    """The pages about a results folder."""
+    """The request handlers for a results folder."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._index = Index(folder)
 
     def runs(self, request: Request) -> HTMLResponse:
-        """List runs, see `Query`."""
+        """List the runs; see `Query` for the parameters."""
         query = Query(request.query_params)
-        every = self._index.entries()
-        shown = listed(self._folder, every, query)
+        all_runs = self._index.entries()
+        shown = list_page(self._folder, all_runs, query)
 
         def address(run: Entry) -> str:
             found = shown.searched is not None and f"#{urlencode({'search': query.get('q')})}"
@@ -92,43 +95,45 @@ class Pages:
 
         return _page(
             "runs.html.j2", listed=shown, query=query, address=address,
-            choices={name: sorted({getattr(run, name) for run in every}) for name in FILTERS},
+            choices={name: sorted({getattr(run, name) for run in all_runs}) for name in FILTERS},
             follows=shown.searched is None and any(each.live for each in shown.live.values()),
         )  # fmt: skip
 
     def live(self, request: Request) -> Response:
-        """Tell what is new in a run since the position `since` of its history. Without that, show
-        the run."""
+        """Return a run's updates since history index `since`.
+
+        Without it, redirect to the report.
+        """
         path, since = str(request.path_params["path"]), request.query_params.get("since", "")
-        folder = self._found(path)
+        folder = self._run_folder(path)
         if not (since.isdecimal() and len(since) < 16):
             return RedirectResponse(f"/runs/{quote(path)}/{REPORT}")
         try:
-            found = news(folder, int(since))
+            update = update_since(folder, int(since))
         except (HarnessError, *UNFIT) as e:
             raise HTTPException(503, "the files of this run cannot be read") from e
         return Response(
-            msgspec.json.encode(found), media_type="application/json", headers=headers()
+            msgspec.json.encode(update), media_type="application/json", headers=headers()
         )
 
-    def _found(self, path: str) -> Path:
-        """Return the folder of a run. The list is not asked: this is called every second."""
-        with contextlib.suppress(OSError, ValueError):  # no name of a file
+    def _run_folder(self, path: str) -> Path:
+        """Return the folder of a run. This bypasses the index, as it is called every second."""
+        with contextlib.suppress(OSError, ValueError):  # not a valid file name
             folder = (self._folder / path).resolve()
             if folder.is_relative_to(self._folder) and (folder / "test.json").is_file():
                 return folder
         raise HTTPException(404)
 
     def compare(self, request: Request) -> HTMLResponse:
-        """Compare the runs that were ticked: the first one chosen with each other one."""
-        chosen = request.query_params.getlist("run")
+        """Compare the oldest of the selected runs with each of the others."""
+        selected = request.query_params.getlist("run")
         by_path = {run.path: run for run in self._index.entries()}
-        if len(chosen) < 2 or any(path not in by_path for path in chosen):
+        if len(selected) < 2 or any(path not in by_path for path in selected):
             raise HTTPException(400, "select at least two runs from the list to compare them")
-        runs = [by_path[path] for path in reversed(chosen)]  # the list begins with the newest
+        runs = [by_path[path] for path in reversed(selected)]  # the list begins with the newest
         first, *others = (tests([run])[0] for run in runs)
-        told = [differences(first, other)[0] for other in others]
-        return _page("compare.html.j2", told=told, runs=runs, figures=FIGURES)
+        changes = [differences(first, other)[0] for other in others]
+        return _page("compare.html.j2", told=changes, runs=runs, figures=FIGURES)
 
     async def archive(self, request: Request) -> StreamingResponse:
         """Send the folder of a run as a zip file."""
@@ -140,7 +145,7 @@ class Pages:
         headers = {"Content-Disposition": f"attachment; filename*=UTF-8''{name}.zip"}
         close = BackgroundTask(file.close)
         return StreamingResponse(
-            iter(partial(file.read, BLOCK), b""),
+            iter(partial(file.read, CHUNK_BYTES), b""),
             media_type="application/zip",
             headers=headers,
             background=close,
@@ -148,9 +153,9 @@ class Pages:
 
 
 def _zipped(folder: Path) -> Any:
-    # It is closed after the response; a large one goes to the disk.
+    # The file is closed after the response. A large archive spills to disk.
     file = tempfile.SpooledTemporaryFile(max_size=1 << 24)  # noqa: SIM115
-    # Files from before 1980, which the format does not know, get its first day.
+    # ZIP cannot represent dates before 1980, so they are clamped.
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED, strict_timestamps=False) as archive:
         for path in sorted(folder.rglob("*")):
             if path.is_file() and not path.is_symlink():
@@ -165,8 +170,10 @@ def _page(template: str, **data: Any) -> HTMLResponse:
 
 
 def application(folder: Path, hosts: Sequence[str]) -> Starlette:
-    """Return the application for a results folder. `hosts`: names by which it may be called, so
-    that no other site can have a browser ask it."""
+    """Return the ASGI application for a results folder.
+
+    `hosts` are the accepted Host headers, which protects against DNS rebinding.
+    """
     pages = Pages(folder)
     return Starlette(
         routes=[
@@ -174,7 +181,7 @@ def application(folder: Path, hosts: Sequence[str]) -> Starlette:
             Route("/compare", pages.compare),
             Route("/zip/{path:path}", pages.archive),
             Route("/live/{path:path}", pages.live),
-            Mount("/runs", Files(folder)),
+            Mount("/runs", RunFiles(folder)),
         ],
         middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=list(hosts))],
     )

@@ -1,4 +1,4 @@
-"""The runs of a results folder, kept between requests and between starts."""
+"""A cache of run summaries for a results folder, stored on disk across restarts."""
 
 from __future__ import annotations
 
@@ -14,23 +14,27 @@ from harness.results import write_whole
 from harness.results.listing import Entry, entry, runs_below
 
 FILE = ".runs.json"
-FORMAT = 3  # of this file; 1 had no number
+FORMAT = 3  # version 1 had no format field
 
 
-class _Kept(msgspec.Struct, frozen=True):
-    """An entry, and the time at which its verdict was written, in ns; 0 without a verdict."""
+class _CachedEntry(msgspec.Struct, frozen=True):
+    """A cached entry. `written` is the mtime of its results.json in ns, or 0 without one."""
 
     written: int
     entry: Entry
 
 
-class _File(msgspec.Struct, frozen=True):
-    """The content of FILE. `reads`: the latest format of runs that its writer knew. A file that has
-    no number, or another one, is made again."""
+class _CacheFile(msgspec.Struct, frozen=True):
+    """The content of the cache file, which is rebuilt if either version differs.
+
+    Attributes:
+        format: The version of this file's format.
+        reads: The latest run format that the writer could read.
+    """
 
     format: int
     reads: int
-    runs: dict[str, _Kept]
+    runs: dict[str, _CachedEntry]
 
 
 class Index:
@@ -39,36 +43,38 @@ class Index:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._file = folder / FILE
-        self._kept: dict[str, _Kept] = {}
+        self._cached: dict[str, _CachedEntry] = {}
         self._lock = threading.Lock()
         with contextlib.suppress(OSError, msgspec.MsgspecError):
-            found = msgspec.json.decode(self._file.read_bytes(), type=_File)
+            found = msgspec.json.decode(self._file.read_bytes(), type=_CacheFile)
             if (found.format, found.reads) == (FORMAT, runs.FORMAT):
-                self._kept = found.runs
+                self._cached = found.runs
 
     def entries(self) -> list[Entry]:
         """Return all runs, the newest first."""
         with self._lock:
-            kept, changed = {}, False
+            cached, changed = {}, False
             for path in runs_below(self._folder):
                 name = str(path.relative_to(self._folder))
-                written = _written(path)
-                known = self._kept.get(name)
+                written = _results_mtime(path)
+                known = self._cached.get(name)
                 if known is None or known.written != written:
                     found = entry(path, self._folder)
                     if found is None:
                         continue
-                    known, changed = _Kept(written, found), True
-                kept[name] = known
-            if changed or len(kept) != len(self._kept):
+                    known, changed = _CachedEntry(written, found), True
+                cached[name] = known
+            if changed or len(cached) != len(self._cached):
                 with contextlib.suppress(HistoryError):  # the folder may be read-only
-                    write_whole(self._file, msgspec.json.encode(_File(FORMAT, runs.FORMAT, kept)))
-            self._kept = kept
-        found_all = [each.entry for each in kept.values()]
-        return sorted(found_all, key=lambda each: (each.started, each.path), reverse=True)
+                    write_whole(
+                        self._file, msgspec.json.encode(_CacheFile(FORMAT, runs.FORMAT, cached))
+                    )
+            self._cached = cached
+        summaries = [each.entry for each in cached.values()]
+        return sorted(summaries, key=lambda each: (each.started, each.path), reverse=True)
 
 
-def _written(path: Path) -> int:
+def _results_mtime(path: Path) -> int:
     try:
         return (path / "results.json").stat().st_mtime_ns
     except OSError:

@@ -1,7 +1,7 @@
-"""A run without a verdict: how far it is, its page, and what is new since that asked last.
+"""The live view of a run that has no verdict yet: its progress, page and incremental updates.
 
-The history is only read: nobody has to tell the server of a run, and one that was killed can be
-looked at, too.
+The server only reads the history file, so a run does not have to register with it, and a killed run
+can be viewed too.
 """
 
 from __future__ import annotations
@@ -25,21 +25,25 @@ from harness.report.axis import Axis
 from harness.report.data import Document, document
 from harness.report.operations import Operations
 from harness.report.page import TEMPLATE, render
-from harness.report.template import part
+from harness.report.template import render_fragment
 from harness.results import Run
 from harness.running.resolving import whole, workload_of
 from harness.verdicts import UNKNOWN
 
 TAIL_BYTES: Final = 1 << 16
-QUIET_S: Final = 5.0  # after which a run may be over
-SILENT_S: Final = 60.0  # after which a run without a verdict counts as abandoned
-FAULTS: Final = TEMPLATE.with_name("faults.html.j2")
-EVENT: Final = b'"process":"nemesis"'
+IDLE_AFTER_S: Final = 5.0  # without new operations for this long, a run may have finished
+ABANDONED_AFTER_S: Final = 60.0  # without new operations for this long, a run counts as abandoned
+FAULTS_TEMPLATE: Final = TEMPLATE.with_name("faults.html.j2")
+EVENT_MARKER: Final = b'"process":"nemesis"'
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """How far a run is that has no verdict yet, by the end of its history. `operations`: as many as
-    half of its lines; `silent_s`: for how long nothing was written."""
+    """The progress of a run without a verdict, estimated from the last line of its history.
+
+    Attributes:
+        operations: Half the number of history lines.
+        silent_s: The time since the history was last written.
+    """
 
     operations: int
     seconds: float
@@ -47,26 +51,32 @@ class Progress(msgspec.Struct, frozen=True):
 
     @property
     def live(self) -> bool:
-        return self.silent_s < SILENT_S
+        return self.silent_s < ABANDONED_AFTER_S
 
     @property
     def sentence(self) -> str:
         rate = self.operations / self.seconds if self.seconds else 0.0
-        told = f"{self.seconds:.0f} s, {rate:,.0f} operations per second"
-        if self.silent_s < QUIET_S:
-            return told
+        text = f"{self.seconds:.0f} s, {rate:,.0f} operations per second"
+        if self.silent_s < IDLE_AFTER_S:
+            return text
         if self.live:
             return (
-                f"{told}; no new operations for {self.silent_s:.0f} s, so the run may be checking "
+                f"{text}; no new operations for {self.silent_s:.0f} s, so the run may be checking "
                 "its history"
             )
-        return f"{told}; the run ended without a verdict"
+        return f"{text}; the run ended without a verdict"
 
 
-class News(msgspec.Struct, kw_only=True):
-    """What is new in a run. `judged`: it has a verdict, and so a report. `table`: the operations
-    that were invoked at the asked position of the history or later; those before it stay as they
-    were. `axis`: as the page has it, and `happened`, the faults, as HTML: both are told whole."""
+class LiveUpdate(msgspec.Struct, kw_only=True):
+    """An incremental update for the live page.
+
+    Attributes:
+        judged: Whether the run has a verdict, and therefore a report.
+        table: The operations invoked at or after the requested history index. Earlier operations
+            are unchanged.
+        axis: The complete time axis.
+        happened: The complete table of faults, as HTML.
+    """
 
     judged: bool
     live: bool
@@ -86,14 +96,14 @@ _operation = msgspec.json.Decoder(Op)
 
 
 def progress(path: Path) -> Progress | None:
-    """Return how far a run is; None if it has recorded nothing."""
+    """Return the progress of a run; None if it has recorded nothing."""
     history = path / "history.jsonl"
     try:
         with history.open("rb") as file:
             size = file.seek(0, 2)
             file.seek(max(0, size - TAIL_BYTES))
-            whole = file.read().rpartition(b"\n")[0].rpartition(b"\n")[2]
-        last = _line.decode(whole)
+            last_line = file.read().rpartition(b"\n")[0].rpartition(b"\n")[2]
+        last = _line.decode(last_line)
         silent_s = datetime.now(UTC).timestamp() - history.stat().st_mtime
         return Progress((last.index + 1) // 2, last.time / 1e9, silent_s)
     except (OSError, msgspec.MsgspecError):
@@ -101,7 +111,7 @@ def progress(path: Path) -> Progress | None:
 
 
 def page(path: Path) -> str:
-    """Return the page of a run as it is so far; it asks for `news`. Raises `HarnessError`."""
+    """Return the page of a run in progress, which polls for updates. Raises `HarnessError`."""
     run = Run(path)
     record = run.read_record()
     recorded = Recorded(_history(run.history, 0), record)
@@ -109,43 +119,47 @@ def page(path: Path) -> str:
     return render(_document(record, recorded, path), path, template, "'self'")
 
 
-def news(path: Path, since: int) -> News:
-    """Return what is new in a run, from a position of its history on: that of the first operation
-    whose end the page does not know. Raises `HarnessError`."""
+def update_since(path: Path, since: int) -> LiveUpdate:
+    """Return a run's updates from history index `since` on. Raises `HarnessError`.
+
+    `since` is the index of the first operation whose completion the page has not received.
+    """
     run = Run(path)
     record = run.read_record()
-    found = _document(record, Recorded(_history(run.history, since), record), path)
-    done = progress(path)
-    return News(
+    report = _document(record, Recorded(_history(run.history, since), record), path)
+    current = progress(path)
+    return LiveUpdate(
         judged=run.results.exists(),
-        live=done is None or done.live,
-        sentence=found.headline,
-        table=found.table,
-        axis=found.axis,
-        happened=part(FAULTS, shown=found),
+        live=current is None or current.live,
+        sentence=report.headline,
+        table=report.table,
+        axis=report.axis,
+        happened=render_fragment(FAULTS_TEMPLATE, shown=report),
     )
 
 
 def _document(record: RunRecord, recorded: Recorded, path: Path) -> Document:
     coverage = Verdict(valid=UNKNOWN, why="", judged=False)
-    done = progress(path)
+    current = progress(path)
     results = Results(
         valid=UNKNOWN, why="", expect=record.spec.expect, claims={"coverage": coverage},
-        headline="no operations have been recorded yet" if done is None else done.sentence,
+        headline="no operations have been recorded yet" if current is None else current.sentence,
     )  # fmt: skip
-    made = document(record, results, recorded, workload_of(whole(record)).keys_of)
-    # What is not known of a node yet needs no lane.
-    lanes = [lane for lane in made.axis.lanes if lane.periods or lane.lag]
+    report = document(record, results, recorded, workload_of(whole(record)).keys_of)
+    # Omit the lanes of nodes that have no data yet.
+    lanes = [lane for lane in report.axis.lanes if lane.periods or lane.lag]
     return msgspec.structs.replace(
-        made, verdict="running", claims=[], next=[],
-        axis=msgspec.structs.replace(made.axis, lanes=lanes),
+        report, verdict="running", claims=[], next=[],
+        axis=msgspec.structs.replace(report.axis, lanes=lanes),
     )  # fmt: skip
 
 
 def _history(path: Path, since: int) -> History:
-    """Return all events of a history that may still grow, and the operations that were invoked at
-    `since` or later. Raises `HistoryError`."""
-    found = History()
+    """Read all events of a growing history, and the operations invoked at or after `since`.
+
+    Raises `HistoryError`.
+    """
+    history = History()
     begun: set[int | str] = set()
     try:
         with uncollected():
@@ -153,16 +167,16 @@ def _history(path: Path, since: int) -> History:
                 op = _operation.decode(line)
                 if op.process == NEMESIS or op.type == "invoke":
                     begun.add(op.process)
-                elif op.process not in begun:  # it was told when it had ended
+                elif op.process not in begun:  # its invocation precedes `since`
                     continue
-                found.append(op)
+                history.append(op)
     except (OSError, msgspec.MsgspecError) as e:
         raise HistoryError(f"cannot read {path}: {e}") from e
-    return found
+    return history
 
 
 def _lines(path: Path, since: int) -> Iterator[bytes]:
-    """Yield the whole lines of a history that are events, or that have `since` or a later index."""
+    """Yield the complete history lines that are events or have an index of at least `since`."""
     with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
         size = file.seek(0, 2)
         if size == 0:
@@ -171,7 +185,7 @@ def _lines(path: Path, since: int) -> Iterator[bytes]:
             end = text.rfind(b"\n") + 1
 
             def line(at: int) -> tuple[int, int]:
-                """Return where the first line from a place on begins and ends."""
+                """Return the byte range of the first line that starts at or after `at`."""
                 begin = at and text.find(b"\n", at - 1) + 1
                 return begin, text.find(b"\n", begin) + 1
 
@@ -180,11 +194,11 @@ def _lines(path: Path, since: int) -> Iterator[bytes]:
                 return _line.decode(text[begin:stop]).index if begin < end else since
 
             start = line(bisect_left(range(end), since, key=index))[0]
-            at = text.find(EVENT, 0, start)
+            at = text.find(EVENT_MARKER, 0, start)
             while at >= 0:
                 begin, stop = text.rfind(b"\n", 0, at) + 1, text.find(b"\n", at) + 1
                 yield text[begin:stop]
-                at = text.find(EVENT, stop, start)
+                at = text.find(EVENT_MARKER, stop, start)
             text.seek(start)
             while text.tell() < end:
                 yield text.readline()

@@ -1,7 +1,7 @@
-"""The page of a run, whatever is there of it: a report, one of another release, or none yet.
+"""Generates the page of a run whose report.html is missing or comes from another release.
 
-A browser runs only the viewer of this release. So a report with another viewer, or without one, is
-made anew from the files of the run; the verdict in them stands, and so does the file.
+Browsers may run only this release's viewer, so a report with another viewer is regenerated from the
+run's files. The stored verdict is used, and the file on disk is not changed.
 """
 
 from __future__ import annotations
@@ -18,38 +18,40 @@ from harness.report.template import policy
 from harness.results import Run
 from harness.serve import live
 
-KEPT: Final = 4  # pages that were made anew; each may have tens of megabytes
-HEAD_BYTES: Final = 4096  # of a page, in which its policy is
+MAX_CACHED_PAGES: Final = 4  # a page can take tens of megabytes
+HEAD_BYTES: Final = 4096  # the policy is within this prefix of a page
 
 
 class Reports:
-    """Makes the pages that are not there as files."""
+    """Generates report pages on demand, with a small LRU cache."""
 
     def __init__(self) -> None:
-        self._made: dict[tuple[Path, int], str] = {}
+        self._cache: dict[tuple[Path, int], str] = {}
         self._lock = threading.Lock()
 
     def page(self, path: Path) -> str | None:
-        """Return the page of the run in a folder. None: its report.html is good, or as good as it
-        gets, or there is no run."""
+        """Return a generated page for the run at `path`.
+
+        Return None if its report.html is current, no page can be generated, or there is no run.
+        """
         run = Run(path)
-        if _is_of_today(run.report) or not run.test.exists():
+        if _has_current_viewer(run.report) or not run.test.exists():
             return None
         try:
             written = run.results.stat().st_mtime_ns
         except OSError:
             return _live(path)
-        with self._lock:  # two who ask wait for one page
+        with self._lock:  # concurrent requests share one rendering
             key = path, written
-            made = self._made.pop(key, None)
-            self._made[key] = _anew(run) if made is None else made
-            while len(self._made) > KEPT:
-                del self._made[next(iter(self._made))]
-            return self._made[key] or None
+            cached = self._cache.pop(key, None)
+            self._cache[key] = _regenerate(run) if cached is None else cached
+            while len(self._cache) > MAX_CACHED_PAGES:
+                del self._cache[next(iter(self._cache))]
+            return self._cache[key] or None
 
 
-def _is_of_today(report: Path) -> bool:
-    """Return whether a page names the viewer of this release in its policy."""
+def _has_current_viewer(report: Path) -> bool:
+    """Return whether a report's Content Security Policy names this release's viewer."""
     digest = policy().partition("'sha256-")[2].partition("'")[0]
     try:
         with report.open("rb") as file:
@@ -65,11 +67,13 @@ def _live(path: Path) -> str | None:
         return None
 
 
-def _anew(run: Run) -> str:
-    """Return the report of a judged run; "" if its files do not tell enough."""
+def _regenerate(run: Run) -> str:
+    """Render the report of a checked run; "" if its files are insufficient."""
     try:
-        found = pipeline.judged_before(run)
-        keys_of = found.workload.keys_of
-        return render(document(found.record, found.results, found.recorded, keys_of), run.path)
+        checked = pipeline.judged_before(run)
+        keys_of = checked.workload.keys_of
+        return render(
+            document(checked.record, checked.results, checked.recorded, keys_of), run.path
+        )
     except (HarnessError, *pipeline.UNFIT):
         return ""

@@ -1,4 +1,4 @@
-"""Looks for keys and values in the histories of runs, as long as somebody may wait for that."""
+"""Searches the histories of runs for a key or value, within a time limit."""
 
 from __future__ import annotations
 
@@ -15,34 +15,43 @@ import msgspec
 from harness.history.operations import NEMESIS
 from harness.results.listing import Entry
 
-SECONDS: Final = 2.0
-BLOCK: Final = 1 << 22  # bytes that are looked through at once
+TIME_LIMIT_S: Final = 2.0
+CHUNK_BYTES: Final = 1 << 22
 
 
-class Found(NamedTuple):
-    """The runs whose histories have a text. `searched`: how many were looked through of `runs`, the
-    first ones."""
+class SearchResult(NamedTuple):
+    """The result of a search.
+
+    Attributes:
+        entries: The runs whose histories contain the text.
+        searched: The number of runs searched before the time limit.
+        runs: The total number of runs.
+    """
 
     entries: list[Entry]
     searched: int
     runs: int
 
 
-def in_histories(folder: Path, runs: Sequence[Entry], text: str, seconds: float = SECONDS) -> Found:
-    """Return which runs have a text among their keys and values, with capital letters as given. Of
-    a number all digits must be there: 7 is not in 17."""
-    until = time.monotonic() + seconds
-    plain = json.dumps(text, ensure_ascii=False)[1:-1].encode()
-    whole = rb"(?<!\d)%b(?!\d)" if text.isdecimal() else b"%b"
-    wanted = re.compile(whole % re.escape(plain))
+def search_histories(
+    folder: Path, runs: Sequence[Entry], text: str, seconds: float = TIME_LIMIT_S
+) -> SearchResult:
+    """Find the runs that have `text` among their keys and values.
+
+    The search is case-sensitive, and a number must match in full: 7 does not match 17.
+    """
+    deadline = time.monotonic() + seconds
+    literal = json.dumps(text, ensure_ascii=False)[1:-1].encode()
+    template = rb"(?<!\d)%b(?!\d)" if text.isdecimal() else b"%b"
+    pattern = re.compile(template % re.escape(literal))
     found: list[Entry] = []
     for number, run in enumerate(runs):
-        has = _has(folder / run.path / "history.jsonl", plain, wanted, until)
-        if has is None:
-            return Found(found, number, len(runs))
-        if has:
+        matched = _contains(folder / run.path / "history.jsonl", literal, pattern, deadline)
+        if matched is None:
+            return SearchResult(found, number, len(runs))
+        if matched:
             found.append(run)
-    return Found(found, len(runs), len(runs))
+    return SearchResult(found, len(runs), len(runs))
 
 
 class _Line(msgspec.Struct):
@@ -53,20 +62,24 @@ class _Line(msgspec.Struct):
 _decoder = msgspec.json.Decoder(_Line)
 
 
-def _has(history: Path, plain: bytes, wanted: re.Pattern[bytes], until: float) -> bool | None:
-    """Return whether a line has a wanted value; None when there is no time left. `plain`: what such
-    a line has in any case, which is found sooner."""
+def _contains(
+    history: Path, literal: bytes, pattern: re.Pattern[bytes], deadline: float
+) -> bool | None:
+    """Return whether any operation's value matches `pattern`; None if the deadline passes.
+
+    `literal` occurs in every matching line, and serves as a fast prefilter.
+    """
     with contextlib.suppress(OSError, msgspec.MsgspecError), history.open("rb") as file:
-        while block := file.read(BLOCK) + file.readline():
-            if time.monotonic() > until:
+        while block := file.read(CHUNK_BYTES) + file.readline():
+            if time.monotonic() > deadline:
                 return None
-            at = block.find(plain)
+            at = block.find(literal)
             while at >= 0:
                 begin, end = block.rfind(b"\n", 0, at) + 1, block.find(b"\n", at)
                 if end < 0:  # a torn line
                     break
                 line = _decoder.decode(block[begin:end])
-                if line.process != NEMESIS and wanted.search(line.value):
+                if line.process != NEMESIS and pattern.search(line.value):
                     return True
-                at = block.find(plain, end)
+                at = block.find(literal, end)
     return False

@@ -1,4 +1,4 @@
-"""A running database with faults, for tests of one's own.
+"""A running database with faults, for the user's own tests.
 
 with Database(Spec(target="redis"), folder) as database:
     client = redis.Redis(*database.address(database.primary()))
@@ -85,12 +85,12 @@ class Database:
         return self._nodes
 
     def primary(self, shard: str = "s1") -> str | None:
-        """Return the primary of a shard, as clients are told; None while none is known."""
+        """Return the primary of a shard that clients are routed to; None if none is known."""
         found: str | None = self._request("GET", "/routing")["primaries"].get(shard)
         return found
 
     def address(self, node: str) -> Address:
-        """Return the address at which a client reaches a node; partitions cut it, too."""
+        """Return a node's client address. Partitions also affect connections to this address."""
         addresses = self._request("GET", "/routing")["addresses"]
         if node not in addresses:
             raise UsageError(f"unknown node {node!r}; available: {', '.join(addresses)}")

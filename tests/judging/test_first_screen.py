@@ -29,7 +29,7 @@ from harness.redis.checkers import (
 )
 from harness.redis.checkers import pubsub as messages
 from harness.registry import load
-from harness.report.explained import Explaining, explained
+from harness.report.explained import Explainer, explained
 from harness.violations import ViolationType
 from tests.judging.test_headline import judged, with_events
 from tests.support.claims import MS, Row, overlapping
@@ -165,7 +165,7 @@ def test_a_state_that_has_no_words_is_not_shown() -> None:
     verdict = Linearizable(CasRegister()).check(recorded)
     (witness,) = witnesses(verdict.evidence)
     order = replace(witness.orders[0], states=[repr(object())])
-    first, *_ = Explaining(recorded).witness(replace(witness, orders=[order]), "").steps
+    first, *_ = Explainer(recorded).witness(replace(witness, orders=[order]), "").steps
     assert (first.what, first.then) == ("write 1", "")
 
 

@@ -13,10 +13,10 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History, Op
 from harness.history.recorded import Recorded
 from harness.models.register import Register
-from harness.report.histories import Shown, shortened, write_histories
+from harness.report.histories import CheckedHistory, shortened, write_histories
 
 
-def shown(name: str, reads: int, wrong: bool = False) -> Shown:
+def shown(name: str, reads: int, wrong: bool = False) -> CheckedHistory:
     """Return a judged history of a write and some reads, of which the last may be wrong."""
     rows = [("write", 1), *[("read", 1)] * (reads - 1), ("read", 9 if wrong else 1)]
     history = History()
@@ -24,20 +24,21 @@ def shown(name: str, reads: int, wrong: bool = False) -> Shown:
         for type in ("invoke", "ok"):
             at = len(history)
             history.append(Op(at, at * 1000, type, 0, f, value))
-    return Shown(name, check(history, Register()), Recorded(history))
+    return CheckedHistory(name, check(history, Register()), Recorded(history))
 
 
-def page(folder: Path, histories: list[Shown]) -> str:
+def page(folder: Path, histories: list[CheckedHistory]) -> str:
     path = folder / "all.html"
     write_histories(path, "register", histories)
     return path.as_uri()
 
 
-def some() -> list[Shown]:
+def some() -> list[CheckedHistory]:
     broken = Verdict(valid=UNKNOWN, why="/data/c.edn: not a history")
     return [
         shown("/data/deep/a.edn", 30), shown("/data/b.edn", 4, wrong=True),
-        Shown("/data/c.edn", broken, Recorded(History()), failed=True), shown("/data/d.edn", 5),
+        CheckedHistory("/data/c.edn", broken, Recorded(History()), failed=True),
+        shown("/data/d.edn", 5),
     ]  # fmt: skip
 
 

@@ -8,7 +8,7 @@ from harness.history import NEMESIS, History, Op
 from harness.history.events import Primaries, operations
 from harness.history.recorded import Recorded
 from harness.report.drawings.bars import operation
-from harness.report.drawings.marks import Happened
+from harness.report.drawings.marks import FaultMarks
 
 MS = 1_000_000
 
@@ -36,7 +36,7 @@ def marks(events: list[tuple[int, str, str, Any]], routed: Primaries | None = No
     if routed is not None:
         made.extend(operations(routed, None, len(made), 100 * MS))
     recorded = Recorded(made)
-    found = Happened(recorded).between([operation(pair) for pair in recorded.pairs])
+    found = FaultMarks(recorded).between([operation(pair) for pair in recorded.pairs])
     return [f"{mark.time // MS} {mark.label}" for mark in found]
 
 

@@ -22,7 +22,7 @@ from harness.history.recorded import Recorded
 from harness.report.data import document
 from harness.report.drawings.bars import lines_of
 from harness.report.logs import Logs, logs
-from harness.report.operations import LONGEST, Operations, operations
+from harness.report.operations import MAX_VALUE_BYTES, Operations, operations
 from harness.report.page import render
 from harness.spec import Spec
 
@@ -69,7 +69,7 @@ def test_long_values_are_cut_with_a_mark() -> None:
     assert long.startswith("…")
     told = json.loads(long[1:])
     assert told["bytes"] == 2_000_002
-    assert told["begins"] == '"' + "é" * ((LONGEST - 1) // 2)
+    assert told["begins"] == '"' + "é" * ((MAX_VALUE_BYTES - 1) // 2)
     assert told["words"].startswith("write é")
 
 
@@ -215,7 +215,7 @@ def test_the_table_says_it_as_the_pictures_do(table) -> None:
         ("listen", {"SUBSCRIBE a": {"since": 9, "heard": [4]}, "SUBSCRIBE b": {"since": 9}}, "ok"),
     ]  # fmt: skip
     browser = table(history(write(1)))
-    say = "return arguments[0].map(([f, value, outcome]) => inWords(f, value, outcome === 'ok'))"
+    say = "return arguments[0].map(([f, value, type]) => operationLabel(f, value, type === 'ok'))"
     told = [", ".join(lines_of({"f": f, "value": v, "outcome": o})) for f, v, o in calls]
     assert browser.execute_script(say, calls) == told
 
@@ -270,11 +270,11 @@ def test_a_type_is_chosen_by_its_whole_name(table) -> None:
 def test_a_jump_marks_the_operation(table) -> None:
     browser = table(history(*[write(n) for n in range(3000)]))
     ask(browser, "value or error", "5")
-    browser.execute_script("tell('jump', {index: 4000})")
+    browser.execute_script("emit('jump', {index: 4000})")
     settled(browser)
     marked = browser.find_element(By.CSS_SELECTOR, "[aria-selected=true] .what")
     assert marked.text == "write 2000"
-    browser.execute_script("tell('jump', {time: 0})")
+    browser.execute_script("emit('jump', {time: 0})")
     settled(browser)
     assert browser.find_element(By.CSS_SELECTOR, "[aria-selected=true] .what").text == "write 0"
 
@@ -310,7 +310,7 @@ def test_details_have_what_nodes_logged_then(table, tmp_path) -> None:
     lines = [f"7:M 23 Dec 2026 05:00:00.{500 + n} * <i>{n}</i>" for n in range(0, 400, 10)]
     logged(tmp_path, n1="\n".join(lines) + "\n")
     browser = table(history(*[write(n) for n in range(20)]))
-    browser.execute_script("tell('jump', {index: 30})")  # at 120 ms
+    browser.execute_script("emit('jump', {index: 30})")  # at 120 ms
     browser.find_element(By.CLASS_NAME, "table-grid").send_keys(Keys.ENTER)
     settled(browser)
     browser.find_element(By.CSS_SELECTOR, ".table-details summary").click()

@@ -208,7 +208,7 @@ def test_labels_fit(browser: Chrome, tmp_path: Path, narrow: bool) -> None:
               suppress_health_check=list(HealthCheck))  # fmt: skip
     @given(witnesses())
     def draw(its: tuple[list[Operation], list[Mark]]) -> None:
-        look = picture.look_of(*its, timed=True)
+        look = picture.style_of(*its, timed=True)
         drawings.append(picture.draw(*its, look))
 
     draw()

@@ -16,7 +16,7 @@ from starlette.testclient import TestClient
 
 from harness.serve.app import application
 from harness.serve.index import Index, entry
-from harness.serve.search import Found, in_histories
+from harness.serve.search import SearchResult, search_histories
 from tests.support.exploration import amount
 
 EVIL = "<script>alert(1)</script>"
@@ -117,7 +117,7 @@ def test_keys_and_values_are_found_in_histories(results: Path, client: TestClien
 
 def test_a_search_in_histories_says_how_far_it_came(results: Path) -> None:
     runs = Index(results).entries()
-    assert in_histories(results, runs, "7", seconds=-1) == Found([], 0, 4)
+    assert search_histories(results, runs, "7", seconds=-1) == SearchResult([], 0, 4)
 
 
 def test_nothing_in_a_history_is_a_script(client: TestClient) -> None:

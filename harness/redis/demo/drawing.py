@@ -17,7 +17,7 @@ from markupsafe import Markup
 from harness.redis.demo.outcome import Panel
 from harness.redis.demo.transcript import STALE, Command, Notice
 from harness.report.drawings import lettering
-from harness.report.template import part
+from harness.report.template import render_fragment
 
 TEMPLATE: Final = Path(__file__).with_name("drawing.svg.j2")
 # All in px. Two panels and their margins make the 830 px that GitHub gives a README.
@@ -80,7 +80,7 @@ class Layout:
 
     @property
     def conclusion(self) -> list[str]:
-        room = (WIDTH - 2 * PADDING) * lettering.SIZE / CONCLUSION_SIZE / BOLD
+        room = (WIDTH - 2 * PADDING) * lettering.FONT_SIZE_PX / CONCLUSION_SIZE / BOLD
         lines: list[str] = []
         for word in self.panel.conclusion.split():
             if lines and lettering.width(f"{lines[-1]} {word}") <= room:
@@ -108,7 +108,7 @@ def style() -> Markup:
 
 
 def _drawn(layouts: Sequence[Layout], width: int, height: int, *, alone: bool = False) -> Markup:
-    svg = part(
+    svg = render_fragment(
         TEMPLATE, layouts=layouts, width=width, height=height, alone=alone,
         style=style() if alone else "", text_width=lettering.width,
         WIDTH=WIDTH, MARGIN=MARGIN if alone else 0, PADDING=PADDING, COLUMN=COLUMN,

@@ -1,4 +1,4 @@
-"""The operations of a picture: what each did, in the few words that a bar has room for."""
+"""Describes operations briefly, for the labels of the bars in a drawing."""
 
 from __future__ import annotations
 
@@ -23,21 +23,31 @@ from harness.history.operations import Pair
 from harness.history.sentences import counted
 from harness.report.drawings.lettering import escape
 
-STEPS_MAX: Final = 4  # of a transaction that are told
-WHOLE_MAX: Final = 200  # characters of a value in the details; the table of operations has all
-VALUES_MAX: Final = 4  # of a list that are told
-DID: Final = {"r": "read", "w": "write"}
+MAX_STEPS: Final = 4  # transaction steps in a label
+MAX_VALUE_CHARS: Final = 200  # in a tooltip; the table of operations has the rest
+MAX_LIST_ITEMS: Final = 4  # a longer list is summarized
+STEP_NAMES: Final = {"r": "read", "w": "write"}
 PLAIN: Final = frozenset({"write", "put", "get", "append", "add", "set"})
-NOTES: Final = {"fail": "failed", "info": "outcome unknown"}
+OUTCOME_NOTES: Final = {"fail": "failed", "info": "outcome unknown"}
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
-    """An operation of a picture. `index`, `end`: the positions of its invocation and its completion
-    in the history, `call`, `ret`: their times in ns; no end if it may take effect at any later
-    time. `kind`: read, write, open, or stuck if no order explains it. `lines`: what it did; `at`:
-    the node that answered; `ending`: what is to be said of its outcome; `whole`: all that is known
-    of it. `values`: what it read and wrote, as texts. `place`: in an order, if it has one.
-    `parts`: its lines, if it is there twice: a lock is acquired, and its lease ends."""
+    """An operation as it is drawn.
+
+    Attributes:
+        index, end: The history indices of its invocation and completion. `end` is None if the
+            operation may take effect at any later time.
+        call, ret: The times of its invocation and completion, in ns.
+        kind: `read`, `write`, `open` (indeterminate), or `stuck` if no order explains it.
+        lines: The label, which says what the operation did.
+        at: The node that replied.
+        ending: A note on the outcome, such as "failed".
+        whole: The full description, for the tooltip.
+        values: The values that it read and wrote, as text.
+        place: Its position in an order, if it has one.
+        parts: The lines of each part, if it occurs twice in an order, as when a lock is acquired
+            and its lease later expires.
+    """
 
     index: int
     end: int | None
@@ -54,8 +64,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     parts: tuple[list[str], ...] = ()
 
     @property
-    def told(self) -> list[str]:
-        """What stands in its bar: what it did, after its place."""
+    def label_lines(self) -> list[str]:
+        """The lines of the label, prefixed with the operation's position in the order."""
         first, *others = self.lines
         return [f"{self.place}. {first}" if self.place else first, *others]
 
@@ -65,84 +75,106 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def notes(self) -> list[str]:
-        """What stands below the lines."""
+        """The note below the label: the node and the outcome."""
         notes = ", ".join(filter(None, [self.at, self.ending]))
         return [notes] if notes else []
 
 
 def operation(
     pair: Pair,
-    its: Mapping[str, Any] | None = None,
+    evidence: Mapping[str, Any] | None = None,
     *,
     stuck: bool = False,
     did: str = "",
     keys: Collection[str] = (),
     keyed: bool = False,
 ) -> Operation:
-    """Return an operation of a history as it is drawn. `its`: what evidence has of it, if that is
-    not what was recorded. `did`: what it did, if a claim says so. `keys`: of a transaction, those
-    whose steps matter; none: all. `keyed`: its value is [key, value]."""
+    """Prepare an operation of a history for drawing.
+
+    Args:
+        evidence: The operation as the evidence describes it, if that differs from the history.
+        did: A label supplied by the check.
+        keys: The keys whose transaction steps are shown; all keys if empty.
+        keyed: Whether the value is a [key, value] pair.
+    """
     invoke, done = pair.invoke, pair.done
-    its = its or {"f": invoke.f, "value": pair.value, "outcome": pair.type}
-    is_list = isinstance(its["value"], list)
-    if its["f"] == "expire" and invoke.f not in LOCKS and is_list and its["value"]:
-        did = did or f"{its['value'][0]} may expire"  # by a deadline that a command has set
+    evidence = evidence or {"f": invoke.f, "value": pair.value, "outcome": pair.type}
+    is_list = isinstance(evidence["value"], list)
+    if evidence["f"] == "expire" and invoke.f not in LOCKS and is_list and evidence["value"]:
+        did = did or f"{evidence['value'][0]} may expire"  # a command has set a TTL
     if keyed:
-        key, value = its["value"]
-        did, _, rest = lines_of({**its, "value": value})[0].partition(" ")
+        key, value = evidence["value"]
+        did, _, rest = lines_of({**evidence, "value": value})[0].partition(" ")
         did = f"{did} {key}: {rest}"
-    over = done is not None and pair.type != "info"
+    completed = done is not None and pair.type != "info"
     node = (done or invoke).node
-    at, ending = f"at {node}" if node else "", NOTES.get(pair.type, "")
+    at, ending = f"at {node}" if node else "", OUTCOME_NOTES.get(pair.type, "")
     error = "" if done is None or done.error is None else f": {done.error}"
-    lines = [did or _result(its, invoke.index)] if did or _has_result(its) else lines_of(its, keys)
-    kind = "stuck" if stuck else "open" if not over else "read" if reads(its) else "write"
-    told = f"{client_name(invoke.process)} {at}: {', '.join([*lines, ending])}{error}"
+    lines = (
+        [did or _result(evidence, invoke.index)]
+        if did or _has_result(evidence)
+        else lines_of(evidence, keys)
+    )
+    kind = (
+        "stuck"
+        if stuck
+        else "open"
+        if not completed
+        else "read"
+        if is_read_only(evidence)
+        else "write"
+    )
+    description = f"{client_name(invoke.process)} {at}: {', '.join([*lines, ending])}{error}"
     return Operation(
         index=invoke.index,
-        end=done.index if over and done is not None else None,
+        end=done.index if completed and done is not None else None,
         call=invoke.time,
-        ret=done.time if over and done is not None else None,
+        ret=done.time if completed and done is not None else None,
         process=str(invoke.process),
         kind=kind,
         lines=lines,
         at=at,
         ending=ending,
-        whole=f"{told}\nvalue {str(pair.value)[:WHOLE_MAX]}",
-        values=frozenset(_scalars(its["value"])),
+        whole=f"{description}\nvalue {str(pair.value)[:MAX_VALUE_CHARS]}",
+        values=frozenset(_scalars(evidence["value"])),
     )
 
 
-def _has_result(its: Mapping[str, Any]) -> bool:
-    """Return whether a value is what was asked and what came of it, which words must tell apart."""
-    f, value = its["f"], its["value"]
+def _has_result(evidence: Mapping[str, Any]) -> bool:
+    """Return whether the value is an [argument, result] pair, whose parts need labels."""
+    f, value = evidence["f"], evidence["value"]
     return f in PAST.keys() - PLAIN and isinstance(value, list) and len(value) == 2
 
 
-def _result(its: Mapping[str, Any], index: int) -> str:
-    entry = Entry(its["f"], freeze(its["value"]), its["outcome"] == "ok", index, OPEN)
-    return str(its.get("did") or action_text(entry))  # a checker words it in its model's terms
+def _result(evidence: Mapping[str, Any], index: int) -> str:
+    entry = Entry(
+        evidence["f"], freeze(evidence["value"]), evidence["outcome"] == "ok", index, OPEN
+    )
+    # A checker can supply its model's wording.
+    return str(evidence.get("did") or action_text(entry))
 
 
-def reads(its: Mapping[str, Any]) -> bool:
+def is_read_only(evidence: Mapping[str, Any]) -> bool:
     """Return whether an operation only read."""
-    steps = its["value"]
+    steps = evidence["value"]
     if is_transaction(steps):
         return all(what in ("r", "read") for what, _, _ in steps)
-    return its["f"] in ("read", "get", "contains")
+    return evidence["f"] in ("read", "get", "contains")
 
 
-def label(its: Mapping[str, Any]) -> str:
+def label(evidence: Mapping[str, Any]) -> str:
     """Return what an operation did, in one line."""
-    return ", ".join(lines_of(its))
+    return ", ".join(lines_of(evidence))
 
 
-def lines_of(its: Mapping[str, Any], keys: Collection[str] = ()) -> list[str]:
-    """Return what an operation did, as evidence has it: `write 3`, `read 7`, `cas 1 to 2`; a line
-    for each step of a transaction, on some `keys` if they are given."""
-    f, value, known = its["f"], its["value"], its["outcome"] == "ok"
-    if "label" in its:  # which a claim of a user may have given
-        return [str(its["label"])]
+def lines_of(evidence: Mapping[str, Any], keys: Collection[str] = ()) -> list[str]:
+    """Return the label of an operation, such as `write 3`, `read 7` or `cas 1 to 2`.
+
+    A transaction gets a line for each step, limited to `keys` if they are given.
+    """
+    f, value, known = evidence["f"], evidence["value"], evidence["outcome"] == "ok"
+    if "label" in evidence:  # set by a user-defined check
+        return [str(evidence["label"])]
     if f == "watched" and _is_watched(value):
         return _watched(value, known=known)
     if isinstance(value, list) and is_command(freeze(value)):
@@ -175,7 +207,7 @@ def _are_subscriptions(value: Any) -> bool:
 
 
 def _is_watched(value: Any) -> bool:
-    """Return whether a value is [["WATCH", key, a command, one in a transaction], replies, …]."""
+    """Return whether a value is [["WATCH", key, command, queued command], replies, …]."""
     match value:
         case [["WATCH", _, [*_], [*_]], [_, _] | None, *_]:
             return True
@@ -192,14 +224,14 @@ def _watched(value: Sequence[Any], *, known: bool) -> list[str]:
 
 
 def _steps(steps: Sequence[Any], keys: Collection[str], *, known: bool) -> list[str]:
-    matter = [step for step in steps if str(step[1]) in keys] or steps
-    told = [
-        f"{DID.get(what, what)} {key}: {_brief(each)}"
-        for what, key, each in matter
+    relevant = [step for step in steps if str(step[1]) in keys] or steps
+    lines = [
+        f"{STEP_NAMES.get(what, what)} {key}: {_brief(each)}"
+        for what, key, each in relevant
         if known or what not in ("r", "read")
     ] or ["read-only"]
-    more = len(told) - STEPS_MAX
-    return told if more <= 1 else [*told[:STEPS_MAX], f"and {more} more steps"]
+    more = len(lines) - MAX_STEPS
+    return lines if more <= 1 else [*lines[:MAX_STEPS], f"and {more} more steps"]
 
 
 def _brief(value: Any) -> str:
@@ -210,14 +242,14 @@ def _brief(value: Any) -> str:
     if isinstance(value, dict):
         return ", ".join(f"{key}: {_brief(each)}" for key, each in value.items())
     if isinstance(value, list):
-        if len(value) > VALUES_MAX:
+        if len(value) > MAX_LIST_ITEMS:
             return f"{counted(len(value), 'value')}, last {_brief(value[-1])}"
         return " ".join(map(_brief, value))
     return str(value)
 
 
 def _scalars(value: Any) -> Iterator[str]:
-    """Yield the values in a value, without the keys of a transaction."""
+    """Yield the scalars nested in a value, except the keys of a transaction."""
     if is_transaction(value):
         for _, _, each in value:
             yield from _scalars(each)
@@ -228,35 +260,37 @@ def _scalars(value: Any) -> Iterator[str]:
         yield str(value)
 
 
-_PART: Final = r"[^\s,;:()\[\]]"
-# What stands before a colon, or after `key`, is a key.
-_WORD: Final = re.compile(rf"(?<!{_PART})(?<!key )({_PART}+)(?!{_PART}|:)")
+_TOKEN_CHAR: Final = r"[^\s,;:()\[\]]"
+# A token before a colon or after `key` is a key, not a value.
+_TOKEN: Final = re.compile(rf"(?<!{_TOKEN_CHAR})(?<!key )({_TOKEN_CHAR}+)(?!{_TOKEN_CHAR}|:)")
 
 
-class Values:
-    """Numbers of values, by what they are as text."""
+class ValueHighlighter:
+    """Numbers the values in labels, so that the viewer can highlight equal values together."""
 
     def __init__(self, numbers: Mapping[str, int]) -> None:
         self._numbers = numbers
 
     @classmethod
-    def of(cls, operations: Iterable[Operation]) -> Values:
-        """Return the values that operations tell."""
-        its = list(operations)
-        known = frozenset[str]().union(*(o.values for o in its))
-        told = dict.fromkeys(word for o in its for line in o.lines for word in _WORD.findall(line))
-        return cls({word: i for i, word in enumerate(told) if word in known})
+    def of(cls, operations: Iterable[Operation]) -> ValueHighlighter:
+        """Number the values that appear in the operations' labels."""
+        listed = list(operations)
+        known = frozenset[str]().union(*(o.values for o in listed))
+        tokens = dict.fromkeys(
+            token for o in listed for line in o.lines for token in _TOKEN.findall(line)
+        )
+        return cls({token: i for i, token in enumerate(tokens) if token in known})
 
     def of_operation(self, o: Operation) -> list[int]:
-        """Return the numbers of the values that an operation tells."""
-        words = dict.fromkeys(word for line in o.lines for word in _WORD.findall(line))
-        return [self._numbers[word] for word in words if word in self._numbers]
+        """Return the numbers of the values in an operation's label."""
+        tokens = dict.fromkeys(token for line in o.lines for token in _TOKEN.findall(line))
+        return [self._numbers[token] for token in tokens if token in self._numbers]
 
     def marked(self, text: str, tag: str) -> str:
-        """Return a text as HTML or SVG, with each value in a tag of its own."""
+        """Return `text` as HTML or SVG, with each value wrapped in `tag`."""
         return "".join(
             f'<{tag} class="value" data-value="{self._numbers[part]}">{escape(part)}</{tag}>'
             if part in self._numbers
             else str(escape(part))
-            for part in _WORD.split(text)
+            for part in _TOKEN.split(text)
         )

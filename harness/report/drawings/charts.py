@@ -1,5 +1,7 @@
-"""A run as one still picture, for paper and for readers without scripts: latencies, rates, and the
-lanes of `axis`."""
+"""Draws a run as a static SVG, for printing and for browsers without JavaScript.
+
+The drawing shows latency, throughput and the lanes of `axis`.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +15,8 @@ from harness.report.axis import Lane
 from harness.report.drawings.lettering import escape
 
 WIDTH, LEFT, RIGHT = 960, 110, 12
-HIGH, GAP, LANE = 90, 14, 20  # pixels of a chart, below it, and of a lane
-LETTER = 6.8  # approximate width of a character
+CHART_HEIGHT, GAP, LANE_HEIGHT = 90, 14, 20  # px
+CHAR_WIDTH = 6.8  # approximate, in px
 COLOURS: Final = tuple(
     f"light-dark({light}, {dark})"
     for light, dark in (
@@ -33,11 +35,11 @@ def nice_step(span: float, count: int = 8) -> float:
     return next((m * power for m in (1, 2, 5, 10) if m * power >= raw), raw)
 
 
-def still(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Markup:
-    """Draw a run. `series`: see `performance.series`."""
+def static_chart(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Markup:
+    """Draw the latency, throughput and lanes of a run. For `series`, see `performance.series`."""
     end_s = max(1e-6, float(series["width_s"] * series["buckets"]))
-    top = 2 * (HIGH + GAP)
-    height = top + LANE * len(lanes) + 20
+    top = 2 * (CHART_HEIGHT + GAP)
+    height = top + LANE_HEIGHT * len(lanes) + 20
     step = nice_step(end_s, 10)
     parts = [f'<svg class="still" viewBox="0 0 {WIDTH} {height}" role="img" '
              'aria-label="latency, throughput and faults over time">']  # fmt: skip
@@ -48,7 +50,7 @@ def still(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Markup:
     parts += _latencies(series, end_s)
     parts += _rates(series, end_s)
     for i, lane in enumerate(lanes):
-        parts += _lane(lane, top + LANE * i, end_s)
+        parts += _lane(lane, top + LANE_HEIGHT * i, end_s)
     return Markup("\n".join([*parts, "</svg>"]))
 
 
@@ -65,22 +67,22 @@ def _lines(
     lines: Mapping[str, tuple[str, Mapping[int, float]]], series: Mapping[str, Any], end_s: float,
     top: float,
 ) -> Iterator[str]:  # fmt: skip
-    """Yield lines by name, each with its colour and a height from 0 to 1 by interval."""
+    """Yield labelled lines. Each has a colour and a height from 0 to 1 for each time bucket."""
     x = LEFT + 5.0
     for name, (colour, heights) in lines.items():
         path, last = "", -2
         for bucket, share in heights.items():
             at = _x((bucket + 0.5) * series["width_s"], end_s)
             pen = "L" if bucket == last + 1 else "M"
-            path += f"{pen}{at:.1f} {top + HIGH * (1 - share):.1f}" + "h1" * (pen == "M")
+            path += f"{pen}{at:.1f} {top + CHART_HEIGHT * (1 - share):.1f}" + "h1" * (pen == "M")
             last = bucket
         yield f'<path d="{path}" class="axis-line" style="stroke:{colour}"/>'
         yield _text(x, top + 11, name, colour=colour)
-        x += LETTER * len(name) + 12
+        x += CHAR_WIDTH * len(name) + 12
 
 
 def _latencies(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
-    """Yield the medians of each kind of operation, on a logarithmic scale."""
+    """Yield the median latency of each kind of operation, on a logarithmic scale."""
     medians = {
         f: {b: math.log10(max(1e-3, median)) for b, (median, _) in by.items()}
         for f, by in series["latency"].items()
@@ -88,8 +90,8 @@ def _latencies(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
     values = [value for by in medians.values() for value in by.values()]
     low, high = math.floor(min(values, default=0)), math.ceil(max(values, default=1) + 0.2)
     yield _text(LEFT - 6, 11, f"{10.0**high:g} ms", "end")
-    yield _text(LEFT - 6, HIGH, f"{10.0**low:g} ms", "end")
-    yield _text(LEFT - 6, HIGH / 2 + 5, "median", "end")
+    yield _text(LEFT - 6, CHART_HEIGHT, f"{10.0**low:g} ms", "end")
+    yield _text(LEFT - 6, CHART_HEIGHT / 2 + 5, "median", "end")
     lines = {
         f: (COLOURS[i % len(COLOURS)], {b: (v - low) / (high - low) for b, v in by.items()})
         for i, (f, by) in enumerate(medians.items())
@@ -98,16 +100,16 @@ def _latencies(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
 
 
 def _rates(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
-    """Yield completions a second by outcome."""
-    top = HIGH + GAP
-    most = 1.2 * max((v for by in series["rate"].values() for v in by.values()), default=1.0)
-    yield _text(LEFT - 6, top + 11, f"{most:,.0f}/s", "end")
-    yield _text(LEFT - 6, top + HIGH, "0", "end")
-    every = range(series["buckets"])
+    """Yield the completions per second, by outcome."""
+    top = CHART_HEIGHT + GAP
+    max_rate = 1.2 * max((v for by in series["rate"].values() for v in by.values()), default=1.0)
+    yield _text(LEFT - 6, top + 11, f"{max_rate:,.0f}/s", "end")
+    yield _text(LEFT - 6, top + CHART_HEIGHT, "0", "end")
+    buckets = range(series["buckets"])
     lines = {}
     for type, by in series["rate"].items():
         name, colour = RATES[type]
-        lines[name] = colour, {b: by.get(b, 0.0) / most for b in every}
+        lines[name] = colour, {b: by.get(b, 0.0) / max_rate for b in buckets}
     yield from _lines(lines, series, end_s, top)
 
 
@@ -120,8 +122,8 @@ def _lane(lane: Lane, top: float, end_s: float) -> Iterator[str]:
         width = max(2.0, to - x)
         yield (
             f'<rect class="axis-{period.kind}" x="{x:.1f}" y="{top + 1}" width="{width:.1f}" '
-            f'height="{LANE - 3}"><title>{escape(period.sentence)}</title></rect>'
+            f'height="{LANE_HEIGHT - 3}"><title>{escape(period.sentence)}</title></rect>'
         )
-        fits = (label for label in period.labels if LETTER * len(label) + 8 < width)
+        fits = (label for label in period.labels if CHAR_WIDTH * len(label) + 8 < width)
         if label := next(fits, ""):
             yield _text(x + 4, top + 14, label)

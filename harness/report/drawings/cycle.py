@@ -1,4 +1,4 @@
-"""Draws a cycle of transactions: what each read and wrote, and why it precedes the next."""
+"""Draws a dependency cycle: what each transaction read and wrote, and why it precedes the next."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ from harness.report.drawings.picture import (
     PAD,
     WIDEST,
     Drawing,
-    Look,
-    placed,
-    wrapped,
+    DrawingStyle,
+    responsive,
+    wrap_operation,
 )
 
-NODES_MAX: Final = 8
-ROOM: Final = 190  # px for a line of a transaction
-BETWEEN: Final = 46  # px between two rows, for what stands at an arrow
-TIP: Final = 5  # half the width of an arrow's head
+MAX_NODES: Final = 8
+MAX_LABEL_PX: Final = 190
+ROW_GAP_PX: Final = 46  # leaves space for an arrow's label
+TIP: Final = 5  # half the width of an arrowhead, in px
 NAMES: Final = {"realtime": "real time"}
 
 
 class _Box(NamedTuple):
-    """Where a transaction is drawn."""
+    """The rectangle of a transaction."""
 
     x: float
     y: float
@@ -42,45 +42,52 @@ class _Box(NamedTuple):
         return self.x + self.wide / 2, self.y + self.tall / 2
 
     def border(self, to: tuple[float, float]) -> tuple[float, float]:
-        """Return where the line from the middle to a place outside leaves the box."""
+        """Return where the line from the centre to an outside point crosses the border."""
         (x, y), (dx, dy) = self.middle, (to[0] - self.middle[0], to[1] - self.middle[1])
         share = min(self.wide / 2 / abs(dx) if dx else 2, self.tall / 2 / abs(dy) if dy else 2)
         return x + dx * share, y + dy * share
 
 
-def named(edge: Edge) -> str:
+def edge_label(edge: Edge) -> str:
     """Return the name of an edge: `rw x`, `real time`."""
     kind = NAMES.get(edge.kind, edge.kind)
     return kind if edge.key is None else f"{kind} {as_shown(str(edge.key))}"
 
 
-def draw(edges: Sequence[Edge], operations: Sequence[Operation], look: Look) -> Markup:
-    """Return a cycle as a ring, and as a column for narrow pages; nothing if `ring` is nothing."""
-    wide = ring(edges, operations, look)
+def draw(edges: Sequence[Edge], operations: Sequence[Operation], style: DrawingStyle) -> Markup:
+    """Draw a cycle as a ring, and as a column for narrow pages. Empty if `ring` returns None."""
+    wide = ring(edges, operations, style)
     if wide is None:
         return Markup()
-    column = _column(*_nodes(edges, operations), look)
-    return placed(wide if wide.needed <= WIDEST else None, column)
+    column = _column(*_nodes(edges, operations), style)
+    return responsive(wide if wide.needed <= WIDEST else None, column)
 
 
 def _nodes(
     edges: Sequence[Edge], operations: Sequence[Operation]
 ) -> tuple[list[Operation], list[str]]:
-    """Return the transactions of a cycle, and the name of the edge that leaves each; none where
-    edges do not name their operations."""
+    """Return the transactions of a cycle and the label of each one's outgoing edge.
+
+    There are no transactions if the edges do not name their operations.
+    """
     by_index = {o.index: o for o in operations}
-    its = [by_index[edge.operations[0]] for edge in edges if edge.operations]
-    return its, [shortened(named(edge), 110) for edge in edges]
+    nodes = [by_index[edge.operations[0]] for edge in edges if edge.operations]
+    return nodes, [shortened(edge_label(edge), 110) for edge in edges]
 
 
-def ring(edges: Sequence[Edge], operations: Sequence[Operation], look: Look) -> Drawing | None:
-    """Return a cycle: two in a row, more in two rows, the second from right to left; nothing for a
-    large one, or for one of an earlier release, whose edges do not name their operations."""
+def ring(
+    edges: Sequence[Edge], operations: Sequence[Operation], style: DrawingStyle
+) -> Drawing | None:
+    """Draw a cycle as a ring: two transactions in one row, or more in two rows, clockwise.
+
+    Return None for a large cycle, or if the edges do not name their operations, as in results of
+    earlier releases.
+    """
     nodes, names = _nodes(edges, operations)
-    if not 2 <= len(nodes) == len(edges) <= NODES_MAX:
+    if not 2 <= len(nodes) == len(edges) <= MAX_NODES:
         return None
-    wide = max(width(text) for o in nodes for text in _told(o, ROOM)) + 2 * PAD
-    tall = max(len(_told(o, ROOM)) for o in nodes) * LINE + 8
+    wide = max(width(text) for o in nodes for text in _label_lines(o, MAX_LABEL_PX)) + 2 * PAD
+    tall = max(len(_label_lines(o, MAX_LABEL_PX)) for o in nodes) * LINE + 8
     gap = max(map(width, names)) + 40
     above = len(nodes) if len(nodes) == 2 else -(-len(nodes) // 2)
     boxes = []
@@ -88,35 +95,37 @@ def ring(edges: Sequence[Edge], operations: Sequence[Operation], look: Look) -> 
         column, row = (i, 0) if i < above else (2 * above - 1 - i, 1)
         if len(nodes) == 3 and row:
             column = 0.5  # type: ignore[assignment]
-        boxes.append(_Box(column * (wide + gap) + 1, row * (tall + BETWEEN) + 1, wide, tall))
+        boxes.append(_Box(column * (wide + gap) + 1, row * (tall + ROW_GAP_PX) + 1, wide, tall))
     parts = []
     for i, name in enumerate(names):
         one, other = boxes[i], boxes[(i + 1) % len(boxes)]
         (x, y), (to_x, to_y) = one.border(other.middle), other.border(one.middle)
-        if len(nodes) == 2:  # there and back
+        if len(nodes) == 2:  # offset the two opposite arrows
             y = to_y = y + (-tall / 5 if i == 0 else tall / 5)
         parts.append(_arrow(i, [(x, y), (to_x, to_y)], name))
-    parts += [_node(o, box, ROOM, look) for o, box in zip(nodes, boxes, strict=True)]
+    parts += [_node(o, box, MAX_LABEL_PX, style) for o, box in zip(nodes, boxes, strict=True)]
     high = max(box.y + box.tall for box in boxes) + 2
     needed = int(max(box.x + box.wide for box in boxes)) + 2
     return Drawing(needed, int(high), _svg("across", parts, needed, high))
 
 
-def _column(nodes: Sequence[Operation], names: Sequence[str], look: Look) -> Markup:
+def _column(nodes: Sequence[Operation], names: Sequence[str], style: DrawingStyle) -> Markup:
     wide, y, boxes = NARROWEST - 30, 1.0, []
     for o in nodes:
-        tall = len(_told(o, wide - 2 * PAD)) * LINE + 8
+        tall = len(_label_lines(o, wide - 2 * PAD)) * LINE + 8
         boxes.append(_Box(1, y, wide, tall))
-        y += tall + BETWEEN
+        y += tall + ROW_GAP_PX
     parts = []
     for i, name in enumerate(names[:-1]):
         one, other = boxes[i], boxes[i + 1]
         parts.append(_arrow(i, [(50, one.y + one.tall), (50, other.y)], name, beside=True))
     right, first, last = wide + 1, boxes[0].middle[1], boxes[-1].middle[1]
-    way = [(right, last), (right + 18, last), (right + 18, first), (right, first)]
-    parts.append(_arrow(len(names) - 1, way, names[-1], at=(right + 12, boxes[-1].y - BETWEEN / 2)))
-    parts += [_node(o, box, wide - 2 * PAD, look) for o, box in zip(nodes, boxes, strict=True)]
-    return _svg("down", parts, NARROWEST, y - BETWEEN + 2)
+    points = [(right, last), (right + 18, last), (right + 18, first), (right, first)]
+    parts.append(
+        _arrow(len(names) - 1, points, names[-1], at=(right + 12, boxes[-1].y - ROW_GAP_PX / 2))
+    )
+    parts += [_node(o, box, wide - 2 * PAD, style) for o, box in zip(nodes, boxes, strict=True)]
+    return _svg("down", parts, NARROWEST, y - ROW_GAP_PX + 2)
 
 
 def _svg(name: str, parts: Sequence[str], wide: float, high: float) -> Markup:
@@ -126,41 +135,40 @@ def _svg(name: str, parts: Sequence[str], wide: float, high: float) -> Markup:
     )
 
 
-def _told(o: Operation, room: float) -> list[str]:
+def _label_lines(o: Operation, max_px: float) -> list[str]:
     who = as_shown(", ".join(filter(None, [o.who, o.ending])))
-    return [shortened(text, room) for text in (who, *map(as_shown, o.lines))]
+    return [shortened(text, max_px) for text in (who, *map(as_shown, o.lines))]
 
 
-def _node(o: Operation, box: _Box, room: float, look: Look) -> str:
+def _node(o: Operation, box: _Box, max_px: float, style: DrawingStyle) -> str:
     lines = [
         f'<text x="{box.x + PAD:.1f}" y="{box.y + LINE * (i + 1) + 1:.1f}" '
-        f'class="{"did" if i else "note"}">{look.values.marked(text, "tspan")}</text>'
-        for i, text in enumerate(_told(o, room))
+        f'class="{"did" if i else "note"}">{style.values.marked(text, "tspan")}</text>'
+        for i, text in enumerate(_label_lines(o, max_px))
     ]
     rect = (
         f'<rect x="{box.x:.1f}" y="{box.y:.1f}" width="{box.wide:.1f}" height="{box.tall:.1f}" '
         'rx="4"/>'
     )
-    return wrapped(o, rect + "".join(lines), look)
+    return wrap_operation(o, rect + "".join(lines), style)
 
 
 def _arrow(
     number: int,
-    way: Sequence[tuple[float, float]],
+    points: Sequence[tuple[float, float]],
     name: str,
     *,
     beside: bool = False,
     at: tuple[float, float] | None = None,
 ) -> str:
-    """Draw an arrow along some points. Its name stands on it, or `beside` it, or ends `at` a
-    place."""
-    (from_x, from_y), (x, y) = way[-2:]
+    """Draw an arrow through `points`. Its label is on it, `beside` it, or ends `at` a point."""
+    (from_x, from_y), (x, y) = points[-2:]
     length = ((x - from_x) ** 2 + (y - from_y) ** 2) ** 0.5 or 1
     dx, dy = (x - from_x) / length, (y - from_y) / length
     back_x, back_y = x - 2 * TIP * dx, y - 2 * TIP * dy
     tip = (f"M{x:.1f} {y:.1f} L{back_x - TIP * dy:.1f} {back_y + TIP * dx:.1f} "
            f"L{back_x + TIP * dy:.1f} {back_y - TIP * dx:.1f} z")  # fmt: skip
-    line = " L".join(f"{px:.1f} {py:.1f}" for px, py in way)
+    line = " L".join(f"{px:.1f} {py:.1f}" for px, py in points)
     text_x, text_y, anchor = (from_x + x) / 2, (from_y + y) / 2 + 4, "middle"
     if beside:
         text_x, anchor = x + 8, "start"

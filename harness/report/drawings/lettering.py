@@ -1,7 +1,7 @@
-"""Text in drawings: escaping, which no template does for them, and widths, so that it fits.
+"""Measures, shortens and escapes text for SVG drawings, which bypass template escaping.
 
-Nobody knows the reader's font. DejaVu Sans is among the widest of those that systems draw texts of
-pages with, so that a text which fits in it fits in the others, too.
+The reader's font is unknown. Widths are those of DejaVu Sans, one of the widest common system
+fonts, so text that fits in it also fits in the others.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ import markupsafe
 
 from harness.printing import as_shown
 
-SIZE: Final = 12  # px, of all texts in pictures
-# Hundredths of the size, and the characters that are so wide.
+FONT_SIZE_PX: Final = 12
+# Characters by width, in hundredths of an em.
 _WIDTHS: Final = {
     29: "ijlIJ'", 36: " .,:;-f/\\!|", 42: "()[]rt!", 51: "\"`_*–", 55: "csz?",
     60: "kvxyFLP", 64: "abdeghnopquESTY0123456789{}$", 71: "ABCKRXVZ", 79: "DGHNOQU&",
     87: "wM+=<>~#^→←×", 100: "mW%@…",
 }  # fmt: skip
-_BY_CHARACTER: Final = {c: width / 100 for width, its in _WIDTHS.items() for c in its}
+_BY_CHARACTER: Final = {c: width / 100 for width, characters in _WIDTHS.items() for c in characters}
 
 
 @cache
@@ -35,19 +35,21 @@ def _em(character: str) -> float:
 
 
 def width(text: str) -> float:
-    """Return how wide a text is at most, in px."""
-    return SIZE * sum(map(_em, text))
+    """Return an upper bound on the width of a text, in px."""
+    return FONT_SIZE_PX * sum(map(_em, text))
 
 
-def shortened(text: str, room: float) -> str:
-    """Return a text that fits into some px, without its middle if it is too long: its ends tell
-    most, what was done and the last of the values."""
-    if width(text) <= room:
+def shortened(text: str, max_px: float) -> str:
+    """Shorten a text to `max_px` by eliding its middle.
+
+    The ends are the most informative parts: the action, and the last of the values.
+    """
+    if width(text) <= max_px:
         return text
-    left = room / SIZE - _em("…")
+    left = max_px / FONT_SIZE_PX - _em("…")
     head, tail = 0, len(text)
     while head < tail:
-        at = head if len(text) - tail >= head / 2 else tail - 1  # two thirds are of the beginning
+        at = head if len(text) - tail >= head / 2 else tail - 1  # the head gets two thirds
         left -= _em(text[at])
         if left < 0:
             break
@@ -56,5 +58,5 @@ def shortened(text: str, room: float) -> str:
 
 
 def escape(text: object) -> markupsafe.Markup:
-    """Return a text of others, in one line, as a drawing can contain it."""
+    """Escape untrusted text for SVG, on a single line."""
     return markupsafe.escape(as_shown(str(text)))

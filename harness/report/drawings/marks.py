@@ -1,7 +1,7 @@
-"""What happened to the nodes between the operations of a violation, as far as it explains them.
+"""Selects the faults and promotions that help to explain a violation.
 
-Of all faults of a run few matter to one violation: the promotion after which a write was missing,
-and what kept the new primary from having it. The table of faults has the others.
+Few of a run's faults matter to one violation: the promotion after which a write was missing, and
+the fault that kept the write from reaching the new primary. The table of faults lists the others.
 """
 
 from __future__ import annotations
@@ -17,33 +17,37 @@ from harness.history.recorded import Recorded
 from harness.judging.violation_time import LossWindow
 from harness.report.drawings.bars import Operation
 
-STOOD_MAX: Final = 2  # faults that are told beside a promotion
-PROMOTED_MAX: Final = 3  # promotions of which nobody knows after which a value was gone
-SOON_NS: Final = 2_000_000_000  # clients are told of a promotion that soon
+MAX_FAULT_MARKS: Final = 2  # faults shown in addition to a promotion
+MAX_PROMOTION_MARKS: Final = 3  # candidates shown if it is unknown which promotion lost a write
+ROUTING_DELAY_NS: Final = 2_000_000_000  # clients learn of a promotion within this time
 
 
 class Mark(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that happened to nodes, in words, at a time in ns. `fault`: its number, if it was
-    one."""
+    """A fault or promotion, marked in a drawing.
+
+    Attributes:
+        time: In nanoseconds.
+        fault: The fault's number; None if the target changed its primary by itself.
+    """
 
     label: str
     time: int
     fault: int | None = None
 
 
-class _Stood(msgspec.Struct, frozen=True):
-    """A fault, and until when it stood."""
+class _FaultInterval(msgspec.Struct, frozen=True):
+    """A fault and the time at which it was healed."""
 
     mark: Mark
     until: int
 
 
-class Happened:
-    """What happened to the nodes of a run."""
+class FaultMarks:
+    """The faults and promotions of a run, as marks for drawings."""
 
     def __init__(self, recorded: Recorded) -> None:
         self._promotions: list[Mark] = []
-        self._stood: list[_Stood] = []
+        self._faults: list[_FaultInterval] = []
         for began, healed in recorded.events.faults():
             if not began.happened:
                 continue
@@ -53,49 +57,56 @@ class Happened:
                 mark = Mark(label=f"{new} was promoted", time=at, fault=what.number)
                 self._promotions.append(mark)
             else:
-                told = sentences.did(what.fault, what.did).what
-                mark = Mark(label=told, time=began.time, fault=what.number)
-                self._stood.append(_Stood(mark, until))
+                label = sentences.did(what.fault, what.did).what
+                mark = Mark(label=label, time=began.time, fault=what.number)
+                self._faults.append(_FaultInterval(mark, until))
         self._promotions += list(_elected(recorded.events.of(Primaries), self._promotions))
         self._promotions.sort(key=lambda mark: mark.time)
 
     def between(
-        self, operations: Sequence[Operation], gone: LossWindow | None = None
+        self, operations: Sequence[Operation], loss_window: LossWindow | None = None
     ) -> list[Mark]:
-        """Return what explains the wrong one of some operations, or else the last: the first
-        promotion since another one had ended, and the faults that stood then. `gone`: when it was
-        lost what it misses; nobody knows which of the promotions meanwhile it was."""
+        """Return the marks that explain the impossible operation, or else the last operation.
+
+        They are the first promotion since the preceding operations, and the faults active at that
+        time. With a `loss_window`, any promotion in that interval may have lost the write, so
+        several are returned.
+        """
         if not operations:
             return []
         last = max(operations, key=lambda o: (o.kind == "stuck", o.index))
         before = [o for o in operations if o.ret is not None and o.ret < last.call]
-        seen = 0 if gone is None else gone.since
+        seen = 0 if loss_window is None else loss_window.since
         since = max(
             [seen, *(o.call for o in before)] if before else [min(o.call for o in operations)]
         )
         until = last.call if last.ret is None else last.ret
         promoted = [mark for mark in self._promotions if since <= mark.time <= until]
-        some = [mark for mark in promoted if gone is not None and mark.time <= gone.until]
-        promoted = some[:PROMOTED_MAX] or promoted[:1]
+        in_window = [
+            mark for mark in promoted if loss_window is not None and mark.time <= loss_window.until
+        ]
+        promoted = in_window[:MAX_PROMOTION_MARKS] or promoted[:1]
         if promoted:
             begin = end = promoted[0].time
         else:
-            begin, end = since, until if gone is None else min(until, gone.until)
-        stood = [each.mark for each in self._stood if each.mark.time <= end and each.until >= begin]
-        if not promoted:  # what began meanwhile tells more than what had begun before
-            stood = [mark for mark in stood if mark.time >= since][:STOOD_MAX] or stood
-        return sorted([*stood[-STOOD_MAX:], *promoted], key=lambda mark: mark.time)
+            begin, end = since, until if loss_window is None else min(until, loss_window.until)
+        active = [
+            each.mark for each in self._faults if each.mark.time <= end and each.until >= begin
+        ]
+        if not promoted:  # prefer faults that began within the interval
+            active = [mark for mark in active if mark.time >= since][:MAX_FAULT_MARKS] or active
+        return sorted([*active[-MAX_FAULT_MARKS:], *promoted], key=lambda mark: mark.time)
 
 
 def _elected(seen: Sequence[Event[Primaries]], promoted: Sequence[Mark]) -> Iterator[Mark]:
-    """Yield the changes of the primary that no fault had made: a target chose it by itself."""
+    """Yield the changes of primary that the target made by itself, rather than the nemesis."""
     for event in seen:
         known: dict[str, str] = {}
         for time, shard, node in event.what.changes:
             if node is None or known.get(shard) == node:
                 continue
             by_fault = any(
-                mark.label.startswith(f"{node} ") and abs(time - mark.time) < SOON_NS
+                mark.label.startswith(f"{node} ") and abs(time - mark.time) < ROUTING_DELAY_NS
                 for mark in promoted
             )
             if shard in known and not by_fault:

@@ -1,10 +1,10 @@
-"""Draws the operations of a witness: a lane for each process, time to the right, and a bar from the
-call to the return of each.
+"""Draws a counterexample: a lane per process, and a bar from each call to its return.
 
-All labels fit: how far two events are apart follows from what must stand between them, and what is
-too long loses its middle. Time is therefore not to scale; the axis has the moments. Places are
-shares of the width, so that a picture fills what it stands in, and no text is ever scaled. Where
-there is less room than the labels need, the page shows the other drawing, with time downwards.
+The distance between two events is set by the labels that must fit between them, so time is not to
+scale; the axis shows the timestamps. Overlong labels are elided in the middle. Positions are
+percentages of the width, so a drawing fills its container without scaling any text. If the
+container is too narrow for the labels, the page shows a second drawing in which time runs
+downwards.
 """
 
 from __future__ import annotations
@@ -20,55 +20,63 @@ from markupsafe import Markup
 from harness.history.names import client_name
 from harness.history.wording import decimals
 from harness.printing import as_shown
-from harness.report.drawings.bars import Operation, Values
+from harness.report.drawings.bars import Operation, ValueHighlighter
 from harness.report.drawings.lettering import escape, shortened, width
 from harness.report.drawings.marks import Mark
 
-LINE, PAD, GAP = 16, 7, 12  # px: a line of text, inside of a bar, between bars
-APART: Final = 16  # px between two events, at least
-ROOMS: Final = (400, 260, 190, 130)  # px for a label, the first with which all fits
-WIDEST, NARROWEST = 1000, 330  # px of a drawing that pages have room for, at least
-LEAST: Final = 560  # px of a drawing with time to the right
-LANE: Final = 14  # px of a bar whose time runs downwards
+LINE, PAD, GAP = 16, 7, 12  # px: line height, padding inside a bar, gap between bars
+MIN_EVENT_GAP_PX: Final = 16
+# Maximum label widths, tried in order until the drawing fits.
+LABEL_WIDTHS_PX: Final = (400, 260, 190, 130)
+WIDEST, NARROWEST = 1000, 330  # px available to a drawing on wide and on narrow pages
+MIN_WIDTH_PX: Final = 560  # of a horizontal drawing
+COLUMN_WIDTH_PX: Final = 14  # in the vertical drawing
 
 
-class Look(msgspec.Struct, frozen=True, kw_only=True):
-    """`timed`: times are those of a clock, else positions in the history. `digits`: of a second.
-    `link`: where an operation is found, with `{}` for its position; none where there is no file.
-    `values`: those that are lit up together."""
+class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings shared by the drawings of one counterexample.
+
+    Attributes:
+        timed: Whether to show timestamps rather than history indices.
+        digits: The decimal places of a timestamp in seconds.
+        values: Numbers the values, so that equal ones are highlighted together.
+        link: An operation's URL, with `{}` for its index; empty for no links.
+    """
 
     timed: bool
     digits: int
-    values: Values
+    values: ValueHighlighter
     link: str = ""
 
     def moment(self, time: int, position: int) -> str:
         return f"{time / 1e9:.{self.digits}f} s" if self.timed else f"event {position}"
 
 
-def draw(operations: Sequence[Operation], marks: Sequence[Mark], look: Look) -> Markup:
-    """Return both drawings. `marks`: what happened to the nodes meanwhile."""
-    return placed(across(operations, marks, look), downwards(operations, marks, look))
+def draw(operations: Sequence[Operation], marks: Sequence[Mark], style: DrawingStyle) -> Markup:
+    """Return the horizontal and the vertical drawing, with `marks` for faults and promotions."""
+    return responsive(
+        draw_horizontal(operations, marks, style), draw_vertical(operations, marks, style)
+    )
 
 
-def placed(wide: Drawing | None, narrow: Markup) -> Markup:
-    """Return two drawings of the same, of which a page shows the wide one if it has the room."""
+def responsive(wide: Drawing | None, narrow: Markup) -> Markup:
+    """Wrap two layouts of a drawing. The page shows the wide one if there is enough space."""
     if wide is None:
         return Markup('<div class="picture">{}</div>').format(narrow)
     least = -(-wide.needed // 100)
     return Markup('<div class="picture from-{}">{}{}</div>').format(least, wide.svg, narrow)
 
 
-def look_of(
+def style_of(
     operations: Sequence[Operation], marks: Sequence[Mark] = (), *, timed: bool, link: str = ""
-) -> Look:
+) -> DrawingStyle:
     times = [t for o in operations for t in (o.call, o.ret) if t is not None]
-    return Look(timed=timed, digits=decimals([*times, *(m.time for m in marks)]), link=link,
-                values=Values.of(operations))  # fmt: skip
+    return DrawingStyle(timed=timed, digits=decimals([*times, *(m.time for m in marks)]), link=link,
+                values=ValueHighlighter.of(operations))  # fmt: skip
 
 
 class Drawing(NamedTuple):
-    """`needed`: how wide its place must be, in px."""
+    """An SVG drawing. `needed` is the minimum width of its container, in px."""
 
     needed: int
     high: int
@@ -76,7 +84,7 @@ class Drawing(NamedTuple):
 
 
 class _Moment(msgspec.Struct, frozen=True, order=True):
-    """A place on the axis of time: `position` in the history, and `after` it for a mark."""
+    """A point on the time axis: a history index, with `after` > 0 for a mark that follows it."""
 
     position: int
     after: int
@@ -89,36 +97,43 @@ END: Final = _Moment(1 << 62, 0)
 def _moments(
     operations: Sequence[Operation], marks: Sequence[Mark]
 ) -> tuple[list[_Moment], dict[int, _Moment]]:
-    """Return all moments in order, and those of the marks by their place in `marks`. A mark has a
-    time alone: it stands behind the last event before it."""
+    """Return all moments in order, and the moment of each mark by its index in `marks`.
+
+    A mark has no history index, so it is placed after the last event that precedes it.
+    """
     events = set(map(_begin, operations))
     events |= {_Moment(o.end, 0, o.ret or 0) for o in operations if o.end is not None}
     known = sorted(events)
     times = [each.time for each in known]
-    placed = {}
+    mark_moments = {}
     for i, mark in enumerate(marks):
         at = bisect_right(times, mark.time)
-        placed[i] = _Moment(known[at - 1].position if at else -1, i + 1, mark.time)
-    return sorted([*known, *placed.values()]), placed
+        mark_moments[i] = _Moment(known[at - 1].position if at else -1, i + 1, mark.time)
+    return sorted([*known, *mark_moments.values()]), mark_moments
 
 
-def across(
-    operations: Sequence[Operation], marks: Sequence[Mark], look: Look, widest: int = WIDEST
+def draw_horizontal(
+    operations: Sequence[Operation],
+    marks: Sequence[Mark],
+    style: DrawingStyle,
+    widest: int = WIDEST,
 ) -> Drawing | None:
-    """Return the drawing with time to the right; None if it needs more than the widest."""
-    moments, placed = _moments(operations, marks)
+    """Draw with time running to the right. Return None if that needs more than `widest` px."""
+    moments, mark_moments = _moments(operations, marks)
     lanes: dict[str, list[Operation]] = {}
     for o in operations:
         lanes.setdefault(o.process, []).append(o)
     left = max(width(_client(name)) for name in lanes) + GAP
-    for room in ROOMS:
-        spans = _spans(lanes.values(), marks, placed, room)
-        x = _places(moments, spans)
+    for max_label_px in LABEL_WIDTHS_PX:
+        spans = _spans(lanes.values(), marks, mark_moments, max_label_px)
+        x = _x_positions(moments, spans)
         needed = int(left + x[END] + 2)
         if needed <= widest:
-            wide = max(LEAST, needed)
+            wide = max(MIN_WIDTH_PX, needed)
             stretched = {each: px * (wide - left - 2) / x[END] for each, px in x.items()}
-            return _Across(marks, look, lanes, room, stretched, left, wide).drawn(placed)
+            return _HorizontalLayout(
+                marks, style, lanes, max_label_px, stretched, left, wide
+            ).drawn(mark_moments)
     return None
 
 
@@ -127,8 +142,10 @@ def _begin(o: Operation) -> _Moment:
 
 
 def _bars(lane: Sequence[Operation]) -> Iterator[tuple[Operation, _Moment, int]]:
-    """Yield each operation of a client, the moment that its bar ends before, and how far: one that
-    did not end goes on until the next."""
+    """Yield each operation of a client, the moment at which its bar ends, and the gap before it.
+
+    The bar of an operation that never completed extends to the client's next operation.
+    """
     for o, after in zip(lane, [*map(_begin, lane[1:]), END], strict=True):
         if o.end is None:
             yield o, after, GAP
@@ -139,69 +156,78 @@ def _bars(lane: Sequence[Operation]) -> Iterator[tuple[Operation, _Moment, int]]
 def _spans(
     lanes: Iterable[Sequence[Operation]],
     marks: Sequence[Mark],
-    placed: Mapping[int, _Moment],
-    room: int,
+    mark_moments: Mapping[int, _Moment],
+    max_label_px: int,
 ) -> list[tuple[_Moment, _Moment, float]]:
-    """Return what must stand between two moments: (from, to, px)."""
+    """Return the minimum distances between moments that the labels need, as (from, to, px)."""
     spans = []
     for lane in lanes:
         for o, until, gap in _bars(lane):
-            wide = max(min(room, width(line)) for line, _ in _told(o))
+            wide = max(min(max_label_px, width(line)) for line, _ in _label_lines(o))
             spans.append((_begin(o), until, wide + 2 * PAD + gap))
-    ends = [*sorted(placed.items(), key=lambda its: its[1]), (None, END)]
+    ends = [*sorted(mark_moments.items(), key=lambda item: item[1]), (None, END)]
     for (i, begin), (_, until) in pairwise(ends):
         if i is not None:
-            spans.append((begin, until, min(2 * room, width(as_shown(marks[i].label))) + GAP))
+            spans.append(
+                (begin, until, min(2 * max_label_px, width(as_shown(marks[i].label))) + GAP)
+            )
     return spans
 
 
-def _places(
+def _x_positions(
     moments: Sequence[_Moment], spans: Sequence[tuple[_Moment, _Moment, float]]
 ) -> dict[_Moment, float]:
-    """Return where each moment is, in px: as far left as all that must stand before it lets it."""
+    """Return the x position of each moment in px, as far left as the `spans` allow."""
     before: dict[_Moment, list[tuple[_Moment, float]]] = {}
     for begin, until, px in spans:
         before.setdefault(until, []).append((begin, px))
     x: dict[_Moment, float] = {}
-    last = -float(APART)
+    last = -float(MIN_EVENT_GAP_PX)
     for each in (*moments, END):
-        last = max(last + APART, *(x[begin] + px for begin, px in before.get(each, [])), 0)
+        last = max(
+            last + MIN_EVENT_GAP_PX, *(x[begin] + px for begin, px in before.get(each, [])), 0
+        )
         x[each] = last
     return x
 
 
-class _Across:
-    """Time to the right. `x`: of each moment, in px of a drawing that is `needed` px wide."""
+class _HorizontalLayout:
+    """Renders the horizontal drawing. `x` has each moment's position at a width of `needed` px."""
 
     def __init__(
         self,
         marks: Sequence[Mark],
-        look: Look,
+        style: DrawingStyle,
         lanes: Mapping[str, Sequence[Operation]],
-        room: int,
+        max_label_px: int,
         x: Mapping[_Moment, float],
         left: float,
         needed: int,
     ) -> None:
-        self._marks, self._look, self._lanes, self._room = marks, look, lanes, room
+        self._marks, self._style, self._lanes, self._max_label_px = (
+            marks,
+            style,
+            lanes,
+            max_label_px,
+        )
         self._x, self._left, self._needed = x, left, needed
 
     def _at(self, px: float) -> str:
         return f"{100 * px / self._needed:.2f}%"
 
-    def drawn(self, placed: Mapping[int, _Moment]) -> Drawing:
+    def drawn(self, mark_moments: Mapping[int, _Moment]) -> Drawing:
         top = y = LINE + 6 if self._marks else 2
         parts = []
-        for name, its in self._lanes.items():
-            tall = max(_height(o) for o in its)
+        for name, lane in self._lanes.items():
+            tall = max(_height(o) for o in lane)
             parts.append(
                 f'<text class="client" x="{-self._left:.0f}" y="{y + LINE + 1}">'
                 f"{escape(_client(name))}</text>"
             )
-            for o, until, gap in _bars(its):
+            for o, until, gap in _bars(lane):
                 parts.append(self._bar(o, self._x[_begin(o)], self._x[until] - gap, y))
             y += tall + GAP
-        behind = [*self._flags(placed, y), *self._axis(top, y)]
+        behind = [*self._flags(mark_moments, y), *self._axis(top, y)]
         svg = (
             f'<svg class="across" width="100%" height="{y + LINE}" role="group" '
             f'aria-label="Operations by client; time runs from left to right">'
@@ -209,29 +235,29 @@ class _Across:
         )
         return Drawing(self._needed, y + LINE, Markup(svg))
 
-    def _flags(self, placed: Mapping[int, _Moment], bottom: int) -> list[str]:
+    def _flags(self, mark_moments: Mapping[int, _Moment], bottom: int) -> list[str]:
         parts = []
-        for i, moment in placed.items():
+        for i, moment in mark_moments.items():
             x, label = self._at(self._x[moment]), self._marks[i].label
             parts.append(
                 f'<g class="mark" data-op="{moment.time}-ns">'
                 f'<line x1="{x}" x2="{x}" y1="2" y2="{bottom}"/><text x="{x}" dx="4" y="12">'
-                f"{escape(shortened(as_shown(label), 2 * self._room))}</text></g>"
+                f"{escape(shortened(as_shown(label), 2 * self._max_label_px))}</text></g>"
             )
         return parts
 
     def _axis(self, top: int, bottom: int) -> list[str]:
-        """Draw a line for each event, and the moments that fit."""
+        """Draw a grid line for each event, and as many time labels as fit."""
         parts, free, last = [], -float(GAP), ""
-        if not self._look.timed:
+        if not self._style.timed:
             left = f'x="{-self._left:.0f}" y="{bottom + 12}"'
             parts.append(f'<text class="moment" {left}>event</text>')
         for moment, px in self._x.items():
             if moment == END or moment.after:
                 continue
             x, label = self._at(px), str(moment.position)
-            if self._look.timed:
-                label = self._look.moment(moment.time, moment.position)
+            if self._style.timed:
+                label = self._style.moment(moment.time, moment.position)
             parts.append(f'<line class="grid" x1="{x}" x2="{x}" y1="{top}" y2="{bottom}"/>')
             if label == last:
                 continue
@@ -239,8 +265,8 @@ class _Across:
             if px + width(label) > self._needed - self._left:
                 begin, anchor = px - width(label), "end"
             if begin >= free:
-                its = f'x="{x}" y="{bottom + 12}" text-anchor="{anchor}"'
-                parts.append(f'<text class="moment" {its}>{label}</text>')
+                attributes = f'x="{x}" y="{bottom + 12}" text-anchor="{anchor}"'
+                parts.append(f'<text class="moment" {attributes}>{label}</text>')
                 free, last = begin + width(label) + GAP, label
         return parts
 
@@ -248,58 +274,62 @@ class _Across:
         x = self._at(begin)
         lines = [
             f'<text x="{x}" dx="{PAD}" y="{y + LINE * (i + 1) + 1}"{note}>'
-            f"{self._look.values.marked(shortened(text, self._room), 'tspan')}</text>"
-            for i, (text, note) in enumerate(_told(o))
+            f"{self._style.values.marked(shortened(text, self._max_label_px), 'tspan')}</text>"
+            for i, (text, note) in enumerate(_label_lines(o))
         ]
         rect = (
             f'<rect x="{x}" y="{y}" width="{self._at(end - begin)}" height="{_height(o)}" rx="4"/>'
         )
-        return wrapped(o, rect + "".join(lines), self._look)
+        return wrap_operation(o, rect + "".join(lines), self._style)
 
 
 def _client(process: str) -> str:
     return shortened(client_name(as_shown(process)), 110)
 
 
-def _told(o: Operation) -> list[tuple[str, str]]:
+def _label_lines(o: Operation) -> list[tuple[str, str]]:
     """Return each line of a bar, with its class as an attribute."""
-    lines = [(line, "") for line in o.told]
+    lines = [(line, "") for line in o.label_lines]
     lines += [(note, ' class="note"') for note in o.notes]
-    return [(as_shown(line), its) for line, its in lines]
+    return [(as_shown(line), attributes) for line, attributes in lines]
 
 
 def _height(o: Operation) -> int:
-    return LINE * len(_told(o)) + 8
+    return LINE * len(_label_lines(o)) + 8
 
 
-def wrapped(o: Operation, inside: str, look: Look) -> str:
-    """Return an operation of a drawing, which is a link if there is a file that has it."""
-    its = " ".join(map(str, look.values.of_operation(o)))
-    about = f'class="op {o.kind}" data-op="{o.index}" data-values="{its}"'
+def wrap_operation(o: Operation, inside: str, style: DrawingStyle) -> str:
+    """Wrap an operation's SVG in a group with a tooltip, or in a link if `style` has one."""
+    numbers = " ".join(map(str, style.values.of_operation(o)))
+    about = f'class="op {o.kind}" data-op="{o.index}" data-values="{numbers}"'
     title = f"<title>{escape(as_shown(o.whole))}</title>"
-    if not look.link:
+    if not style.link:
         return f"<g {about}>{title}{inside}</g>"
-    href = escape(look.link.format(o.index))
+    href = escape(style.link.format(o.index))
     return f'<a {about} href="{href}" tabindex="-1">{title}{inside}</a>'
 
 
-def downwards(operations: Sequence[Operation], marks: Sequence[Mark], look: Look) -> Markup:
-    """Return a narrow drawing: time runs downwards, and what an operation did stands beside its
-    bar. A bar stands where no other one is at that time, so that few are beside each other."""
-    moments, placed = _moments(operations, marks)
+def draw_vertical(
+    operations: Sequence[Operation], marks: Sequence[Mark], style: DrawingStyle
+) -> Markup:
+    """Draw for narrow pages: time runs downwards, and each label is next to its bar.
+
+    Bars that do not overlap in time share a column, which keeps the drawing narrow.
+    """
+    moments, mark_moments = _moments(operations, marks)
     by_call = {o.index: o for o in operations}
-    flags = {moment: marks[i] for i, moment in placed.items()}
+    flags = {moment: marks[i] for i, moment in mark_moments.items()}
     column, columns = _columns(operations)
-    left = columns * LANE + 8
-    room = NARROWEST - left
+    left = columns * COLUMN_WIDTH_PX + 8
+    max_label_px = NARROWEST - left
     y, top, texts, ends = 4, {}, [], {}
     for moment in moments:
         if moment in flags:
-            text = f"{as_shown(flags[moment].label)}, {look.moment(moment.time, moment.position)}"
+            text = f"{as_shown(flags[moment].label)}, {style.moment(moment.time, moment.position)}"
             texts.append(
                 f'<g class="mark" data-op="{moment.time}-ns">'
                 f'<line x1="0" x2="{left - 4}" y1="{y + 8}" y2="{y + 8}"/>'
-                f'<text x="{left}" y="{y + 12}">{escape(shortened(text, room))}</text></g>'
+                f'<text x="{left}" y="{y + 12}">{escape(shortened(text, max_label_px))}</text></g>'
             )
             y += LINE + 6
         elif moment.position in by_call:
@@ -310,17 +340,20 @@ def downwards(operations: Sequence[Operation], marks: Sequence[Mark], look: Look
             ends[moment.position] = y - 6
     for o in operations:
         begin, end = top[o.index], y - 6 if o.end is None else ends[o.end]
-        x = column[o.index] * LANE
-        when = look.moment(o.call, o.index)
+        x = column[o.index] * COLUMN_WIDTH_PX
+        when = style.moment(o.call, o.index)
         note = ", ".join(filter(None, [f"{_client(o.process)} {o.at}".rstrip(), o.ending, when]))
-        told = [*((as_shown(line), "") for line in o.told), (note, ' class="note"')]
+        label_lines = [*((as_shown(line), "") for line in o.label_lines), (note, ' class="note"')]
         lines = [
-            f'<text x="{left}" y="{begin + 12 + LINE * i}"{its}>'
-            f"{look.values.marked(shortened(text, room), 'tspan')}</text>"
-            for i, (text, its) in enumerate(told)
+            f'<text x="{left}" y="{begin + 12 + LINE * i}"{attributes}>'
+            f"{style.values.marked(shortened(text, max_label_px), 'tspan')}</text>"
+            for i, (text, attributes) in enumerate(label_lines)
         ]
-        bar = f'<rect x="{x}" y="{begin}" width="{LANE - 4}" height="{end - begin}" rx="4"/>'
-        texts.append(wrapped(o, bar + "".join(lines), look))
+        bar = (
+            f'<rect x="{x}" y="{begin}" width="{COLUMN_WIDTH_PX - 4}" '
+            f'height="{end - begin}" rx="4"/>'
+        )
+        texts.append(wrap_operation(o, bar + "".join(lines), style))
     return Markup(
         f'<svg class="down" width="100%" height="{y}" role="group" '
         f'aria-label="Operations; time runs from top to bottom">{"".join(texts)}</svg>'
@@ -329,7 +362,7 @@ def downwards(operations: Sequence[Operation], marks: Sequence[Mark], look: Look
 
 def _columns(operations: Sequence[Operation]) -> tuple[dict[int, int], int]:
     """Return the column of each operation, and how many there are."""
-    free: list[float] = []  # until when each column is taken
+    free: list[float] = []  # the history index until which each column is occupied
     column = {}
     for o in sorted(operations, key=lambda o: o.index):
         at = next((i for i, until in enumerate(free) if until < o.index), len(free))

@@ -1,20 +1,20 @@
-// The whole run on one axis of time: latencies, rates, lost writes, faults and roles, a row below
-// the other, which are zoomed together. Times are in µs.
+// The zoomable timeline of a run: latency, throughput, lost writes, faults and roles, in rows that
+// share one time axis. Times are in µs.
 
-const SHORTEST = 20; // µs that one can zoom to
-const BIN = 8; // pixels whose operations are counted together
-const HIGH = { points: 150, rates: 72, lane: 20 };
-const EDGE = 10; // pixels right of the axis
-const NEAR = 10; // pixels to the point that is meant
-const CLICK = 5; // pixels that the pointer moves at most
-const TITLE = 16; // pixels of a chart's name
-const TICKS = 20; // pixels of the labels of time
-const SERIES = [...OUTCOMES_IN_WORDS, "median", "99th percentile"];
+const MIN_RANGE_US = 20; // the smallest range that can be shown
+const BIN_PX = 8; // width of a histogram bin
+const ROW_HEIGHT_PX = { points: 150, rates: 72, lane: 20 };
+const MARGIN_PX = 10; // margin to the right of the axis
+const HIT_RADIUS_PX = 10; // maximum distance from the pointer to a selected point
+const MAX_CLICK_PX = 5; // a longer movement is a drag
+const TITLE_PX = 16; // space for a chart's title
+const TICKS_PX = 20; // space for the time labels
+const SERIES = [...OUTCOME_NAMES, "median", "99th percentile"];
 const HELP =
   "Drag or Ctrl+scroll to zoom. Keys: + − zoom, ← → pan, Home resets, ↑ ↓ select an operation.";
 const SETTLE_MS = 150; // until a zoom is stored in the URL: browsers limit the rate of such changes
 
-/** @typedef {{kind: keyof typeof HIGH, name: string, top: number, lane?: data.Lane}} AxisRow */
+/** @typedef {{kind: keyof typeof ROW_HEIGHT_PX, name: string, top: number, lane?: data.Lane}} AxisRow */
 
 views.set("axis", async (place, shown) => {
   const all = await shown.operations();
@@ -22,8 +22,8 @@ views.set("axis", async (place, shown) => {
   let axis;
   const draw = async () => {
     if (!all.count || !all.timed) return;
-    const points = await pointsOf({ ...all }); // which change meanwhile in a run that goes on
-    if (all.count > COUNTED) await breathe();
+    const points = await pointsOf({ ...all }); // copied, since a live update may change it
+    if (all.count > BATCH_SIZE) await yieldToBrowser();
     if (axis) return axis.take(shown.document.axis, points);
     axis = new TimeAxis(shown.document.axis, points);
     place.append(axis.view);
@@ -43,33 +43,33 @@ class TimeAxis {
   constructor(told, points) {
     this.points = points;
     this.lanes = told.lanes;
-    this.end = Math.max(told.end, points.end, SHORTEST);
+    this.end = Math.max(told.end, points.end, MIN_RANGE_US);
     this.from = 0;
     this.to = this.end;
     this.lost = this.lostWrites(told.lost);
     this.rows = this.rowsOf();
     /** @type {Set<string>} */
     this.off = new Set();
-    this.row = -1; // of the operation that is marked
-    this.at = Number.NaN; // the time that is marked
-    this.telling = false;
+    this.row = -1; // the selected operation
+    this.at = Number.NaN; // the selected time
+    this.emitting = false;
     this.frame = 0;
     this.drawing = false;
-    this.outdated = false; // whether something has changed since the drawing began
-    this.wholeWidth = 0; // for which the whole run was drawn
+    this.outdated = false; // whether anything changed since drawing began
+    this.wholeWidth = 0; // the width at which the overview was last drawn
     /** @type {Element[]} */
     this.still = [];
     this.range = element("span", { class: "axis-range" });
     this.said = element("p", { class: "axis-said", "aria-live": "polite" }, HELP);
     this.canvas = element("canvas");
-    this.picture = sketch("svg", { "aria-hidden": "true" });
+    this.picture = svgElement("svg", { "aria-hidden": "true" });
     this.plot = element(
       "div",
       { class: "axis-plot", tabindex: 0, role: "application", "aria-label": `Timeline. ${HELP}` },
       this.canvas,
       this.picture,
     );
-    this.whole = sketch("svg", { class: "axis-whole", "aria-hidden": "true" });
+    this.whole = svgElement("svg", { class: "axis-whole", "aria-hidden": "true" });
     this.legend = SERIES.map((name) => this.switchOf(name));
     const bar = element("div", { class: "axis-bar" }, this.zooms(), this.range, ...this.legend);
     this.view = element("div", { class: "axis-view" }, bar, this.whole, this.said, this.plot);
@@ -101,7 +101,7 @@ class TimeAxis {
   }
 
   /**
-   * Takes what is known of a run that goes on. Who saw the whole run sees it whole.
+   * Applies a live update. If the whole run was visible, it stays visible.
    * @param {data.Axis} told
    * @param {Points} points
    */
@@ -109,7 +109,7 @@ class TimeAxis {
     const whole = this.to - this.from >= this.end;
     this.points = points;
     this.lanes = told.lanes;
-    this.end = Math.max(told.end, points.end, SHORTEST);
+    this.end = Math.max(told.end, points.end, MIN_RANGE_US);
     this.lost = this.lostWrites(told.lost);
     this.rows = this.rowsOf();
     this.wholeWidth = 0;
@@ -117,7 +117,7 @@ class TimeAxis {
   }
 
   /**
-   * Returns the times at which lost writes were acknowledged, in order, and their rows.
+   * Returns the rows of the lost writes and their acknowledgement times, in time order.
    * @param {number[]} differences
    */
   lostWrites(differences) {
@@ -139,11 +139,11 @@ class TimeAxis {
       { kind: "rates", name: "operations per second" },
     ];
     for (const lane of this.lanes) rows.push({ kind: "lane", name: lane.name, lane });
-    let top = TICKS;
+    let top = TICKS_PX;
     return rows.map((row) => {
-      if (row.kind !== "lane") top += TITLE;
+      if (row.kind !== "lane") top += TITLE_PX;
       const placed = { ...row, top };
-      top += HIGH[row.kind] + (row.kind === "lane" ? 4 : 12);
+      top += ROW_HEIGHT_PX[row.kind] + (row.kind === "lane" ? 4 : 12);
       return placed;
     });
   }
@@ -168,7 +168,7 @@ class TimeAxis {
   }
 
   /**
-   * Returns the button that shows a series, or does not.
+   * Returns the legend button that toggles a series.
    * @param {string} name
    */
   switchOf(name) {
@@ -189,20 +189,20 @@ class TimeAxis {
     return button;
   }
 
-  // --- what is in sight
+  // --- the visible range
 
   /**
    * @param {number} from
    * @param {number} to
    */
   show(from, to) {
-    const span = Math.min(this.end, Math.max(SHORTEST, to - from));
+    const span = Math.min(this.end, Math.max(MIN_RANGE_US, to - from));
     this.from = Math.max(0, Math.min(this.end - span, from));
     this.to = this.from + span;
     this.refresh();
     clearTimeout(this.storing);
     this.storing = setTimeout(() => this.store(), SETTLE_MS);
-    tell("range", { from: this.from, to: this.to });
+    emit("range", { from: this.from, to: this.to });
   }
 
   /**
@@ -215,7 +215,7 @@ class TimeAxis {
   }
 
   /**
-   * Brings a time to the middle, as far as the run goes.
+   * Centres the view on a time, within the bounds of the run.
    * @param {number} time
    */
   centre(time) {
@@ -231,27 +231,28 @@ class TimeAxis {
 
   /** @returns {Scale} */
   scale() {
-    // The names of charts stand above them, and need no room on the left.
-    const names = this.rows.map((row) => (row.lane ? row.name.length * LETTER + 8 : 0));
+    // Chart titles are above their charts, so only lane names need a left margin.
+    const names = this.rows.map((row) => (row.lane ? row.name.length * CHAR_PX + 8 : 0));
     const width = this.plot.clientWidth;
     const left = Math.min(width * 0.4, Math.max(74, ...names));
-    return { from: this.from, to: this.to, left, right: width - EDGE };
+    return { from: this.from, to: this.to, left, right: width - MARGIN_PX };
   }
 
-  /** Draws what is in sight. Many operations are counted in slices; the old picture stays so long. */
+  /** Draws the visible range. The old drawing stays until counting, which yields, is done. */
   async draw() {
     this.frame = 0;
     this.outdated = this.drawing;
     if (this.drawing) return;
-    const slices = new Slices();
-    if (!this.plot.clientWidth) return; // it is folded away; its size changes when it is not
+    const slices = new TimeSlicer();
+    if (!this.plot.clientWidth) return; // collapsed; expanding it triggers a resize
     this.drawing = true;
     try {
       const [scale, first] = [this.scale(), !this.found];
       await this.countWhole(scale, slices);
       const found = await this.count(scale, slices);
       this.drawPoints(found, scale.left, this.rows[0].top);
-      if (first && this.points.all.count > COUNTED) await breathe(); // all code is new to the browser
+      // The first draw is slow, as no code is compiled yet.
+      if (first && this.points.all.count > BATCH_SIZE) await yieldToBrowser();
       this.drawRows(scale, found);
       this.drawWhole(scale);
     } finally {
@@ -262,24 +263,27 @@ class TimeAxis {
 
   /**
    * @param {Scale} scale
-   * @param {Slices} slices
+   * @param {TimeSlicer} slices
    */
   async count({ from, to, left, right }, slices) {
     const ratio = window.devicePixelRatio || 1;
     const wide = Math.max(1, Math.round((right - left) * ratio));
-    const high = Math.round(HIGH.points * ratio);
-    const bin = ((to - from) / (right - left)) * BIN;
+    const high = Math.round(ROW_HEIGHT_PX.points * ratio);
+    const bin = ((to - from) / (right - left)) * BIN_PX;
     const sight = { from, to, wide, high, bin, ratio };
     return { ...(await countsOf(this.points, sight, slices)), ...sight };
   }
 
   /**
    * @param {Scale} scale
-   * @param {Counted & Sight & {ratio: number}} found
+   * @param {Histograms & Viewport & {ratio: number}} found
    */
   drawRows(scale, found) {
     const [points, rates] = this.rows;
-    const bottom = this.rows.reduce((most, row) => Math.max(most, row.top + HIGH[row.kind]), 0);
+    const bottom = this.rows.reduce(
+      (most, row) => Math.max(most, row.top + ROW_HEIGHT_PX[row.kind]),
+      0,
+    );
     this.found = found;
     const shown = SERIES.map((name) => !this.off.has(name));
     const { top } = points;
@@ -293,7 +297,7 @@ class TimeAxis {
     });
     const most = Math.max(1, ...this.lanes.flatMap(({ lag }) => lag?.behind ?? []).map(Number));
     const rows = this.rows.flatMap((row) => {
-      const band = { top: row.top, high: HIGH[row.kind] };
+      const band = { top: row.top, high: ROW_HEIGHT_PX[row.kind] };
       if (!row.lane) return [];
       const lost = row.lane.periods[0]?.kind === "lost";
       const moments = lost ? [drawnMoments(scale, band, this.lost.times)] : [];
@@ -310,8 +314,8 @@ class TimeAxis {
     this.picture.setAttribute("height", String(bottom + 4));
     this.picture.replaceChildren(
       ...drawnTimes(scale, bottom),
-      ...drawnLatencies(scale, { top: points.top, high: HIGH.points }, this.points),
-      ...drawnRates(scale, { top: rates.top, high: HIGH.rates }, found, shown),
+      ...drawnLatencies(scale, { top: points.top, high: ROW_HEIGHT_PX.points }, this.points),
+      ...drawnRates(scale, { top: rates.top, high: ROW_HEIGHT_PX.rates }, found, shown),
       ...rows,
       ...lines.flat(),
       ...this.names(scale),
@@ -322,7 +326,7 @@ class TimeAxis {
   }
 
   /**
-   * @param {Counted & Sight & {ratio: number}} found
+   * @param {Histograms & Viewport & {ratio: number}} found
    * @param {number} left
    * @param {number} top
    */
@@ -331,9 +335,9 @@ class TimeAxis {
     Object.assign(this.canvas, { width: wide, height: high });
     const { style } = this.canvas;
     [style.left, style.top] = [`${left}px`, `${top}px`];
-    [style.width, style.height] = [`${wide / ratio}px`, `${HIGH.points}px`];
+    [style.width, style.height] = [`${wide / ratio}px`, `${ROW_HEIGHT_PX.points}px`];
     const context = this.canvas.getContext("2d");
-    const colours = OUTCOMES_IN_WORDS.map((name, i) =>
+    const colours = OUTCOME_NAMES.map((name, i) =>
       this.off.has(name) ? "" : getComputedStyle(this.legend[i].children[0]).color,
     );
     if (context) paint(context, found, found, colours, ratio);
@@ -343,11 +347,11 @@ class TimeAxis {
   names({ left }) {
     return this.rows.map(({ kind, name, top }) => {
       const above = kind !== "lane";
-      const most = Math.floor((left - 6) / LETTER);
+      const most = Math.floor((left - 6) / CHAR_PX);
       const text = name.length > most ? `${name.slice(0, most - 1)}…` : name;
       const [x, anchor] = above ? [left, "start"] : [left - 6, "end"];
       const place = { x, y: top + (above ? -5 : 14), "text-anchor": anchor, class: "axis-name" };
-      return sketch("text", place, above ? name : text);
+      return svgElement("text", place, above ? name : text);
     });
   }
 
@@ -358,21 +362,23 @@ class TimeAxis {
   mark(scale, bottom) {
     if (!(this.at >= scale.from && this.at <= scale.to)) return [];
     const x = pixelOf(scale, this.at);
-    const line = sketch("line", { class: "axis-mark", x1: x, x2: x, y1: 16, y2: bottom });
+    const line = svgElement("line", { class: "axis-mark", x1: x, x2: x, y1: 16, y2: bottom });
     const y = this.row < 0 ? Number.NaN : this.heightOf(this.row);
-    return y >= 0 ? [line, sketch("circle", { class: "axis-mark", cx: x, cy: y, r: 6 })] : [line];
+    return y >= 0
+      ? [line, svgElement("circle", { class: "axis-mark", cx: x, cy: y, r: 6 })]
+      : [line];
   }
 
   /** @param {number} row */
   heightOf(row) {
     const { levels, low, high } = this.points;
-    return this.rows[0].top + ((high - levels[row]) / (high - low)) * HIGH.points;
+    return this.rows[0].top + ((high - levels[row]) / (high - low)) * ROW_HEIGHT_PX.points;
   }
 
   /**
-   * Makes the small picture of the whole run, unless it has one of this width.
+   * Builds the overview strip of the whole run, unless it exists at this width.
    * @param {Scale} shown
-   * @param {Slices} slices
+   * @param {TimeSlicer} slices
    */
   async countWhole({ left, right }, slices) {
     if (this.wholeWidth === right) return;
@@ -387,13 +393,15 @@ class TimeAxis {
       ...this.lanes
         .flatMap((lane) => barsOf(scale, lane.periods))
         .filter(({ kind }) => kind === "fault")
-        .map(({ x, width }) => sketch("rect", { class: "axis-fault", x, y: 0, height: 30, width })),
+        .map(({ x, width }) =>
+          svgElement("rect", { class: "axis-fault", x, y: 0, height: 30, width }),
+        ),
       drawnMoments(scale, { top: 22, high: 10 }, this.lost.times),
     ];
   }
 
   /**
-   * Draws the whole run in small, with what is in sight.
+   * Draws the overview strip, with a frame around the visible range.
    * @param {Scale} shown
    */
   drawWhole(shown) {
@@ -402,11 +410,11 @@ class TimeAxis {
     const width = Math.max(3, pixelOf(scale, shown.to) - x);
     this.whole.replaceChildren(
       ...this.still,
-      sketch("rect", { class: "axis-window", x, y: 0.5, width, height: 29 }),
+      svgElement("rect", { class: "axis-window", x, y: 0.5, width, height: 29 }),
     );
   }
 
-  // --- what the user does
+  // --- user input
 
   listen() {
     new ResizeObserver(() => this.refresh()).observe(this.plot);
@@ -414,13 +422,15 @@ class TimeAxis {
     window.addEventListener("theme", () => this.refresh());
     window.addEventListener("jump", (event) => {
       const { index, time } = /** @type {CustomEvent} */ (event).detail;
-      if (!this.telling) this.reach(index === undefined ? -1 : rowOf(this.points.all, index), time);
+      if (!this.emitting)
+        this.reach(index === undefined ? -1 : rowOf(this.points.all, index), time);
     });
     this.plot.addEventListener("keydown", (event) => this.press(event));
     this.plot.addEventListener("wheel", (event) => this.turn(event), { passive: false });
     this.plot.addEventListener("pointerdown", (event) => this.drag(event));
     this.plot.addEventListener("pointermove", (event) => {
-      if (!event.buttons) this.said.textContent = this.toldAt(event.offsetX, event.offsetY).text;
+      if (!event.buttons)
+        this.said.textContent = this.describeAt(event.offsetX, event.offsetY).text;
     });
     this.whole.addEventListener("pointerdown", (event) => {
       /** @param {PointerEvent} event */
@@ -450,7 +460,7 @@ class TimeAxis {
   }
 
   /**
-   * Marks an operation, or a time, and brings it into the middle.
+   * Selects an operation or a time, and centres the view on it.
    * @param {number} row
    * @param {number} [time]
    */
@@ -459,7 +469,7 @@ class TimeAxis {
     const at = row < 0 ? time : Number.isFinite(end[row]) ? end[row] : call[row];
     if (at === undefined) return;
     [this.row, this.at] = [row, at];
-    this.said.textContent = row < 0 ? this.stood(at) : operationTold(this.points.all, row);
+    this.said.textContent = row < 0 ? this.stood(at) : describeOperation(this.points.all, row);
     this.centre(at);
   }
 
@@ -497,14 +507,14 @@ class TimeAxis {
     step();
   }
 
-  /** Returns the time that is marked, or the middle if that is out of sight. */
+  /** Returns the selected time, or the middle of the view if the selection is not visible. */
   marked() {
     const seen = this.at >= this.from && this.at <= this.to;
     return seen ? this.at : (this.from + this.to) / 2;
   }
 
   /**
-   * Moves the mark by a tenth of what is in sight, and the axis with it.
+   * Moves the selection and the view by a tenth of the visible range per step.
    * @param {number} steps
    */
   walk(steps) {
@@ -522,7 +532,7 @@ class TimeAxis {
     const area = element("div", { class: "axis-area" });
     /** @param {PointerEvent} event */
     const move = (event) => {
-      if (Math.abs(event.offsetX - begin) >= CLICK) this.plot.append(area);
+      if (Math.abs(event.offsetX - begin) >= MAX_CLICK_PX) this.plot.append(area);
       area.style.left = `${Math.min(begin, event.offsetX)}px`;
       area.style.width = `${Math.abs(event.offsetX - begin)}px`;
     };
@@ -534,9 +544,9 @@ class TimeAxis {
       area.remove();
       if (event.type === "pointercancel") return;
       const times = [this.timeAt(begin), this.timeAt(event.offsetX)].sort((a, b) => a - b);
-      if (Math.abs(event.offsetX - begin) >= CLICK) this.show(times[0], times[1]);
+      if (Math.abs(event.offsetX - begin) >= MAX_CLICK_PX) this.show(times[0], times[1]);
       else {
-        const { row, time } = this.toldAt(event.offsetX, event.offsetY);
+        const { row, time } = this.describeAt(event.offsetX, event.offsetY);
         this.choose(row, time);
       }
     };
@@ -547,42 +557,42 @@ class TimeAxis {
   }
 
   /**
-   * Marks an operation or a time, and tells the other parts of the page.
+   * Selects an operation or a time, and notifies the other views.
    * @param {number} row
    * @param {number} time
    */
   choose(row, time) {
     [this.row, this.at] = [row, row < 0 ? time : this.points.all.end[row]];
     this.refresh();
-    this.telling = true;
-    tell("jump", row < 0 ? { time } : { index: this.points.all.index[row] });
-    this.telling = false;
+    this.emitting = true;
+    emit("jump", row < 0 ? { time } : { index: this.points.all.index[row] });
+    this.emitting = false;
   }
 
-  // --- what is where
+  // --- hit testing
 
   /**
    * @param {number} x
    * @param {number} y
    * @returns {{text: string, row: number, time: number}}
    */
-  toldAt(x, y) {
+  describeAt(x, y) {
     const time = this.timeAt(x);
     const near = (6 * (this.to - this.from)) / this.plot.clientWidth;
-    const place = this.rows.find(({ top, kind }) => y >= top && y < top + HIGH[kind] + 4);
+    const place = this.rows.find(({ top, kind }) => y >= top && y < top + ROW_HEIGHT_PX[kind] + 4);
     const row = place?.kind === "points" ? this.nearest(x, y) : -1;
-    if (row >= 0) return { text: operationTold(this.points.all, row), row, time };
+    if (row >= 0) return { text: describeOperation(this.points.all, row), row, time };
     if (place?.kind === "rates" && this.found)
-      return { text: ratesTold(this.found, time), row, time };
+      return { text: describeRates(this.found, time), row, time };
     const period = place?.lane?.periods.findLast(
       (its) => its.begin - near <= time && time <= its.end + near,
     );
-    const behind = place?.lane && !period ? behindAt(place.lane, time) : "";
+    const behind = place?.lane && !period ? describeLag(place.lane, time) : "";
     if (!period) return { text: behind || this.stood(time), row: -1, time };
     const { rows, times } = this.lost;
-    const first = period.kind === "lost" ? firstFrom(times, time - near) : times.length;
+    const first = period.kind === "lost" ? lowerBound(times, time - near) : times.length;
     return {
-      text: periodTold(period),
+      text: describePeriod(period),
       row: times[first] <= time + near ? rows[first] : -1,
       time,
     };
@@ -590,23 +600,22 @@ class TimeAxis {
 
   /** @param {number} time */
   stood(time) {
-    return standing(this.lanes, time, (this.to - this.from) / 1000);
+    return describeTime(this.lanes, time, (this.to - this.from) / 1000);
   }
 
   /**
-   * Returns the operation whose point is nearest to a place, or -1.
+   * Returns the row of the operation whose point is nearest to (x, y), or -1.
    * @param {number} x
    * @param {number} y
    */
   nearest(x, y) {
     const { all, latest } = this.points;
     const scale = this.scale();
-    const last = firstFrom(all.call, this.timeAt(x + NEAR));
+    const last = lowerBound(all.call, this.timeAt(x + HIT_RADIUS_PX));
     let found = -1;
-    let least = NEAR;
-    for (let row = firstFrom(latest, this.timeAt(x - NEAR)); row < last; row++) {
-      if (this.off.has(OUTCOMES_IN_WORDS[all.outcome[row]]) || !Number.isFinite(all.end[row]))
-        continue;
+    let least = HIT_RADIUS_PX;
+    for (let row = lowerBound(latest, this.timeAt(x - HIT_RADIUS_PX)); row < last; row++) {
+      if (this.off.has(OUTCOME_NAMES[all.outcome[row]]) || !Number.isFinite(all.end[row])) continue;
       const far = Math.hypot(pixelOf(scale, all.end[row]) - x, this.heightOf(row) - y);
       if (far < least) [found, least] = [row, far];
     }

@@ -3,14 +3,22 @@
 
 declare namespace data {
   /**
-   * All that the report of a run shows.
+   * Everything that the report of a run shows.
    *
-   * `record`: test.json. `headline`: the result in a sentence. `extent`: how much is wrong, in
-   * sentences. `tested_lines`: what was `tested`, in words. `table`: all operations; `logs`: of
-   * processes. `operations`: their number; `counts`: by kind and outcome. `series`: latency and rate
-   * over time, see `performance.series`. `explained`: the violations by kind, the worst first.
-   * `terms`: the lost writes of an application. `ladder`: the models of consistency that held at
-   * each. `next`: what to do now.
+   * Attributes:
+   *     record: The content of test.json.
+   *     headline: The result in one sentence.
+   *     extent: Sentences that quantify the violations.
+   *     explained: The violations, grouped by type, the most severe first.
+   *     tested_lines: `tested` as text.
+   *     table: All client operations.
+   *     logs: The logs of the processes.
+   *     operations: The number of operations.
+   *     counts: The number of operations by function and outcome.
+   *     series: Latency and throughput over time; see `performance.series`.
+   *     terms: An application's lost writes, by the primary that acknowledged them.
+   *     ladder: The consistency models that held, for each group of reads.
+   *     next: Suggested next steps.
    */
   interface Document {
     record: RunRecord;
@@ -22,7 +30,7 @@ declare namespace data {
     expect: string;
     warnings: Array<string>;
     claims: Array<ClaimRow>;
-    explained: Array<Alike>;
+    explained: Array<ViolationGroup>;
     tested: Scope | null;
     tested_lines: Array<string>;
     table: Operations;
@@ -35,7 +43,7 @@ declare namespace data {
     events: Array<EventRow>;
     nodes: Array<string>;
     terms: Array<Term>;
-    ladder: Array<SourceResult>;
+    ladder: Array<Place>;
     next: Array<Advice>;
   }
 
@@ -274,8 +282,12 @@ declare namespace data {
   }
 
   /**
-   * `seconds`: how long the run was. `when`: the time of the violation in words. `told`: what
-   * happened then, as (seconds, text).
+   * The summary timeline of a run.
+   *
+   * Attributes:
+   *     seconds: The length of the run.
+   *     when: The time of the violation, as text.
+   *     told: The events at that time, as (seconds, text).
    */
   interface Timeline {
     seconds: number;
@@ -285,18 +297,22 @@ declare namespace data {
   }
 
   /**
-   * `kind`: `primary`, `fault` or `violation`.
+   * A row of the timeline. `kind` is `primary`, `fault` or `violation`.
    */
   interface Line {
     name: string;
     kind: string;
-    pieces: Array<Piece>;
+    pieces: Array<Segment>;
   }
 
   /**
-   * A part of a line, from `left` on, `width` wide. `said`: what happened then, with times.
+   * A segment of a timeline row.
+   *
+   * Attributes:
+   *     left, width: In percent of the run's length.
+   *     said: What happened in the segment, with times.
    */
-  interface Piece {
+  interface Segment {
     left: number;
     width: number;
     said: string;
@@ -304,8 +320,12 @@ declare namespace data {
   }
 
   /**
-   * A claim: its verdict as a word, the reason, and its evidence as (name, text). `tables`: the
-   * parts of the evidence that the page shows as tables, by name.
+   * A row in the table of checks.
+   *
+   * Attributes:
+   *     judged: Whether the check counts towards the run's verdict.
+   *     evidence: The fields of the evidence, as (label, text).
+   *     tables: The fields of the evidence that are shown as tables, by label.
    */
   interface ClaimRow {
     name: string;
@@ -330,25 +350,32 @@ declare namespace data {
   }
 
   /**
-   * Violations of one type, `id`. `count`: how many there are; some are `explained`. `others`: an
-   * operation of each other one, by the position of its invocation, as the difference to the one
-   * before; runs of earlier releases have none.
+   * The violations of one type.
+   *
+   * Attributes:
+   *     id: The violation type.
+   *     count: The number of violations; only some of them are `explained`.
+   *     others: One operation for each remaining violation, as delta-encoded history indices. Empty
+   *         for runs of earlier releases.
    */
-  interface Alike {
+  interface ViolationGroup {
     claim: string;
     id: string;
     kind: string;
     count: number;
-    explained: Array<Explained>;
+    explained: Array<Explanation>;
     others: Array<number>;
   }
 
   /**
-   * What a page shows of a violation, or of operations that have an order. `before`: steps that
-   * are folded, as the state after them tells enough. `notes`: what else is to be said. `others`:
-   * orders that get no further, in words.
+   * The explanation of one violation, or of a valid order of operations.
+   *
+   * Attributes:
+   *     before: Earlier steps, which are collapsed because the resulting state summarizes them.
+   *     notes: Caveats about the counterexample.
+   *     others: Descriptions of other orders that also reach a dead end.
    */
-  interface Explained {
+  interface Explanation {
     sentence: string;
     operations: Array<Operation>;
     steps: Array<Step>;
@@ -361,12 +388,21 @@ declare namespace data {
   }
 
   /**
-   * An operation of a picture. `index`, `end`: the positions of its invocation and its completion
-   * in the history, `call`, `ret`: their times in ns; no end if it may take effect at any later
-   * time. `kind`: read, write, open, or stuck if no order explains it. `lines`: what it did; `at`:
-   * the node that answered; `ending`: what is to be said of its outcome; `whole`: all that is known
-   * of it. `values`: what it read and wrote, as texts. `place`: in an order, if it has one.
-   * `parts`: its lines, if it is there twice: a lock is acquired, and its lease ends.
+   * An operation as it is drawn.
+   *
+   * Attributes:
+   *     index, end: The history indices of its invocation and completion. `end` is None if the
+   *         operation may take effect at any later time.
+   *     call, ret: The times of its invocation and completion, in ns.
+   *     kind: `read`, `write`, `open` (indeterminate), or `stuck` if no order explains it.
+   *     lines: The label, which says what the operation did.
+   *     at: The node that replied.
+   *     ending: A note on the outcome, such as "failed".
+   *     whole: The full description, for the tooltip.
+   *     values: The values that it read and wrote, as text.
+   *     place: Its position in an order, if it has one.
+   *     parts: The lines of each part, if it occurs twice in an order, as when a lock is acquired
+   *         and its lease later expires.
    */
   interface Operation {
     index: number;
@@ -385,9 +421,18 @@ declare namespace data {
   }
 
   /**
-   * A step of an explanation. `who` did `what`, `when`; `then`: the state after it, or why it
-   * can't be. `kind`: did, stuck, edge or mark. `operations`: that it is about, by their
-   * invocations; `fault`: the number of a fault. `time`: in ns.
+   * One step of an explanation.
+   *
+   * Attributes:
+   *     kind: `did` (an operation), `stuck` (an operation that no order explains), `edge` (of a
+   *         cycle) or `mark` (a fault or promotion).
+   *     what: The action.
+   *     time: In nanoseconds.
+   *     who: The client and the node.
+   *     when: The time as text.
+   *     then: The state after the step, or the reason why the step is impossible.
+   *     operations: The history indices of the invocations that the step refers to.
+   *     fault: The number of the fault that the step refers to.
    */
   interface Step {
     kind: string;
@@ -401,8 +446,11 @@ declare namespace data {
   }
 
   /**
-   * Something that happened to nodes, in words, at a time in ns. `fault`: its number, if it was
-   * one.
+   * A fault or promotion, marked in a drawing.
+   *
+   * Attributes:
+   *     time: In nanoseconds.
+   *     fault: The fault's number; None if the target changed its primary by itself.
    */
   interface Mark {
     label: string;
@@ -492,17 +540,24 @@ declare namespace data {
   }
 
   /**
-   * The operations of clients, in order of invocation.
+   * The client operations in invocation order, as columns.
    *
-   * `count`: how many. `timed`: times are µs since the clients began, else positions in the history.
-   * `names`: by column, the texts that its numbers stand for; of `key` several keys are separated by
-   * line breaks. `columns`: `call`, when an operation began, as the difference to the one before;
-   * `took`, one more than the time until its completion, or 0 without one; `index`, the position of
-   * its invocation in the history, as a difference; `outcome`: 0 ok, 1 fail, 2 unknown; `process`,
-   * `f`, `key`, `stored` (the name of the key on the server, if `key` is another), `node`, which
-   * answered, and `error`, by number; `value`, a line of JSON each, or of a long one `…` and a JSON
-   * object: `words`, what was done, `begins`, its first characters, and the number of its
-   * `bytes`.
+   * Attributes:
+   *     timed: Whether times are µs since the clients started; otherwise they are history indices.
+   *     names: For each dictionary-encoded column, the strings that its numbers stand for. In `key`,
+   *         several keys are separated by newlines.
+   *     columns: The packed columns, by name.
+   *
+   * Columns:
+   *     call: The invocation time, delta-encoded.
+   *     took: The latency plus one, or 0 without a completion.
+   *     index: The history index of the invocation, delta-encoded.
+   *     outcome: 0 for ok, 1 for fail, 2 for info.
+   *     process, f, key, error: Dictionary-encoded.
+   *     stored: The key's name on the server, if `key` has another name; dictionary-encoded.
+   *     node: The node that replied; dictionary-encoded.
+   *     value: One JSON line per operation. A truncated value is `…` and a JSON object with `words`
+   *         (a summary), `begins` (a prefix) and `bytes` (the full size).
    */
   interface Operations {
     count: number;
@@ -512,8 +567,11 @@ declare namespace data {
   }
 
   /**
-   * What processes logged. `packed`: a line each, deflated and in base 64, in order of time: µs
-   * since the clients began, the number of the file, and what it says, with tabs between them.
+   * The process logs of a run.
+   *
+   * Attributes:
+   *     packed: The lines in time order, deflated and base64-encoded. Each has three tab-separated
+   *         fields: µs since the clients started, the index in `files`, and the text.
    */
   interface Logs {
     files: Array<LogFile>;
@@ -521,8 +579,12 @@ declare namespace data {
   }
 
   /**
-   * A file below logs/. `lines`: how many it has, of which `told` are on the page; none if their
-   * times are not known on the axis of the history.
+   * A file under logs/.
+   *
+   * Attributes:
+   *     lines: The number of lines in the file.
+   *     told: The number of lines included in the page; 0 if they cannot be aligned with the
+   *         history.
    */
   interface LogFile {
     name: string;
@@ -531,12 +593,12 @@ declare namespace data {
   }
 
   /**
-   * What the time axis shows beside the operations.
+   * The content of the time axis, apart from the operations.
    *
-   * `end`: of the last operation or fault. `lanes`: when writes were acknowledged that are lost;
-   * when clients tried and nothing succeeded; the faults, by kind; and the roles of the nodes.
-   * `lost`: these writes, by the positions of their invocations in the history, each as the
-   * difference to the one before.
+   * Attributes:
+   *     end: When the last operation or fault ended.
+   *     lanes: Lost writes, outages, faults by kind, and node roles, in this order.
+   *     lost: The history indices of the lost writes' invocations, delta-encoded.
    */
   interface Axis {
     end: number;
@@ -545,8 +607,11 @@ declare namespace data {
   }
 
   /**
-   * A row of the axis: a kind of fault, or a node. `nothing`: what it says without periods.
-   * `lag`: of a replica.
+   * A row of the time axis, for one kind of fault or one node.
+   *
+   * Attributes:
+   *     nothing: The text to show if there are no periods.
+   *     lag: The node's replication lag, if it was measured.
    */
   interface Lane {
     name: string;
@@ -556,9 +621,13 @@ declare namespace data {
   }
 
   /**
-   * A time on a lane. `kind`: `lost`, `outage`, `fault`, or of a node `primary` as clients were
-   * told, `claims` to be it, too, or `restart`, a moment. `labels`: what its bar may say, the
-   * longest first.
+   * An interval on a lane.
+   *
+   * Attributes:
+   *     kind: `lost`, `outage` or `fault`. On a node's lane: `primary` (clients were routed to the
+   *         node), `claims` (it reported the primary role, but clients were not routed to it) or
+   *         `restart` (an instant).
+   *     labels: Alternative labels for the bar, the longest first.
    */
   interface Period {
     begin: number;
@@ -569,8 +638,11 @@ declare namespace data {
   }
 
   /**
-   * How many bytes, or what `unit` says, a replica was `behind` from each of some `times` on;
-   * None where that is not known.
+   * The replication lag of a replica, as a step function.
+   *
+   * Attributes:
+   *     unit: The unit of `behind`, such as bytes.
+   *     behind: The lag from each of the `times` on; None where it is unknown.
    */
   interface Lag {
     unit: string;
@@ -579,7 +651,7 @@ declare namespace data {
   }
 
   /**
-   * A fault: when it began and ended, what was done, its measured effect, in words.
+   * A row in the table of faults. `did` describes the action, `effect` its measured effect.
    */
   interface FaultRow {
     fault: string;
@@ -593,8 +665,11 @@ declare namespace data {
   }
 
   /**
-   * An event of the run itself, such as healing, settling, crashes: its name, and a sentence
-   * without its end.
+   * A row in the table of events, such as a heal or a crash.
+   *
+   * Attributes:
+   *     what: The event's name.
+   *     said: Its description, without a final period.
    */
   interface EventRow {
     time_s: number;
@@ -647,24 +722,7 @@ declare namespace data {
   }
 
   /**
-   * The result of checking the reads of one source against each consistency model.
-   *
-   * Attributes:
-   *     where: The source: a node, or one of `NOT_NODES`.
-   *     held: The models that held, without those that they imply.
-   *     broke: The models that were violated, each with the reason.
-   *     unknown: The models that could not be decided; all of them if no read returned a value.
-   */
-  interface SourceResult {
-    where: string;
-    held: Array<string>;
-    broke: Record<string, string>;
-    unknown: Array<string>;
-  }
-
-  /**
-   * A sentence, and the command that it is about, if there is one. FOLDER stands for the folder
-   * of the run.
+   * A suggestion, with an optional command. FOLDER in a command is the run's folder.
    */
   interface Advice {
     text: string;

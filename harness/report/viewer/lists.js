@@ -1,10 +1,10 @@
-// Tables of runs and files, which are sorted by a click on a heading; those with an id are also searched
-// and filtered, and what was chosen stays in the address.
+// Sortable tables of runs and files. A table with an id can also be searched and filtered, and
+// keeps those settings in the URL.
 //
-// An entry is a row, or a body of several rows; what unfolds is below its first row. In the heading,
-// `data-choose` names a column whose values are offered as a filter. In a cell, `data-by` is what it is
-// sorted by, and `data-text` what it is searched by, instead of its text. What unfolds may be in a
-// `noscript`, whose elements are made when it is opened: those of a thousand files take seconds.
+// An entry is a row, or a `tbody` whose later rows are its expandable details. On a heading,
+// `data-choose` offers the column's values as a filter. On a cell, `data-by` overrides the sort key
+// and `data-text` the searched text. Details may be wrapped in `noscript` and parsed only when
+// opened, since building them for a thousand files takes seconds.
 
 /** @typedef {{place: HTMLElement, cells: HTMLTableCellElement[], text: string}} ListEntry */
 
@@ -38,7 +38,7 @@ function unpack(fold, shown) {
   const { body } = new DOMParser().parseFromString(packed.textContent ?? "", "text/html");
   part.append(...body.childNodes);
   packed.replaceWith(part);
-  enliven(part, shown);
+  startViews(part, shown);
 }
 
 class List {
@@ -106,7 +106,7 @@ class List {
     return bar;
   }
 
-  /** Shows the entries that have all words of the search, and the values that were chosen. */
+  /** Shows the entries that contain all search terms and match the selected filters. */
   filter() {
     const words = (this.chosen.get("search")?.value ?? "").toLowerCase().split(/\s+/);
     /** @type {[number, string][]} */
@@ -127,7 +127,7 @@ class List {
   }
 
   /**
-   * Sorts by the column of a name, downwards after a minus; entries without a value are the last.
+   * Sorts by the named column, descending if it has a leading minus. Empty cells come last.
    * @param {string} by
    */
   sort(by) {

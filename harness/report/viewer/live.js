@@ -1,8 +1,8 @@
-// A run in progress: its page follows it, and so does the list of runs.
+// Polls the server to update the page of a run in progress, and the list of runs.
 
 /**
- * What the server tells of a run, see harness/serve/live.py.
- * @typedef {object} News
+ * An update from the server; see `LiveUpdate` in harness/serve/live.py.
+ * @typedef {object} LiveUpdate
  * @property {boolean} judged
  * @property {boolean} live
  * @property {string} sentence
@@ -12,7 +12,7 @@
  */
 
 const FOLLOW_MS = 1000;
-const SILENT = 500_000; // µs in which a primary answers again, as in harness/report/axis.py
+const MAX_REPLY_GAP_US = 500_000; // as MAX_REPLY_GAP_NS in harness/report/axis.py
 
 /** @param {number} ms */
 function pause(ms) {
@@ -27,7 +27,7 @@ views.set("live", async (place, shown) => {
     const all = await shown.operations();
     const kept = firstOpen(all);
     const since = kept < all.count ? all.index[kept] : (all.index[kept - 1] ?? -1) + 1;
-    /** @type {News} */
+    /** @type {LiveUpdate} */
     let news;
     try {
       news = await (await fetch(`${run}?since=${since}`)).json();
@@ -50,8 +50,7 @@ views.set("live", async (place, shown) => {
 });
 
 /**
- * Returns the lanes of news with the roles that were known: the server tells those of new
- * operations only.
+ * Merges the known primary periods into the lanes of an update, which covers only new operations.
  * @param {data.Lane[]} before
  * @param {data.Lane[]} news
  */
@@ -63,7 +62,7 @@ function withRoles(before, news) {
     if (last === undefined) continue;
     const at = lanes.findIndex(({ name }) => name === lane.name);
     const [next, ...later] = at < 0 ? [] : lanes[at].periods;
-    const goesOn = next?.kind === "primary" && next.begin <= last.end + SILENT;
+    const goesOn = next?.kind === "primary" && next.begin <= last.end + MAX_REPLY_GAP_US;
     const latest = goesOn ? { ...last, end: Math.max(last.end, next.end) } : last;
     const rest = goesOn || next === undefined ? later : [next, ...later];
     const whole = {
@@ -77,7 +76,7 @@ function withRoles(before, news) {
 }
 
 /**
- * Returns the row of the first operation that goes on; the number of rows if all have ended.
+ * Returns the row of the first operation in flight, or the row count if there is none.
  * @param {Operations} all
  */
 function firstOpen(all) {
@@ -145,7 +144,7 @@ function joined(all, kept, more) {
   };
 }
 
-/** The list of runs: lines change and come, and what the reader has opened or ticked stays. */
+/** Refreshes the list of runs, preserving expanded rows and selected checkboxes. */
 views.set("runs", async (place) => {
   if (!(place instanceof HTMLTableElement)) return;
   for (let live = true; live; ) {

@@ -1,4 +1,4 @@
-// What the nodes logged around a moment.
+// Shows the log lines of the nodes around a point in time.
 
 const LINES_BEFORE = 8;
 const LINES_AFTER = 16;
@@ -9,7 +9,7 @@ const LINES_AFTER = 16;
 let logLines;
 
 /**
- * Returns all lines that the page has, in order of time.
+ * Returns all log lines embedded in the page, in time order.
  * @param {data.Logs} logs
  */
 async function unpackedLogs(logs) {

@@ -1,15 +1,15 @@
 // The operations of a page, unpacked from the columns that harness/report/operations.py packs.
 
-const PART = 1 << 20; // characters of base 64 that are decoded at once: more would hold up the page
-const SLICE_MS = 15; // after which long work lets the browser draw
+const BASE64_CHUNK = 1 << 20; // characters decoded at once; more would block the page
+const SLICE_MS = 15; // long tasks yield to the browser after this time
 const decoder = new TextDecoder();
-const OUTCOMES_IN_WORDS = ["succeeded", "failed", "unknown"];
+const OUTCOME_NAMES = ["succeeded", "failed", "unknown"];
 
 /**
- * The operations, in order of invocation: a row each. `call` and `end`: µs since the clients began, or
- * positions in the history; `end` is Infinity without a completion. `value`: lines of JSON, which begin
- * at `lines`; `did` has them in words. The other columns are numbers; `names` has the texts that they
- * stand for.
+ * The operations as columns, in invocation order. `call` and `end` are µs since the clients
+ * started, or history indices; `end` is Infinity without a completion. `value` holds JSON lines,
+ * and `lines` their byte offsets. `process`, `f`, `key`, `stored`, `node` and `error` are indices
+ * into `names`.
  * @typedef {object} Operations
  * @property {number} count
  * @property {boolean} timed
@@ -29,7 +29,7 @@ const OUTCOMES_IN_WORDS = ["succeeded", "failed", "unknown"];
  */
 /** @typedef {Uint8Array | Uint16Array | Uint32Array | Float64Array} Numbers */
 
-/** A text that is decoded where it is read: the whole would hold up the page. */
+/** UTF-8 text that is decoded on demand, since decoding all of it would block the page. */
 class LongText {
   /** @param {Uint8Array<ArrayBuffer>} bytes in UTF-8 */
   constructor(bytes) {
@@ -46,23 +46,23 @@ class LongText {
   }
 }
 
-/** Lets the browser draw, and answer the user, before the rest of a long task. */
-function breathe() {
+/** Lets the browser render and handle input before a long task continues. */
+function yieldToBrowser() {
   return new Promise((go) => setTimeout(go));
 }
 
-/** Long work that lets the browser breathe, and that newer work ends. */
-class Slices {
+/** Splits a long task into time slices. Newer work can abort it. */
+class TimeSlicer {
   /** @param {AbortSignal} [ended] */
   constructor(ended) {
     this.ended = ended;
     this.began = performance.now();
   }
 
-  /** Call it often: it waits only where the work has held up the page. Throws when it was ended. */
+  /** Yields if the current slice is used up, so it is cheap to call. Throws if aborted. */
   async pause() {
     if (performance.now() - this.began < SLICE_MS) return;
-    await breathe();
+    await yieldToBrowser();
     this.ended?.throwIfAborted();
     this.began = performance.now();
   }
@@ -74,10 +74,10 @@ class Slices {
  */
 async function unpacked(packed) {
   const bytes = new Uint8Array(Math.floor((packed.length * 3) / 4));
-  const slices = new Slices();
+  const slices = new TimeSlicer();
   let size = 0;
-  for (let at = 0; at < packed.length; at += PART) {
-    const part = atob(packed.slice(at, at + PART));
+  for (let at = 0; at < packed.length; at += BASE64_CHUNK) {
+    const part = atob(packed.slice(at, at + BASE64_CHUNK));
     for (let i = 0; i < part.length; i++) bytes[size++] = part.charCodeAt(i);
     await slices.pause();
   }
@@ -113,7 +113,7 @@ async function unpackedOperations(packed) {
   const end = new Float64Array(count);
   const index = new Uint32Array(count);
   const lines = new Uint32Array(count + 1);
-  const slices = new Slices();
+  const slices = new TimeSlicer();
   let time = 0;
   let position = 0;
   let line = 0;
@@ -136,21 +136,21 @@ async function unpackedOperations(packed) {
 }
 
 /**
- * Returns the row of the operation with this invocation in the history, or -1.
+ * Returns the row of the operation invoked at a history index, or -1.
  * @param {Operations} all
  * @param {number} index
  */
 function rowOf(all, index) {
-  const row = firstFrom(all.index, index);
+  const row = lowerBound(all.index, index);
   return all.index[row] === index ? row : -1;
 }
 
 /**
- * Returns the first place in sorted numbers whose number is not less than `least`.
+ * Binary search: returns the first position whose value is at least `least`.
  * @param {ArrayLike<number>} sorted
  * @param {number} least
  */
-function firstFrom(sorted, least) {
+function lowerBound(sorted, least) {
   let low = 0;
   let high = sorted.length;
   while (low < high) {
@@ -161,22 +161,22 @@ function firstFrom(sorted, least) {
   return low;
 }
 
-// --- what an operation did, in words
+// --- describing operations
 
-// What a reader could not see, or what would turn the text beside it: as harness/printing.py has it.
-const UNSEEN = /[\p{Cc}\p{Cs}\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufffe\uffff]/gu;
-// Numbers that JavaScript would round, or write in another way, and texts, which may contain such.
+// Invisible and bidirectional control characters, as in harness/printing.py.
+const INVISIBLE = /[\p{Cc}\p{Cs}\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufffe\uffff]/gu;
+// Numbers that JavaScript would round or reformat. NUMBERS also matches strings, to skip them.
 const EXACT = /\d{16}|\.0\b|\d[eE]/;
 const NUMBERS = /("(?:[^"\\]|\\.)*")|-?\d[\d.eE+-]*/g;
-const BRIEF = 4; // values of a list, and steps of a transaction, that are told
-const DID = /** @type {Record<string, string>} */ ({ r: "read", w: "write" });
+const MAX_ITEMS = 4; // list items or transaction steps that are shown
+const STEP_NAMES = /** @type {Record<string, string>} */ ({ r: "read", w: "write" });
 
 /**
- * Returns text in which each character can be seen, in one line.
+ * Escapes invisible characters, including line breaks.
  * @param {string} text
  */
 function asShown(text) {
-  return text.replace(UNSEEN, (found) => {
+  return text.replace(INVISIBLE, (found) => {
     const code = found.charCodeAt(0);
     return code < 256
       ? `\\x${code.toString(16).padStart(2, "0")}`
@@ -185,13 +185,13 @@ function asShown(text) {
 }
 
 /**
- * The value of an operation: `text` as in the history, `words` as the pictures have it; `cut`: the
- * bytes that the whole has, if this is only its beginning.
+ * Returns an operation's value: `text` as in the history, `words` as in the drawings, and `cut`,
+ * its full size in bytes if it was truncated.
  * @param {Operations} all
  * @param {number} row
  * @returns {{text: string, words: string, cut: number}}
  */
-function toldOf(all, row) {
+function describeValue(all, row) {
   const text = all.value.slice(all.lines[row], all.lines[row + 1] - 1);
   if (text.startsWith("…")) {
     const { words, begins, bytes } = JSON.parse(text.slice(1));
@@ -201,9 +201,9 @@ function toldOf(all, row) {
   try {
     const exact = EXACT.test(text);
     const value = JSON.parse(exact ? text.replace(NUMBERS, (each, is) => is ?? `"${each}"`) : text);
-    return { text, words: inWords(f, value, all.outcome[row] === 0), cut: 0 };
+    return { text, words: operationLabel(f, value, all.outcome[row] === 0), cut: 0 };
   } catch {
-    return { text, words: `${f} ${text}`, cut: 0 }; // such as NaN, which JSON does not have
+    return { text, words: `${f} ${text}`, cut: 0 }; // not valid JSON, such as NaN
   }
 }
 
@@ -213,19 +213,19 @@ function toldOf(all, row) {
  * @param {any} value
  * @param {boolean} answered
  */
-function inWords(f, value, answered) {
+function operationLabel(f, value, answered) {
   const list = Array.isArray(value) ? value : [];
   if (list.length && list.every((step) => Array.isArray(step) && step.length === 3)) {
     const told = list
       .filter(([what]) => answered || (what !== "r" && what !== "read"))
-      .map(([what, key, each]) => `${DID[what] ?? what} ${key}: ${brief(each)}`);
+      .map(([what, key, each]) => `${STEP_NAMES[what] ?? what} ${key}: ${brief(each)}`);
     if (!told.length) return "read-only";
-    const more = told.length - BRIEF;
-    return (more <= 1 ? told : [...told.slice(0, BRIEF), `and ${more} more steps`]).join(", ");
+    const more = told.length - MAX_ITEMS;
+    return (more <= 1 ? told : [...told.slice(0, MAX_ITEMS), `and ${more} more steps`]).join(", ");
   }
   const [first, second, third] = list;
-  if (f === "watched" && first?.[0] === "WATCH") return watchedInWords(first, answered && second);
-  if ((list.length === 2 || list.length === 4) && isWords(first))
+  if (f === "watched" && first?.[0] === "WATCH") return watchedLabel(first, answered && second);
+  if ((list.length === 2 || list.length === 4) && isCommand(first))
     return typed(first) + (answered ? `: ${brief(second)}` : "");
   if (f === "listen" && answered && value?.constructor === Object)
     return (
@@ -241,15 +241,16 @@ function inWords(f, value, answered) {
     return `cas ${brief(first)} to ${second}${list.length === 3 && third !== first ? `, saw ${brief(third)}` : ""}`;
   if ((f === "append" || f === "add") && list.length === 2 && answered)
     return `${f} ${first}${second === null || second === true ? "" : `, got ${brief(second)}`}`;
-  if (answered && list.length === 2 && f in ANSWERS) return `${f} ${ANSWERS[f](first, second)}`;
+  if (answered && list.length === 2 && f in RESULT_FORMATS)
+    return `${f} ${RESULT_FORMATS[f](first, second)}`;
   return value === null && !answered ? f : `${f} ${brief(value)}`;
 }
 
 /**
  * @param {any[]} asked WATCH, its key, a command, and one in a transaction
- * @param {any} replies to both commands, if they were answered
+ * @param {any} replies to both commands, if they arrived
  */
-function watchedInWords([, key, first, inside], replies) {
+function watchedLabel([, key, first, inside], replies) {
   const [before, after] = replies
     ? [`: ${brief(replies[0])}`, `: ${replies[1] === null ? "aborted" : brief(replies[1])}`]
     : ["", ""];
@@ -257,10 +258,10 @@ function watchedInWords([, key, first, inside], replies) {
 }
 
 /**
- * What was asked, and what came of it, of operations whose values are both.
+ * Formatters for operations whose value is an [argument, result] pair.
  * @type {Record<string, (asked: any, came: any) => string>}
  */
-const ANSWERS = {
+const RESULT_FORMATS = {
   acquire: (owner, token) =>
     `by owner ${owner}: ${token === null ? "refused" : `granted, token ${brief(token)}`}`,
   release: (owner, done) => `by owner ${owner}: ${done ? "done" : "refused"}`,
@@ -274,7 +275,7 @@ function isUpper(text) {
 }
 
 /** @param {any} value */
-function isWords(value) {
+function isCommand(value) {
   /** @param {any} word */
   const isNested = (word) => Array.isArray(word) && typeof word[0] === "string";
   /** @param {any} word */
@@ -304,7 +305,7 @@ function brief(value) {
   if (value === null || (Array.isArray(value) && !value.length)) return "nothing";
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (Array.isArray(value))
-    return value.length > BRIEF
+    return value.length > MAX_ITEMS
       ? `${value.length} values, last ${brief(value[value.length - 1])}`
       : value.map(brief).join(" ");
   if (typeof value !== "object") return String(value);

@@ -1,14 +1,17 @@
-// What all parts of a page share: the document that it shows, and how parts speak to each other.
+// The core of the viewer: loads the document and starts the views.
 //
-// A page is HTML that says everything in words without this script. Elements with `data-view` name the
-// part that brings them to life: `views` has a function for each. Parts do not know each other. They
-// send events to the window: `jump` to an operation (`detail.index`, of its invocation) or to a moment
-// (`detail.time`, in the unit of `Operations.call`), and `range` when other times are shown. While a run
-// goes on, `grown` tells them every second that `shown` has more: they ask it again, and draw.
+// A page is complete HTML without this script. An element's `data-view` names the function in
+// `views` that makes it interactive. Views communicate only through events on the window:
+//
+// `jump`: go to an operation (`detail.index`, of its invocation) or a time (`detail.time`, in the
+// unit of `Operations.call`).
+//
+// `range`: the visible time range changed.
+//
+// `grown`: a run in progress has new data in `shown`; sent every second.
 
 /**
- * What the page shows, the same object for all parts. `operations`: unpacked when the first part asks
- * for them.
+ * The page's data, shared by all views. `operations` are unpacked on first use.
  * @typedef {object} Shown
  * @property {data.Document} document
  * @property {() => Promise<Operations>} operations
@@ -19,7 +22,7 @@
 const views = new Map();
 
 /**
- * Makes an element. Texts are text, whatever they contain.
+ * Creates an element. Strings become text nodes, and are never parsed as HTML.
  * @template {keyof HTMLElementTagNameMap} K
  * @param {K} tag
  * @param {Record<string, string | number | boolean>} [attributes]
@@ -38,12 +41,12 @@ function element(tag, attributes = {}, ...inside) {
  * @param {"jump" | "range"} name
  * @param {{index?: number, time?: number, from?: number, to?: number}} detail
  */
-function tell(name, detail) {
+function emit(name, detail) {
   window.dispatchEvent(new CustomEvent(name, { detail }));
 }
 
-/** Light or dark as the system has it, until the reader chooses. */
-function chooseTheme() {
+/** Toggles between the light and the dark theme, starting from the system's preference. */
+function toggleTheme() {
   const root = document.documentElement;
   const dark = matchMedia("(prefers-color-scheme: dark)").matches;
   const now = root.dataset.theme ?? (dark ? "dark" : "light");
@@ -52,7 +55,7 @@ function chooseTheme() {
 }
 
 /**
- * Lets what is too wide for its place be scrolled by keyboard, too, as long as it is.
+ * Makes containers focusable while they overflow, so that the keyboard can scroll them.
  * @param {ParentNode} within
  */
 function scrollByKeyboard(within) {
@@ -71,11 +74,11 @@ function scrollByKeyboard(within) {
 }
 
 /**
- * Brings to life what is within a place.
+ * Starts the views within an element.
  * @param {ParentNode} within
  * @param {Shown} shown
  */
-function enliven(within, shown) {
+function startViews(within, shown) {
   for (const place of within.querySelectorAll("[data-view]"))
     if (place instanceof HTMLElement) views.get(place.dataset.view ?? "")?.(place, shown);
   addCopyButtons(within);
@@ -85,12 +88,12 @@ function enliven(within, shown) {
 async function start() {
   const place = document.querySelector("template")?.content;
   const parts = /** @type {Text[]} */ ([...(place?.childNodes ?? [])]);
-  // To read the page, to parse its document, and to draw it are long tasks each if that is large.
-  const large = parts.reduce((sum, part) => sum + part.length, 0) > PART;
-  if (large) await breathe();
+  // For a large page, loading, parsing and drawing are each long tasks, so yield between them.
+  const large = parts.reduce((sum, part) => sum + part.length, 0) > BASE64_CHUNK;
+  if (large) await yieldToBrowser();
   const text = place?.textContent;
   const shown = /** @type {data.Document} */ (text ? JSON.parse(text) : {});
-  if (large) await breathe();
+  if (large) await yieldToBrowser();
   /** @type {Promise<Operations> | undefined} */
   let unpacking;
   const operations = () => {
@@ -99,8 +102,8 @@ async function start() {
   };
   const all = { document: shown, operations };
   const theme = element("button", { type: "button", class: "theme" }, "light / dark");
-  theme.addEventListener("click", chooseTheme);
+  theme.addEventListener("click", toggleTheme);
   document.querySelector("main")?.prepend(theme);
   watchFragment();
-  enliven(document, all);
+  startViews(document, all);
 }

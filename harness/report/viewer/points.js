@@ -1,14 +1,15 @@
-// All operations as points by time and latency, and counted: a million of them in some milliseconds.
+// Bins and paints the latency scatter plot, fast enough for a million operations.
 
-const ENOUGH = 5; // answers that have a median
-const SPARSE = 3000; // answers in sight: if there are less, each is drawn larger
-const JOINED = 12; // bins at most whose latencies are told together
-const COUNTED = 50_000; // operations between two looks whether the page must breathe
-const MARK = 3; // pixels that the mark of an operation without an answer reaches to each side
+const MIN_SAMPLES = 5; // successful operations needed for a median
+const SPARSE = 3000; // with fewer visible points, each is drawn larger
+const MAX_MERGED_BINS = 12; // bins that may be merged to compute a quantile
+const BATCH_SIZE = 50_000; // operations counted between chances to yield
+const MARKER_PX = 3; // radius of the marker for a failed or unknown operation
 
 /**
- * What stays the same while one zooms. `levels`: the logarithm of how many µs each operation took,
- * from `low` to `high`; `latest`: the last end so far, by which the operations in sight are found.
+ * The data that does not depend on the zoom. `levels` is log10 of each latency in µs, between `low`
+ * and `high`. `latest` is the running maximum of the end times, which allows a binary search for
+ * the visible operations.
  * @typedef {object} Points
  * @property {Operations} all
  * @property {Float32Array} levels
@@ -18,8 +19,8 @@ const MARK = 3; // pixels that the mark of an operation without an answer reache
  * @property {number} end
  */
 /**
- * The times that are shown, on so many pixels. `bin`: µs that are counted together.
- * @typedef {object} Sight
+ * The visible time range and its size in pixels. `bin` is the width of a bin in µs.
+ * @typedef {object} Viewport
  * @property {number} from
  * @property {number} to
  * @property {number} wide
@@ -27,9 +28,10 @@ const MARK = 3; // pixels that the mark of an operation without an answer reache
  * @property {number} bin
  */
 /**
- * Counts of what is in sight. `bins`: completions by outcome, from `begin` on; `levels`: of answers,
- * by bin and pixel of height; `points`, `marks`: how many answers and which other outcome a pixel has.
- * @typedef {object} Counted
+ * Histograms of the visible range. `bins` counts completions by outcome, from `begin` on. `levels`
+ * counts successes by bin and pixel row. Per pixel, `points` counts successes and `marks` has any
+ * other outcome.
+ * @typedef {object} Histograms
  * @property {number} begin
  * @property {Uint32Array[]} bins
  * @property {Uint32Array} levels
@@ -42,7 +44,7 @@ const MARK = 3; // pixels that the mark of an operation without an answer reache
  * @returns {Promise<Points>}
  */
 async function pointsOf(all) {
-  const slices = new Slices();
+  const slices = new TimeSlicer();
   const levels = new Float32Array(all.count);
   const latest = new Float64Array(all.count);
   let [end, low, high] = [0, 9, 0];
@@ -63,9 +65,9 @@ async function pointsOf(all) {
 
 /**
  * @param {Points} points
- * @param {Sight} sight
- * @param {Slices} slices
- * @returns {Promise<Counted>}
+ * @param {Viewport} sight
+ * @param {TimeSlicer} slices
+ * @returns {Promise<Histograms>}
  */
 async function countsOf(points, sight, slices) {
   const { from, to, wide, high, bin } = sight;
@@ -73,26 +75,26 @@ async function countsOf(points, sight, slices) {
   const count = Math.ceil((to - begin) / bin);
   const found = {
     begin,
-    bins: OUTCOMES_IN_WORDS.map(() => new Uint32Array(count)),
+    bins: OUTCOME_NAMES.map(() => new Uint32Array(count)),
     levels: new Uint32Array(count * high),
     points: new Uint8Array(wide * high),
     marks: new Uint8Array(wide * high),
   };
-  const last = firstFrom(points.all.call, begin + count * bin);
-  for (let row = firstFrom(points.latest, begin); row < last; row += COUNTED) {
-    countInto(found, points, sight, row, Math.min(last, row + COUNTED));
-    if (points.all.count > COUNTED) await slices.pause();
+  const last = lowerBound(points.all.call, begin + count * bin);
+  for (let row = lowerBound(points.latest, begin); row < last; row += BATCH_SIZE) {
+    countInto(found, points, sight, row, Math.min(last, row + BATCH_SIZE));
+    if (points.all.count > BATCH_SIZE) await slices.pause();
   }
   return found;
 }
 
 /**
  * Adds the operations of some rows to the counts.
- * @param {Counted} found
+ * @param {Histograms} found
  * @param {Points} points
- * @param {Sight} sight
+ * @param {Viewport} sight
  * @param {number} first
- * @param {number} last the row behind them
+ * @param {number} last exclusive
  */
 function countInto(found, { all, levels, low, high }, sight, first, last) {
   const { begin, bins, levels: heights, points: answers, marks } = found;
@@ -117,25 +119,25 @@ function countInto(found, { all, levels, low, high }, sight, first, last) {
 }
 
 /**
- * Returns times, each with the height above which a share of the answers around it took longer, or
- * with -1 if there were none. So many bins are taken together that this share is an answer or more;
- * nothing is told if that takes too many.
- * @param {Counted} found
- * @param {Sight} sight
+ * Returns a latency quantile as [time, y] points: `share` of the successful operations were slower,
+ * and y is -1 if there were none. Bins are merged until that share is at least one operation. The
+ * line is empty if that takes too many bins.
+ * @param {Histograms} found
+ * @param {Viewport} sight
  * @param {number} share
  * @returns {[number, number][]}
  */
 function quantile({ begin, bins, levels }, { high, bin }, share) {
   const busy = bins[0].filter(Boolean);
   const mean = busy.reduce((sum, count) => sum + count, 0) / busy.length;
-  const joined = Math.ceil(Math.max(ENOUGH, 1 / share) / mean);
+  const joined = Math.ceil(Math.max(MIN_SAMPLES, 1 / share) / mean);
   /** @type {[number, number][]} */
   const line = [];
-  if (!(joined <= JOINED)) return line;
+  if (!(joined <= MAX_MERGED_BINS)) return line;
   for (let at = -(Math.round(begin / bin) % joined); at < bins[0].length; at += joined) {
     const from = Math.max(0, at);
     const to = Math.min(bins[0].length, at + joined);
-    let [answers, middle] = [0, 0]; // of the times at which there were answers
+    let [answers, middle] = [0, 0]; // `middle` becomes the weighted mean of the bins
     for (let each = from; each < to; each++) {
       answers += bins[0][each];
       middle += bins[0][each] * (each + 0.5);
@@ -149,12 +151,13 @@ function quantile({ begin, bins, levels }, { high, bin }, share) {
 }
 
 /**
- * Draws answers as dots, the darker the more there are, failures as triangles, others as diamonds.
+ * Paints successes as dots that darken with density, failures as triangles, and unknown outcomes as
+ * diamonds.
  * @param {CanvasRenderingContext2D} context
- * @param {Counted} found
- * @param {Sight} sight
+ * @param {Histograms} found
+ * @param {Viewport} sight
  * @param {string[]} colours by outcome, as `rgb(1, 2, 3)`; empty: not shown
- * @param {number} ratio of pixels to those of the page
+ * @param {number} ratio device pixels per CSS pixel
  */
 function paint(context, found, { wide, high }, colours, ratio) {
   const image = context.createImageData(wide, high);
@@ -176,7 +179,7 @@ function paint(context, found, { wide, high }, colours, ratio) {
         if (pixels[near] < ink) pixels[near] = ink;
       }
   }
-  const reach = Math.round(MARK * ratio);
+  const reach = Math.round(MARKER_PX * ratio);
   for (const outcome of [1, 2]) {
     const ink = (inks[outcome] | (255 << 24)) >>> 0;
     for (let at = 0; colours[outcome] && at < pixels.length; at++)
@@ -204,18 +207,18 @@ function stamp(pixels, at, wide, reach, triangle, ink) {
 }
 
 /**
- * Returns the operation that ended next after one, or after a time, or last before it; -1: none.
+ * Returns the row of the next or previous operation by completion time, or -1.
  * @param {Points} points
  * @param {number} time
- * @param {number} known the row of the one, or -1
+ * @param {number} known the row of the current operation, or -1
  * @param {number} step 1 or -1
  */
 function neighbour({ all, latest }, time, known, step) {
   /** @type {(row: number, end: number, other: number) => boolean} */
   const follows = (row, end, other) => (all.end[row] - end || row - other) * step > 0;
   let found = -1;
-  const last = step > 0 ? all.count : firstFrom(all.call, time + 1);
-  for (let i = step > 0 ? firstFrom(latest, time) : last - 1; i >= 0 && i < last; i += step) {
+  const last = step > 0 ? all.count : lowerBound(all.call, time + 1);
+  for (let i = step > 0 ? lowerBound(latest, time) : last - 1; i >= 0 && i < last; i += step) {
     const best = found < 0 ? Number.NaN : all.end[found];
     if (step > 0 ? all.call[i] > best : latest[i] < best) break;
     if (!Number.isFinite(all.end[i]) || !follows(i, time, known)) continue;

@@ -1,10 +1,10 @@
-// Draws the rows of the time axis as pictures of lines, bars and texts.
+// Draws the rows of the timeline as SVG.
 
-const LETTER = 6.6; // pixels of a letter, about
-const SMALL = 5; // pixels of a bar that may be drawn together with others
+const CHAR_PX = 6.6; // approximate
+const NARROW_BAR_PX = 5; // narrower bars may be merged
 
 /**
- * Where times are: from `left` to `right` in pixels.
+ * Maps the times `from` and `to` to the pixels `left` and `right`.
  * @typedef {object} Scale
  * @property {number} from
  * @property {number} to
@@ -14,12 +14,12 @@ const SMALL = 5; // pixels of a bar that may be drawn together with others
 /** @typedef {{top: number, high: number}} Band */
 
 /**
- * Makes an element of a picture.
+ * Creates an SVG element.
  * @param {string} tag
  * @param {Record<string, string | number>} attributes
  * @param {...(Node | string)} inside
  */
-function sketch(tag, attributes, ...inside) {
+function svgElement(tag, attributes, ...inside) {
   const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
   for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, String(value));
   made.append(...inside);
@@ -27,7 +27,7 @@ function sketch(tag, attributes, ...inside) {
 }
 
 /**
- * Returns the pixel of a time, at the nearest end for one that is out of sight.
+ * Returns the x position of a time, clamped to the visible range.
  * @param {Scale} scale
  * @param {number} time
  */
@@ -55,11 +55,15 @@ function drawnTimes(scale, bottom) {
   for (let time = Math.ceil(from / step) * step; time <= to; time += step) {
     const x = pixelOf(scale, time);
     const text = moment(time, step);
-    const half = (text.length * LETTER) / 2;
+    const half = (text.length * CHAR_PX) / 2;
     const anchor = x + half > right + 8 ? "end" : "middle";
-    found.push(sketch("line", { class: "axis-grid", x1: x, x2: x, y1: 18, y2: bottom }));
+    found.push(svgElement("line", { class: "axis-grid", x1: x, x2: x, y1: 18, y2: bottom }));
     found.push(
-      sketch("text", { x: anchor === "end" ? right + 8 : x, y: 12, "text-anchor": anchor }, text),
+      svgElement(
+        "text",
+        { x: anchor === "end" ? right + 8 : x, y: 12, "text-anchor": anchor },
+        text,
+      ),
     );
   }
   return found;
@@ -72,13 +76,13 @@ function drawnTimes(scale, bottom) {
  */
 function drawnLevel({ left, right }, y, text) {
   return [
-    sketch("line", { class: "axis-grid", x1: left, x2: right, y1: y, y2: y }),
-    sketch("text", { x: left - 6, y: y + 4, "text-anchor": "end" }, text),
+    svgElement("line", { class: "axis-grid", x1: left, x2: right, y1: y, y2: y }),
+    svgElement("text", { x: left - 6, y: y + 4, "text-anchor": "end" }, text),
   ];
 }
 
 /**
- * Returns the lines of latencies that are round numbers. `low`, `high`: logarithms of µs.
+ * Returns grid lines at round latencies. `low` and `high` are log10 of µs.
  * @param {Scale} scale
  * @param {Band} band
  * @param {{low: number, high: number}} levels
@@ -90,7 +94,7 @@ function drawnLatencies(scale, { top, high }, levels) {
     for (const times of steps) {
       const share = (levels.high - power - Math.log10(times)) / (levels.high - levels.low);
       if (share > 0.04 && share <= 1)
-        found.push(...drawnLevel(scale, top + share * high, lasting(times * 10 ** power)));
+        found.push(...drawnLevel(scale, top + share * high, formatDuration(times * 10 ** power)));
     }
   return found;
 }
@@ -109,15 +113,15 @@ function drawnLine(scale, points, name) {
     if (y >= 0) path += `${pen}${x} ${y.toFixed(1)}${pen === "M" ? "h.5" : ""}`;
     pen = y >= 0 ? "L" : "M";
   }
-  return sketch("path", { class: `axis-line axis-${name}`, d: path });
+  return svgElement("path", { class: `axis-line axis-${name}`, d: path });
 }
 
 /**
- * Returns completions a second: answers above a line, failures and unknown outcomes below it, each
- * side with a scale of its own, as clients may fail a thousand times while none could succeed once.
+ * Draws completions per second: successes above a baseline, failures and unknown outcomes below it.
+ * Each side has its own scale, since operations can fail far faster than they succeed.
  * @param {Scale} scale
  * @param {Band} band
- * @param {Counted & {bin: number}} found
+ * @param {Histograms & {bin: number}} found
  * @param {boolean[]} shown
  */
 function drawnRates(scale, { top, high }, { begin, bin, bins }, shown) {
@@ -148,13 +152,13 @@ function drawnRates(scale, { top, high }, { begin, bin, bins }, shown) {
     ...drawnLevel(scale, top, rate(most)),
     ...drawnLevel(scale, line, "0"),
     ...(worst ? drawnLevel(scale, top + high, rate(worst)) : []),
-    ...paths.map((d, i) => sketch("path", { class: `axis-rate axis-rate-${i}`, d })),
+    ...paths.map((d, i) => svgElement("path", { class: `axis-rate axis-rate-${i}`, d })),
   ];
 }
 
 /**
- * Returns where the periods in sight are drawn, as bars of two pixels or more. There may be thousands:
- * small ones that touch are one.
+ * Returns bars, at least two pixels wide, for the visible periods. There may be thousands, so
+ * adjacent narrow bars are merged.
  * @param {Scale} scale
  * @param {data.Period[]} periods
  */
@@ -168,7 +172,7 @@ function barsOf(scale, periods) {
     if (end < scale.from || begin > scale.to) continue;
     const x = pixelOf(scale, begin);
     const width = Math.max(2, pixelOf(scale, end) - x);
-    const small = width < SMALL;
+    const small = width < NARROW_BAR_PX;
     const before = last[kind];
     if (before?.small && small && x - before.x - before.width < 2) {
       before.width = Math.max(before.width, x + width - before.x);
@@ -188,7 +192,7 @@ function barsOf(scale, periods) {
  * @param {string} label
  */
 function reserveLabel(taken, x, label) {
-  const end = x + label.length * LETTER + 8;
+  const end = x + label.length * CHAR_PX + 8;
   if (taken.some(([from, to]) => from < end && to > x)) return false;
   taken.push([x, end]);
   return true;
@@ -204,31 +208,37 @@ function drawnLane(scale, { top, high }, lane, taken) {
   const { left, right } = scale;
   const middle = top + high / 2;
   const found = [
-    sketch("line", { class: "axis-lane", x1: left, x2: right, y1: middle, y2: middle }),
+    svgElement("line", { class: "axis-lane", x1: left, x2: right, y1: middle, y2: middle }),
   ];
   const texts = []; // after all bars, so that no bar covers a label
   const bars = barsOf(scale, lane.periods);
   for (const [i, { x, width, kind, labels }] of bars.entries()) {
-    found.push(sketch("rect", { class: `axis-${kind}`, x, y: top + 1, width, height: high - 2 }));
+    found.push(
+      svgElement("rect", { class: `axis-${kind}`, x, y: top + 1, width, height: high - 2 }),
+    );
     let next = i + 1;
     while (bars[next]?.x < x + width) next++;
     const free = (bars[next]?.x ?? right) - x - width;
-    const inside = labels.find((label) => label.length * LETTER + 8 < width);
-    const beside = labels.find((label) => label.length * LETTER + 8 < free);
+    const inside = labels.find((label) => label.length * CHAR_PX + 8 < width);
+    const beside = labels.find((label) => label.length * CHAR_PX + 8 < free);
     const place = { x: inside ? x + 5 : x + width + 4, y: middle + 4 };
     const label = inside ?? beside;
     if (label && reserveLabel(taken, place.x - 4, label))
-      texts.push(sketch("text", { class: "axis-label", ...place }, label));
+      texts.push(svgElement("text", { class: "axis-label", ...place }, label));
   }
   if (!lane.periods.length && lane.nothing)
     found.push(
-      sketch("text", { class: "axis-nothing", x: left + 5, y: top + high / 2 + 4 }, lane.nothing),
+      svgElement(
+        "text",
+        { class: "axis-nothing", x: left + 5, y: top + high / 2 + 4 },
+        lane.nothing,
+      ),
     );
   return [...found, ...texts];
 }
 
 /**
- * Returns how far a replica was behind, as an area, and the most of it in words. `most`: that of all
+ * Draws a replica's lag as an area, with a label for its peak. `most` is the maximum lag of all
  * replicas in the run.
  * @param {Scale} scale
  * @param {Band} band
@@ -250,7 +260,7 @@ function drawnLag(scale, { top, high }, { unit, times, behind }, periods, most, 
     if (count > worst) [worst, begin, stop] = [count, x, end];
   });
   const text = `${amount(worst, unit)} behind`;
-  const long = text.length * LETTER + 8;
+  const long = text.length * CHAR_PX + 8;
   /** @type {(from: number, to: number) => boolean} */
   const free = (from, to) =>
     from >= scale.left &&
@@ -261,13 +271,13 @@ function drawnLag(scale, { top, high }, { unit, times, behind }, periods, most, 
   const x = free(stop, stop + long) ? stop + 4 : free(begin - long, begin) ? begin - long + 4 : 0;
   const place = { class: "axis-name", x, y: top + high / 2 + 4 };
   return [
-    sketch("path", { class: "axis-lag", d: path }),
-    ...(x && worst > most / 20 ? [sketch("text", place, text)] : []),
+    svgElement("path", { class: "axis-lag", d: path }),
+    ...(x && worst > most / 20 ? [svgElement("text", place, text)] : []),
   ];
 }
 
 /**
- * Returns a line for each pixel that has some of the times, which are in order.
+ * Draws a tick at each pixel that contains any of the sorted times.
  * @param {Scale} scale
  * @param {Band} band
  * @param {Float64Array} times
@@ -275,10 +285,10 @@ function drawnLag(scale, { top, high }, { unit, times, behind }, periods, most, 
 function drawnMoments(scale, { top, high }, times) {
   let path = "";
   let last = -1;
-  for (let at = firstFrom(times, scale.from); at < times.length && times[at] <= scale.to; at++) {
+  for (let at = lowerBound(times, scale.from); at < times.length && times[at] <= scale.to; at++) {
     const x = Math.round(pixelOf(scale, times[at]));
     if (x > last) path += `M${x} ${top + 2}v${high - 4}`;
     last = x;
   }
-  return sketch("path", { class: "axis-moments", d: path });
+  return svgElement("path", { class: "axis-moments", d: path });
 }

@@ -1,8 +1,9 @@
-// The table of all operations: only the rows in sight exist, so that a million of them scroll like ten.
+// The virtualized table of operations: only visible rows are in the DOM, so a million rows scroll
+// smoothly.
 
-const LENGTH_MAX = 8e6; // pixels: browsers draw nothing below some 17 million
-const COMPLETIONS = 50; // names that are offered for what was typed
-const TEXT_MAX = 400; // characters of a cell; the details have all
+const MAX_HEIGHT_PX = 8e6; // browsers render nothing beyond about 17 million pixels
+const MAX_COMPLETIONS = 50; // autocomplete suggestions
+const MAX_CELL_CHARS = 400; // the details show the full text
 const TABLE_COLUMNS = ["at", "took", "client", "kind", "key", "what", "outcome", "node"];
 /** @type {Record<string, string>} the headings that differ from the names of their columns */
 const HEADINGS = { at: "start", took: "latency", kind: "type", what: "operation" };
@@ -18,8 +19,8 @@ views.set("table", async (place, shown) => {
   });
   window.addEventListener("jump", async (event) => {
     const { index, time } = /** @type {CustomEvent} */ (event).detail;
-    const row = index === undefined ? firstFrom(all.call, time) : rowOf(all, index);
-    if (table.telling || row < 0) return;
+    const row = index === undefined ? lowerBound(all.call, time) : rowOf(all, index);
+    if (table.emitting || row < 0) return;
     if (index !== undefined && !table.has(row)) await filters.clear();
     table.mark(table.positionOf(row));
   });
@@ -29,7 +30,7 @@ views.set("table", async (place, shown) => {
   revealShared(place, Object.keys(filters.fields));
 });
 
-/** The controls above the table, which choose its rows. */
+/** The filter controls above the table. */
 class Filters {
   /**
    * @param {Operations} all
@@ -44,7 +45,7 @@ class Filters {
     this.client = element("input", { autocomplete: "off", size: 6 });
     this.key = element("input", { autocomplete: "off", size: 10 });
     this.kind = choice(all.names.f.toSorted());
-    this.outcome = choice([...OUTCOMES_IN_WORDS, NOT_OK]);
+    this.outcome = choice([...OUTCOME_NAMES, NOT_OK]);
     this.node = choice(all.names.node.toSorted());
     this.text = element("input", { type: "search", placeholder: "a number, or part of a text" });
     this.slowest = element("input", { type: "checkbox" });
@@ -90,7 +91,7 @@ class Filters {
   }
 
   /**
-   * Shows what is asked for. A newer search ends an older one.
+   * Applies the filters, aborting any search that is still running.
    * @param {boolean} [grown] whether there are more operations than before
    */
   async select(grown = false) {
@@ -112,7 +113,7 @@ class Filters {
     }
   }
 
-  /** @returns {Wanted} */
+  /** @returns {Filter} */
   wanted() {
     return {
       client: this.client.value.trim(),
@@ -144,8 +145,8 @@ function choice(names) {
 }
 
 /**
- * Returns a labelled control that completes names, of which one may have several lines. There may be
- * a million, so those are offered that are found at once.
+ * Returns a labelled input that autocompletes from `names`, each of which may have several lines.
+ * There may be a million names, so the search stops after one time slice.
  * @param {string} name
  * @param {HTMLInputElement} input
  * @param {string[]} names
@@ -160,7 +161,7 @@ function completed(name, input, names) {
     for (const each of names) {
       if (each.toLowerCase().includes(text))
         for (const line of each.split("\n")) if (line.toLowerCase().includes(text)) found.add(line);
-      if (found.size >= COMPLETIONS || performance.now() > until) break;
+      if (found.size >= MAX_COMPLETIONS || performance.now() > until) break;
     }
     const sorted = [...found].sort(new Intl.Collator("en", { numeric: true }).compare);
     list.replaceChildren(...sorted.map((each) => element("option", { value: each })));
@@ -179,7 +180,7 @@ function counted(some, count) {
   return some === count ? of : `${some.toLocaleString("en")} of ${of}`;
 }
 
-/** The rows in sight, and the details of one operation below its row. */
+/** The visible rows, and the details of one operation below its row. */
 class OperationsTable {
   /**
    * @param {Operations} all
@@ -194,10 +195,10 @@ class OperationsTable {
     this.count = 0;
     this.active = 0; // positions among the shown operations
     this.open = -1;
-    this.offset = 0; // of the first pixel in sight, were the table as long as all its rows
-    this.scrolled = 0; // what the browser has made of it
+    this.offset = 0; // the scroll position if the table had its full height
+    this.scrolled = 0; // the browser's actual scroll position
     this.due = 0;
-    this.telling = false;
+    this.emitting = false;
     const names = TABLE_COLUMNS.map((name) =>
       element("div", { role: "columnheader", class: name }, HEADINGS[name] ?? name),
     );
@@ -238,7 +239,7 @@ class OperationsTable {
   }
 
   /**
-   * Shows more: what the reader looks at stays where it is.
+   * Adds rows without changing the scroll position.
    * @param {Uint32Array | null} rows
    */
   grow(rows) {
@@ -254,12 +255,12 @@ class OperationsTable {
   }
 
   /**
-   * Returns the position of a row or, in order of time, of the next one that is shown.
+   * Returns a row's position among the filtered rows or, if sorted by time, that of the next match.
    * @param {number} row
    */
   positionOf(row) {
     if (!this.rows) return row;
-    return this.sorted ? firstFrom(this.rows, row) : this.rows.indexOf(row);
+    return this.sorted ? lowerBound(this.rows, row) : this.rows.indexOf(row);
   }
 
   /** @param {number} row */
@@ -267,23 +268,23 @@ class OperationsTable {
     return this.rowAt(this.positionOf(row)) === row;
   }
 
-  // --- where rows are: what is below the open details is further down
+  // --- layout: open details push the following rows down
 
-  /** Gives the table its length, which has a limit; longer ones scroll faster. */
+  /** Sets the table's height and returns its metrics. Beyond the limit, scrolling is scaled. */
   measured() {
     const row = Number.parseFloat(getComputedStyle(this.grid).getPropertyValue("--table-row"));
     const extra = this.open < 0 ? 0 : this.details.offsetHeight;
     const whole = this.count * row + extra;
     const head = this.head.offsetHeight;
-    this.length.style.height = `${Math.min(whole, LENGTH_MAX) + head}px`;
+    this.length.style.height = `${Math.min(whole, MAX_HEIGHT_PX) + head}px`;
     const high = this.grid.clientHeight - head;
     this.sight.style.height = `${high + head}px`;
-    const faster = whole > LENGTH_MAX ? (whole - high) / (LENGTH_MAX - high) : 1;
+    const faster = whole > MAX_HEIGHT_PX ? (whole - high) / (MAX_HEIGHT_PX - high) : 1;
     return { row, extra, high, head, faster };
   }
 
   /**
-   * Brings a row into sight.
+   * Selects a row and scrolls it into view.
    * @param {number} position
    */
   mark(position) {
@@ -345,10 +346,10 @@ class OperationsTable {
       const cell = line.children[i];
       if (cell.textContent !== texts[i]) cell.textContent = texts[i];
     }
-    line.dataset.outcome = OUTCOMES_IN_WORDS[this.all.outcome[row]];
+    line.dataset.outcome = OUTCOME_NAMES[this.all.outcome[row]];
   }
 
-  // --- what the user does
+  // --- user input
 
   /** @param {KeyboardEvent} event */
   press(event) {
@@ -377,7 +378,7 @@ class OperationsTable {
   }
 
   /**
-   * Returns what shows the logs around an operation, when it is opened.
+   * Returns an element that loads the log lines around an operation when it is expanded.
    * @param {number} row
    */
   logged(row) {
@@ -406,9 +407,9 @@ class OperationsTable {
     this.details.hidden = false;
     this.told.replaceChildren(detailsOf(this.all, row), ...this.logged(row));
     this.mark(position);
-    this.telling = true;
-    tell("jump", { time: this.all.call[row] });
-    this.telling = false;
+    this.emitting = true;
+    emit("jump", { time: this.all.call[row] });
+    this.emitting = false;
   }
 }
 
@@ -442,22 +443,22 @@ function tookOf(all, row) {
 function cellsOf(all, row) {
   const { names } = all;
   const error = names.error[all.error[row]];
-  const ending = OUTCOMES_IN_WORDS[all.outcome[row]] + (error && `: ${error}`);
+  const ending = OUTCOME_NAMES[all.outcome[row]] + (error && `: ${error}`);
   const texts = [
     ...[at(all, all.call[row]), tookOf(all, row), names.process[all.process[row]]],
     ...[names.f[all.f[row]], names.key[all.key[row]].replaceAll("\n", " ")],
-    ...[toldOf(all, row).words, ending, names.node[all.node[row]]],
+    ...[describeValue(all, row).words, ending, names.node[all.node[row]]],
   ];
-  return texts.map((text) => asShown(text.slice(0, TEXT_MAX)));
+  return texts.map((text) => asShown(text.slice(0, MAX_CELL_CHARS)));
 }
 
 /**
- * Returns all that is known of an operation.
+ * Returns the details panel of an operation.
  * @param {Operations} all
  * @param {number} row
  */
 function detailsOf(all, row) {
-  const { text, cut } = toldOf(all, row);
+  const { text, cut } = describeValue(all, row);
   const [began, took, client, kind, keys, , outcome, node] = cellsOf(all, row);
   const ended = Number.isFinite(all.end[row]) ? ` to ${at(all, all.end[row])}` : "";
   const index = all.index[row];

@@ -1,12 +1,12 @@
-// Walks through the steps of a violation, and lights up who wrote and read a value.
+// Steps through the explanation of a violation, and highlights the writers and readers of a value.
 //
-// The pictures and the steps are there without this script. Both name operations by the position of
-// their invocation: `data-op` in pictures, `data-ops` at steps. Values have a number in each part.
+// The drawings and steps are static HTML. Both identify an operation by the history index of its
+// invocation: `data-op` in drawings, `data-ops` on steps. Values are numbered per explanation.
 
-const OTHERS = 500; // violations that are listed at once
+const OTHERS_PER_PAGE = 500; // violations that are listed at once
 
 views.set("witness", (place) => {
-  const walk = new Walk(place);
+  const walk = new Stepper(place);
   place.addEventListener("keydown", (event) => walk.key(event));
   for (const event of ["pointerover", "focusin"])
     place.addEventListener(event, ({ target }) => light(place, valueAt(target)));
@@ -20,16 +20,16 @@ views.set("witness", (place) => {
   }
 });
 
-/** The violations of a kind that are not explained: an operation of each, as a link. */
+/** Lists the unexplained violations of a type, each as a link to one of its operations. */
 views.set("others", (place, shown) => {
   const its = shown.document.explained[Number(place.dataset.of)].others;
   const list = element("ol", { class: "others" });
   const more = element("button", { type: "button" });
   let position = 0;
   let told = 0;
-  const tellMore = async () => {
+  const showMore = async () => {
     const all = await shown.operations();
-    for (const difference of its.slice(told, told + OTHERS)) {
+    for (const difference of its.slice(told, told + OTHERS_PER_PAGE)) {
       position += difference;
       const row = rowOf(all, position);
       const link = element("a", { href: "#operations", "data-op": position });
@@ -37,15 +37,15 @@ views.set("others", (place, shown) => {
       const node = all.names.node[all.node[row]];
       link.append(`${when}client ${asShown(all.names.process[all.process[row]])}`);
       link.append(node && ` at ${asShown(node)}`);
-      list.append(element("li", {}, link, `: ${asShown(toldOf(all, row).words)}`));
+      list.append(element("li", {}, link, `: ${asShown(describeValue(all, row).words)}`));
     }
-    told = Math.min(its.length, told + OTHERS);
+    told = Math.min(its.length, told + OTHERS_PER_PAGE);
     more.hidden = told === its.length;
     more.textContent = `${its.length - told} more`;
   };
-  more.addEventListener("click", tellMore);
+  more.addEventListener("click", showMore);
   place.addEventListener("click", jump);
-  place.closest("details")?.addEventListener("toggle", tellMore, { once: true });
+  place.closest("details")?.addEventListener("toggle", showMore, { once: true });
   place.append(list, more);
 });
 
@@ -56,14 +56,14 @@ function jump(event) {
   event.preventDefault();
   const table = document.getElementById("operations");
   if (table) history.pushState(null, "", location.href); // Back returns to the view before the jump
-  tell("jump", { index: Number(link.getAttribute("data-op")) });
+  emit("jump", { index: Number(link.getAttribute("data-op")) });
   if (!table) return;
   writeFragment(table.id);
   table.scrollIntoView();
 }
 
-/** The steps of one violation. `at`: the one that is shown, -1 for none. */
-class Walk {
+/** Steps through one violation. `at` is the current step, or -1 for none. */
+class Stepper {
   /** @param {HTMLElement} place */
   constructor(place) {
     this.place = place;
@@ -98,7 +98,7 @@ class Walk {
     const count = this.steps.length;
     this.at = Math.max(-1, Math.min(to, count - 1));
     this.place.classList.toggle("walking", this.at >= 0);
-    // Not `disabled`: a button that is would lose the focus, and with it the keys.
+    // Not `disabled`: the button would lose the focus, and the arrow keys would stop working.
     this.back.setAttribute("aria-disabled", String(this.at < 0));
     this.next.setAttribute("aria-disabled", String(this.at === count - 1));
     const step = this.steps[this.at];
@@ -133,8 +133,8 @@ function operationsOf(steps) {
 }
 
 /**
- * Returns the number of the value at which somebody points, as a text: itself, or that of an
- * operation which has no other.
+ * Returns the number of the value under the pointer, as a string. An operation with exactly one
+ * value stands for that value.
  * @param {EventTarget | null} target
  */
 function valueAt(target) {

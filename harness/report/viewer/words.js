@@ -1,9 +1,9 @@
-// Tells in words what the time axis shows.
+// Formats the text that describes times, operations and periods on the timeline.
 
-const WORDS = 200; // characters of an operation
+const MAX_LABEL_CHARS = 200; // of an operation's description
 
 /**
- * Tells a time in µs such that it differs from those a `step` away: `1.204 s`, or `1204.25 ms`.
+ * Formats a time in µs with enough digits to resolve `step`: `1.204 s`, or `1204.25 ms`.
  * @param {number} time
  * @param {number} step
  */
@@ -14,16 +14,16 @@ function moment(time, step) {
 }
 
 /**
- * Tells how many µs something took: `0.35 ms`.
+ * Formats a duration in µs: `0.35 ms`.
  * @param {number} time
  */
-function lasting(time) {
+function formatDuration(time) {
   const [size, unit] = time < 1e3 ? [1, "µs"] : time < 1e6 ? [1e3, "ms"] : [1e6, "s"];
   return `${Number((time / size).toPrecision(3))} ${unit}`;
 }
 
 /**
- * Tells how far a replica is behind: `83 kB`, `25 entries`.
+ * Formats a replication lag: `83 kB`, `25 entries`.
  * @param {number} count
  * @param {string} unit
  */
@@ -37,42 +37,42 @@ function amount(count, unit) {
  * @param {Operations} all
  * @param {number} row
  */
-function operationTold(all, row) {
+function describeOperation(all, row) {
   const { names, end, call } = all;
   const [key, node] = [names.key[all.key[row]].replaceAll("\n", " "), names.node[all.node[row]]];
   const error = names.error[all.error[row]];
   const who = `${key && `key ${key}, `}client ${names.process[all.process[row]]}`;
-  const outcome = `${OUTCOMES_IN_WORDS[all.outcome[row]]}${node && ` at ${node}`}`;
-  const took = `${outcome} after ${lasting(end[row] - call[row])}${error && `: ${error}`}`;
-  const words = toldOf(all, row).words.slice(0, WORDS);
+  const outcome = `${OUTCOME_NAMES[all.outcome[row]]}${node && ` at ${node}`}`;
+  const took = `${outcome} after ${formatDuration(end[row] - call[row])}${error && `: ${error}`}`;
+  const words = describeValue(all, row).words.slice(0, MAX_LABEL_CHARS);
   return asShown(`${moment(end[row], 1000)}: ${words}, ${who}, ${took}`);
 }
 
 /**
- * Tells how far a node was behind at a time; nothing if that is not known.
+ * Describes a node's replication lag at a time; empty if it is unknown.
  * @param {data.Lane} lane
  * @param {number} time
  */
-function behindAt({ name, lag }, time) {
-  const count = lag?.behind[firstFrom(lag.times, time + 1) - 1] ?? null;
+function describeLag({ name, lag }, time) {
+  const count = lag?.behind[lowerBound(lag.times, time + 1) - 1] ?? null;
   return lag && count !== null
     ? `${moment(time, 1000)}: ${name} is ${count ? amount(count, lag.unit) : "not"} behind`
     : "";
 }
 
 /** @param {data.Period} period */
-function periodTold({ begin, end, sentence }) {
+function describePeriod({ begin, end, sentence }) {
   const until = end > begin ? ` to ${moment(end, 1000)}` : "";
   return `${moment(begin, 1000)}${until}: ${sentence}`;
 }
 
 /**
- * Tells what was the case at a time, which differs from those a `step` away.
+ * Describes the periods that include a time. `step` sets the time's precision.
  * @param {data.Lane[]} lanes
  * @param {number} time
  * @param {number} step
  */
-function standing(lanes, time, step) {
+function describeTime(lanes, time, step) {
   const stood = lanes
     .flatMap((lane) => lane.periods)
     .filter(({ begin, end }) => begin <= time && time < end);
@@ -81,15 +81,15 @@ function standing(lanes, time, step) {
 }
 
 /**
- * Tells how many operations ended a second, around a time.
- * @param {Counted & {bin: number}} found
+ * Describes the throughput around a time, by outcome.
+ * @param {Histograms & {bin: number}} found
  * @param {number} time
  */
-function ratesTold({ begin, bin, bins }, time) {
+function describeRates({ begin, bin, bins }, time) {
   const at = Math.floor((time - begin) / bin);
   const told = bins.map((counts, outcome) => {
     const rate = ((counts[at] ?? 0) * 1e6) / bin;
-    return `${Number(rate.toPrecision(3)).toLocaleString("en")} ${OUTCOMES_IN_WORDS[outcome]}`;
+    return `${Number(rate.toPrecision(3)).toLocaleString("en")} ${OUTCOME_NAMES[outcome]}`;
   });
   return `${moment(time, bin)}: ${told.join(", ")} per second`;
 }
