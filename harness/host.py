@@ -1,12 +1,11 @@
 """The interface of a server to its machine: the same code runs as a real process and simulated.
 
-Sleep, time-outs, tasks and client connections are plain asyncio on the running loop. Everything
+Sleep, timeouts, tasks and client connections are plain asyncio on the running loop. Everything
 else goes through `Host`: clocks, randomness, the disk, addresses, and the port to serve on.
 
-The interface of the disk is small, so that a power cut can be simulated with all that it may leave:
-files only grow or are cut shorter, as bytes written over others could be lost in many more ways.
-Runs that only kill processes never show that an fsync is missing, since the kernel keeps what was
-written.
+The disk interface is deliberately small, so that the simulator can produce every outcome of a power
+cut. Files can only be appended to or truncated, because overwrites can be lost in many more ways.
+Killing a process never exposes a missing fsync, since the kernel retains the written data.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from typing import Any, Protocol
 Address = tuple[str, int]
 SYNC_THREADS = 2  # per disk
 _LEASE_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-_Sync = tuple[int, asyncio.AbstractEventLoop, "asyncio.Future[None]"]  # descriptor, loop, awaited
+_Sync = tuple[int, asyncio.AbstractEventLoop, "asyncio.Future[None]"]  # fd, loop, completion
 
 
 class Disk(Protocol):
@@ -74,7 +73,13 @@ class Disk(Protocol):
 
 
 class Host(Protocol):
-    """The machine, as one process sees it. `name`: the process' name; `rng`: its own stream."""
+    """The machine, as one process sees it.
+
+    Attributes:
+        name: The name of the process.
+        rng: The process's own random stream.
+        disk: The process's data directory.
+    """
 
     @property
     def name(self) -> str: ...
@@ -90,8 +95,7 @@ class Host(Protocol):
         ...
 
     def lease_ns(self) -> int:
-        """Return the nanoseconds on a clock that never jumps, and runs while the machine is
-        suspended."""
+        """Return nanoseconds on a monotonic clock that also runs during a machine suspend."""
         ...
 
     def address(self, process: str) -> Address:
@@ -107,8 +111,10 @@ class Host(Protocol):
         ...
 
     def spent_ns(self) -> int:
-        """Return a clock that runs while this process works, to measure short pieces of work. In a
-        simulation it grows by what was charged."""
+        """Return a reading of a clock for timing short pieces of work, in nanoseconds.
+
+        In a simulation it advances by the time that `charge` accounts for.
+        """
         ...
 
     def log(self, text: str) -> None:
@@ -117,7 +123,7 @@ class Host(Protocol):
 
 
 def flat(name: str) -> str:
-    """Return the name if it is one of a file without a folder; raises ValueError otherwise."""
+    """Return `name` if it is a plain file name without a directory; otherwise raise ValueError."""
     if name in ("", ".", "..") or "/" in name or "\0" in name or len(name.encode()) > 255:
         raise ValueError(f"{name!r} is not a valid file name without a directory")
     return name
@@ -129,10 +135,10 @@ def check_range(name: str, start: int, length: int | None = None) -> None:
         raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), name)
 
 
-def _sync_all(todo: queue.SimpleQueue[_Sync | None]) -> None:
+def _fsync_worker(requests: queue.SimpleQueue[_Sync | None]) -> None:
     """Execute the queued fsyncs, until None is queued."""
-    while (one := todo.get()) is not None:
-        file, loop, done = one
+    while (request := requests.get()) is not None:
+        file, loop, done = request
         failed = None
         try:
             os.fsync(file)
@@ -140,10 +146,10 @@ def _sync_all(todo: queue.SimpleQueue[_Sync | None]) -> None:
             failed = e
         os.close(file)
         with contextlib.suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(_synced, done, failed)
+            loop.call_soon_threadsafe(_complete_fsync, done, failed)
 
 
-def _synced(done: asyncio.Future[None], failed: OSError | None) -> None:
+def _complete_fsync(done: asyncio.Future[None], failed: OSError | None) -> None:
     if not done.done():
         if failed is None:
             done.set_result(None)
@@ -207,7 +213,7 @@ class RealDisk:
         self._forget(name)
 
     async def fsync(self, name: str) -> None:
-        # A descriptor of its own: the file may be renamed or removed meanwhile.
+        # Duplicate the descriptor, because the file may be replaced or removed during the fsync.
         await self._sync(os.dup(self._file(name)))
 
     async def fsync_dir(self) -> None:
@@ -223,13 +229,16 @@ class RealDisk:
             self._forget(name)
 
     async def _sync(self, file: int) -> None:
-        """fsync a descriptor, then close it, in a thread. The threads are our own, as the futures
-        of an executor take longer than a fast disk."""
+        """fsync a descriptor and close it, in a worker thread.
+
+        This uses dedicated threads, because an executor's overhead exceeds a fast disk's fsync
+        time.
+        """
         if not self._threads:
             for i in range(SYNC_THREADS):
                 self._threads.append(
                     threading.Thread(
-                        target=_sync_all, args=(self._syncs,), name=f"fsync-{i}", daemon=True
+                        target=_fsync_worker, args=(self._syncs,), name=f"fsync-{i}", daemon=True
                     )
                 )
                 self._threads[-1].start()
@@ -266,8 +275,15 @@ class RealHost:
         folder: Path,
         seed: str | None = None,
     ) -> None:
-        """`listen`: the address to serve on. `peers`: the other processes' addresses. `folder`:
-        the data directory. `seed`: of `rng`; None for the machine's own entropy."""
+        """Create the host of a real process.
+
+        Args:
+            name: The name of the process.
+            listen: The address to serve on.
+            peers: The addresses of the other processes.
+            folder: The data directory.
+            seed: The seed of `rng`, or None to use the machine's entropy.
+        """
         self.name = name
         self.rng: random.Random = random.SystemRandom() if seed is None else random.Random(seed)
         self.disk = RealDisk(folder)
@@ -292,8 +308,10 @@ class RealHost:
 
 
 def run_real(main: Coroutine[Any, Any, None], dials: tuple[int, int] | None = None) -> None:
-    """Run a server's main coroutine on this machine, with uvloop if it is installed. `dials`: the
-    first and the last port from which it opens connections."""
+    """Run a server's main coroutine on this machine, with uvloop if it is installed.
+
+    `dials` is the inclusive range of source ports for the server's outgoing connections.
+    """
     factory: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop
     with contextlib.suppress(ImportError):
         import uvloop
@@ -306,8 +324,10 @@ def run_real(main: Coroutine[Any, Any, None], dials: tuple[int, int] | None = No
 
 
 def dial_from(loop: asyncio.AbstractEventLoop, low: int, high: int) -> None:
-    """Have all connections that a loop opens come from these ports: others on this machine share
-    its address, and faults tell processes apart by their ports."""
+    """Make all outgoing connections of `loop` use source ports from `low` to `high`.
+
+    The processes on this machine share one address, so network faults identify them by port.
+    """
     ports = itertools.cycle(range(low, high + 1))
 
     async def create_connection(
@@ -318,19 +338,19 @@ def dial_from(loop: asyncio.AbstractEventLoop, low: int, high: int) -> None:
         found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         family, _, _, _, address = found[0]
         for _ in range(low, high + 1):
-            own = socket.socket(family, socket.SOCK_STREAM)
-            own.setblocking(False)
-            own.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            sock = socket.socket(family, socket.SOCK_STREAM)
+            sock.setblocking(False)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
-                own.bind(("", next(ports)))
-                await loop.sock_connect(own, address)
-                return await original(factory, sock=own, **options)
+                sock.bind(("", next(ports)))
+                await loop.sock_connect(sock, address)
+                return await original(factory, sock=sock, **options)
             except OSError as e:
-                own.close()
+                sock.close()
                 if e.errno not in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):
                     raise
             except BaseException:
-                own.close()
+                sock.close()
                 raise
         raise OSError(errno.EADDRINUSE, f"all ports from {low} to {high} are in use")
 

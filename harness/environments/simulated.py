@@ -170,7 +170,7 @@ class SimulatedEnvironment:
             return None
         name, size = found
         if part < 0:
-            sizes = disk.lasting_sizes()
+            sizes = disk.durable_sizes()
             name = newest_segment(name, sizes)
             if name not in sizes:
                 return None

@@ -37,9 +37,12 @@ Change = bytes | int
 class _File:
     """A simulated file.
 
-    `durable`: the synced contents; `cached`: the contents that reads return; `pending`: the changes
-    between them. `synced`: the number of changes no longer pending. `failures`: the number of
-    failed fsyncs.
+    Attributes:
+        durable: The synced contents.
+        cached: The contents that reads return.
+        pending: The changes that lead from `durable` to `cached`.
+        synced: The number of changes that are no longer pending.
+        failures: The number of failed fsyncs.
     """
 
     def __init__(self) -> None:
@@ -74,12 +77,12 @@ class SimulatedDisk:
         self._durable_names: dict[str, _File] = {}
         self._names_pending: list[NameChange] = []
         self._names_synced = 0
-        self.fsync_ns = FSYNC_NS  # the range from which a duration is drawn
+        self.fsync_ns = FSYNC_NS  # the range from which each fsync's duration is sampled
         self.capacity: int | None = None  # in bytes
         self.failing_fsyncs = 0  # the number of upcoming fsyncs that fail
-        self.readable: float | None = None  # the part of each file that can be read, if not all
+        self.readable: float | None = None  # the readable fraction of each file; None for all
         self.fsyncs = 0  # so far
-        self.failed: Counter[str] = Counter()  # calls, by `sync`, `write` and `read`
+        self.failed: Counter[str] = Counter()  # failed calls, by `sync`, `write` and `read`
 
     # --- operations of a process
 
@@ -103,16 +106,16 @@ class SimulatedDisk:
         if file is None:
             file = self._files[name] = _File()
             self._names_pending.append((None, name, file))
-        room = len(data)
+        fitting = len(data)
         if self.capacity is not None:
             used = sum(len(f.cached) for f in self._files.values())
-            room = max(0, min(room, self.capacity - used))
-        if data[:room]:
-            written = bytes(data[:room])
+            fitting = max(0, min(fitting, self.capacity - used))
+        if data[:fitting]:
+            written = bytes(data[:fitting])
             file.cached += written
             file.pending.append(written)
-        self._note(f"append {name} {room}")
-        if room < len(data):
+        self._note(f"append {name} {fitting}")
+        if fitting < len(data):
             self.failed["write"] += 1
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), name)
 
@@ -144,9 +147,9 @@ class SimulatedDisk:
         file = self._file(name)
         until, failures = file.synced + len(file.pending), file.failures
         failed = await self._wait()
-        if file.failures > failures:  # a concurrent one failed and lost changes of both
+        if file.failures > failures:  # a concurrent fsync failed and lost our changes too
             failed = True
-        covered = max(0, until - file.synced)  # a concurrent one may have been faster
+        covered = max(0, until - file.synced)  # a concurrent fsync may have finished first
         changes = file.pending[:covered]
         if failed:
             file.failures += 1
@@ -165,7 +168,7 @@ class SimulatedDisk:
         if await self._wait():
             self._note("fsync_dir failed")
             raise OSError(errno.EIO, os.strerror(errno.EIO), ".")
-        self._settle_names(max(0, until - self._names_synced))
+        self._persist_names(max(0, until - self._names_synced))
         self._note("fsync_dir")
 
     # --- faults
@@ -173,13 +176,13 @@ class SimulatedDisk:
     def power_cut(self) -> str:
         """Lose a random part of the unsynced changes; return a summary of it for the trace."""
         changes = len(self._names_pending)
-        kept = self._rng.randint(0, changes)
-        losses = [f"{changes - kept} names"] if kept < changes else []
-        self._settle_names(kept)
+        surviving = self._rng.randint(0, changes)
+        losses = [f"{changes - surviving} names"] if surviving < changes else []
+        self._persist_names(surviving)
         self._names_pending.clear()
         for name in sorted(self._durable_names):
             file = self._durable_names[name]
-            lost = self._lose(file)
+            lost = self._lose_unsynced(file)
             if lost:
                 losses.append(f"{lost} of {name}")
         if losses:
@@ -195,8 +198,10 @@ class SimulatedDisk:
         self._names_pending.clear()
 
     def flip_bit(self) -> str | None:
-        """Flip a random bit of the synced data of a random file (bit rot); return the file's name,
-        or None if no file has synced data."""
+        """Simulate bit rot: flip a random bit in the synced data of a random file.
+
+        Return the file's name, or None if no file has synced data.
+        """
         names = [n for n in self.names() if self._files[n].durable]
         if not names:
             return None
@@ -206,15 +211,17 @@ class SimulatedDisk:
         return name
 
     def largest(self) -> tuple[str, int] | None:
-        """Return the file with the most synced data, and how many bytes; None if there is none.
-        Files that were set aside as damaged do not count."""
+        """Return the name and synced size of the file with the most synced data, or None.
+
+        Files that were set aside as damaged are ignored.
+        """
         names = [name for name in self.names() if "damaged-" not in name]
         sizes = [(len(self._files[name].durable), name) for name in names]
         size, name = max(sizes, default=(0, ""))
         return (name, size) if size else None
 
-    def lasting_sizes(self) -> dict[str, int]:
-        """Return how many bytes of each file are there with or without a power cut, if any are."""
+    def durable_sizes(self) -> dict[str, int]:
+        """Return the durable size of each file that has durable data under its current name."""
         return {
             name: size
             for name, file in self._files.items()
@@ -230,15 +237,15 @@ class SimulatedDisk:
             file.cached[position] ^= bits
         self._note(f"bits flipped in {name} at {position}")
 
-    def _lose(self, file: _File) -> int:
+    def _lose_unsynced(self, file: _File) -> int:
         """Apply a power cut to one file's contents; return the number of changes lost."""
         pending = file.pending
-        kept = self._rng.randint(0, len(pending))
-        for change in pending[:kept]:
+        surviving = self._rng.randint(0, len(pending))
+        for change in pending[:surviving]:
             _apply(file.durable, change)
-        if kept < len(pending) and isinstance(pending[kept], bytes):
+        if surviving < len(pending) and isinstance(pending[surviving], bytes):
             sometimes("a loss of power tore a write")
-            torn = pending[kept]
+            torn = pending[surviving]
             assert isinstance(torn, bytes)
             how = self._rng.randrange(3)
             cut = self._rng.randint(0, len(torn))
@@ -246,14 +253,14 @@ class SimulatedDisk:
                 file.durable += torn[:cut]
             if how > 1:
                 file.durable += bytes(len(torn) - cut)
-        lost = len(pending) - kept
+        lost = len(pending) - surviving
         file.synced += len(pending)
         pending.clear()
         file.cached = bytearray(file.durable)
         return lost
 
-    def _settle_names(self, covered: int) -> None:
-        """Make the first `covered` pending changes of names durable."""
+    def _persist_names(self, covered: int) -> None:
+        """Make the first `covered` pending directory changes durable."""
         for lost, gained, file in self._names_pending[:covered]:
             if lost is not None:
                 self._durable_names.pop(lost, None)
@@ -272,10 +279,10 @@ class SimulatedDisk:
         """Wait for the disk; return whether the operation fails."""
         done: asyncio.Future[None] = self._loop.create_future()
         self.fsyncs += 1
-        took = self._rng.randint(*self.fsync_ns)
+        duration_ns = self._rng.randint(*self.fsync_ns)
         finish = Callback(_finish, (done,), copy_context())
         process = PROCESS.get()
-        at = self._loop.events.now + took
+        at = self._loop.events.now + duration_ns
         self._loop.events.deliver_at(at, self._lane, process, finish)
         await done
         if self.failing_fsyncs > 0:

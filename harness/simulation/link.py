@@ -11,8 +11,13 @@ from harness.native._core import NANOS, TraceText
 
 
 class Delays(msgspec.Struct, frozen=True, kw_only=True):
-    """A segment's latency is drawn from `low_ns` to `high_ns`; with a probability of
-    `slow_per_1024` / 1024 it is multiplied by 2 to 17. `bytes_per_s`: the bandwidth of each link.
+    """The latency and bandwidth of the simulated network's links.
+
+    Attributes:
+        low_ns: The minimum latency of a segment.
+        high_ns: The maximum latency of a normal segment. Latency is uniform in this range.
+        slow_per_1024: How many segments in 1024 have their latency multiplied by 2 to 17.
+        bytes_per_s: The bandwidth of each link.
     """
 
     low_ns: int = 50_000
@@ -21,36 +26,40 @@ class Delays(msgspec.Struct, frozen=True, kw_only=True):
     bytes_per_s: int = 125_000_000
 
     def __post_init__(self) -> None:
-        fits = 0 <= self.low_ns <= self.high_ns and 0 <= self.slow_per_1024 <= 1024
-        if not fits or self.bytes_per_s <= 0:
+        valid = 0 <= self.low_ns <= self.high_ns and 0 <= self.slow_per_1024 <= 1024
+        if not valid or self.bytes_per_s <= 0:
             raise ValueError(f"invalid delays: {self}")
 
 
-MSS = 1460  # bytes of a segment of TCP
-PIECE_S = 0.05
+MSS = 1460  # TCP's maximum segment size on Ethernet, in bytes
+MAX_SEGMENT_S = 0.05
 
 
 class Link(_core.Link):
     """The link from `source` to `sink`, each the name of a process, client host or the operator.
-    It draws from a random stream of its own, integers only."""
+
+    Each link has its own random stream, from which it samples only integers.
+    """
 
     def __init__(
         self, source: str, sink: str, delays: Delays, rng: random.Random, trace: TraceText
     ) -> None:
         super().__init__(source, sink, delays, rng, trace)
         self.rng = rng
-        self._usual = _piece(delays.bytes_per_s)
-        self.piece = self._usual  # bytes of a segment, at most
+        self._default_segment_bytes = _max_segment_bytes(delays.bytes_per_s)
+        self.max_segment_bytes = self._default_segment_bytes
 
     @property
     def perfect(self) -> bool:
-        """Whether it can't be cut: a process' link to itself, and the operator's links."""
+        """Whether the link is immune to partitions, as loopback and operator links are."""
         return self.source == "operator" or self.sink == "operator" or self.source == self.sink
 
     def shape(self, delay_s: float, jitter_s: float, bytes_per_s: float) -> None:
         """Set additional delay and jitter, and the bandwidth; 0 restores each default."""
         self.reshape(round(delay_s * NANOS), round(jitter_s * NANOS), round(bytes_per_s))
-        self.piece = _piece(bytes_per_s) if bytes_per_s else self._usual
+        self.max_segment_bytes = (
+            _max_segment_bytes(bytes_per_s) if bytes_per_s else self._default_segment_bytes
+        )
 
     def stats(self) -> dict[str, int]:
         """Return the counters: bytes, except that `lost` counts lost transmissions."""
@@ -58,7 +67,10 @@ class Link(_core.Link):
         return {name: getattr(self, name) for name in names}
 
 
-def _piece(bytes_per_s: float) -> int:
-    """Return the longest segment. A slow link shows that there is life on it while it carries
-    much."""
-    return max(MSS, round(bytes_per_s * PIECE_S))
+def _max_segment_bytes(bytes_per_s: float) -> int:
+    """Return the maximum segment size for a bandwidth.
+
+    Large writes are split so that a slow link delivers data steadily, instead of appearing dead
+    until the whole write has been transmitted.
+    """
+    return max(MSS, round(bytes_per_s * MAX_SEGMENT_S))

@@ -4,8 +4,8 @@ Time is an integer number of nanoseconds. Everything that starts outside a proce
 arrives, a timer fires, a disk operation completes) is an event on one heap. Events are processed
 one at a time, each with all the callbacks that it makes ready: so the order does not depend on
 how many loop steps a version of asyncio needs for the same operation. Simultaneous events of
-different processes and disks are ordered by a draw from the seed. `Events` does this in C++
-(harness/native/simulation/events.hpp); what remains here is what asyncio needs besides.
+different processes and disks are ordered pseudo-randomly by the seed. `Events` implements this in
+C++ (harness/native/simulation/events.hpp); this module adds the rest of asyncio's loop interface.
 
 A call that would reach the real machine raises `SimulationEscape`, which names the call.
 
@@ -31,8 +31,8 @@ from harness.errors import EnvironmentFailed
 from harness.native._core import START_NS, Clock, Events
 from harness.simulation.process import PROCESS, Process
 
-GROWTH: Final = 2  # of the program's memory, after which it is searched for garbage
-FULL_EVERY: Final = 16  # collections: one of all that a run holds takes long
+GC_GROWTH_FACTOR: Final = 2  # collect before a run once memory has grown by this factor
+FULL_GC_EVERY: Final = 16  # only every nth collection is a full one, because those are slow
 _ASYNCIO = os.path.dirname(asyncio.__file__)
 
 
@@ -78,12 +78,12 @@ class SimulatedTask(asyncio.Task[Any]):
         loop: SimulatedLoop,
         number: int,
         context: Context | None = None,
-        **given: Any,
+        **kwargs: Any,
     ) -> None:
         self.number = number
         self.process = PROCESS.get() if context is None else context.get(PROCESS)
         self._hash = loop.events.now ^ zlib.crc32(getattr(coro, "__qualname__", "").encode())
-        super().__init__(coro, loop=loop, context=context, **given)
+        super().__init__(coro, loop=loop, context=context, **kwargs)
 
     def __hash__(self) -> int:
         return self._hash
@@ -101,14 +101,14 @@ class SimulatedFuture(asyncio.Future[Any]):
 class SimulatedLoop(asyncio.BaseEventLoop):
     """The event loop of one simulated world; the module docstring describes its order of events."""
 
-    _kept_blocks: ClassVar[int] = 0  # of memory, after the last collection before a run
+    _blocks_after_gc: ClassVar[int] = 0  # allocated memory blocks after the last pre-run collection
 
     def __init__(self, seed: str, clock: Clock) -> None:
         """`clock`: the clock of the harness itself."""
         super().__init__()
         self.clock = clock
         self.events = events = Events(self, PROCESS, clock)
-        # These are called for every step of a task, and take no frame of Python this way.
+        # These run on every task step. Binding the C++ methods directly avoids a Python frame.
         self.time = events.time  # type: ignore[method-assign]
         self.call_soon = events.call_soon  # type: ignore[method-assign, assignment]
         self.call_later = events.call_later  # type: ignore[method-assign, assignment]
@@ -119,10 +119,10 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self.on_system_exit: Callable[[Process, SystemExit], None] = lambda process, error: None
         self.on_second: Callable[[], None] = lambda: None
         self._salt = zlib.crc32(seed.encode())
-        self._numbered = self._collected = 0
+        self._task_count = self._gc_count = 0
         self._generators: dict[int, Process | None] = {}
         self._owner = threading.get_ident()
-        self._over = False
+        self._torn_down = False
 
     def __del__(self) -> None:
         """Suppress asyncio's warning of an unclosed loop: it owns nothing of the real machine."""
@@ -132,17 +132,17 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         """The true time."""
         return self.events.now
 
-    # --- what the events call
+    # --- called by name from `Events` in C++
 
     def _order_of(self, lane: str) -> int:
-        """Draw the order of a process or disk among others with events at the same time."""
+        """Return the seeded number that orders a lane's events among simultaneous events."""
         return (zlib.crc32(lane.encode(), self._salt) << 20) | 1
 
     def _collect(self) -> None:
-        """Collect the garbage of the last second, and now and then all of it."""
+        """Collect the garbage of the last simulated second, and periodically all generations."""
         self.on_second()
-        self._collected += 1
-        gc.collect(0 if self._collected % FULL_EVERY else 2)
+        self._gc_count += 1
+        gc.collect(0 if self._gc_count % FULL_GC_EVERY else 2)
 
     def _starve(self) -> NoReturn:
         raise Deadlock(
@@ -164,8 +164,10 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         )
 
     def _raised(self, process: Process | None, error: BaseException, call: Any) -> None:
-        """Handle the error of a callback. asyncio re-raises SystemExit; here it ends only the
-        process that raised it."""
+        """Handle an exception from a callback.
+
+        asyncio re-raises SystemExit. Here it terminates only the simulated process that raised it.
+        """
         if process is not None and isinstance(error, SystemExit):
             self.on_system_exit(process, error)
         elif isinstance(error, SystemExit | KeyboardInterrupt):
@@ -187,11 +189,11 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self.events.stop()
 
     def run_forever(self) -> None:
-        """Run the loop, with garbage collection at fixed virtual times and never by allocations."""
+        """Run the loop, collecting garbage only at fixed virtual times so that runs reproduce."""
         enabled = gc.isenabled()
-        if sys.getallocatedblocks() > GROWTH * SimulatedLoop._kept_blocks:
-            gc.collect()  # not before each run, as it looks at all that the program holds
-            SimulatedLoop._kept_blocks = sys.getallocatedblocks()
+        if sys.getallocatedblocks() > GC_GROWTH_FACTOR * SimulatedLoop._blocks_after_gc:
+            gc.collect()  # scans the whole heap, which is too slow to do before every run
+            SimulatedLoop._blocks_after_gc = sys.getallocatedblocks()
         gc.freeze()
         gc.disable()
         try:
@@ -203,8 +205,8 @@ class SimulatedLoop(asyncio.BaseEventLoop):
 
     def tear_down(self) -> None:
         """Close all coroutines after the run; from here on the loop ignores calls and timers."""
-        self._over = True
-        left = sorted(asyncio.all_tasks(self), key=_number)
+        self._torn_down = True
+        left = sorted(asyncio.all_tasks(self), key=_task_number)
         for task in left:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
             # Until it is collected, `all_tasks` would inspect it at each kill in every later run.
@@ -240,7 +242,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
     def _asyncgen_finalizer_hook(self, agen: Any) -> None:
         """Close an unreferenced asynchronous generator in the process that iterated over it."""
         process = self._generators.pop(id(agen), None)
-        if self._over:
+        if self._torn_down:
             return
         if process is None:
             super()._asyncgen_finalizer_hook(agen)  # type: ignore[misc]
@@ -255,34 +257,34 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         return future
 
     def create_task(
-        self, coro: Any, *, name: Any = None, context: Context | None = None, **given: Any
+        self, coro: Any, *, name: Any = None, context: Context | None = None, **kwargs: Any
     ) -> SimulatedTask:
-        """Number default names within the loop: asyncio's count is shared by all loops."""
-        self._numbered += 1
+        """Create a task. Default names are numbered per loop, since asyncio's counter is global."""
+        self._task_count += 1
         return SimulatedTask(
             coro,
             loop=self,
-            number=self._numbered,
-            name=name or f"task-{self._numbered}",
+            number=self._task_count,
+            name=name or f"task-{self._task_count}",
             context=context,
-            **given,
+            **kwargs,
         )
 
     async def create_connection(
-        self, protocol_factory: Any, host: Any = None, port: Any = None, **given: Any
+        self, protocol_factory: Any, host: Any = None, port: Any = None, **kwargs: Any
     ) -> tuple[Any, Any]:
-        _only_plain("create_connection", given)
+        _reject_tls_and_sockets("create_connection", kwargs)
         assert self.network is not None
         return await self.network.connect(protocol_factory, host, port)
 
     async def create_server(  # type: ignore[override]
-        self, protocol_factory: Any, host: Any = None, port: Any = None, **given: Any
+        self, protocol_factory: Any, host: Any = None, port: Any = None, **kwargs: Any
     ) -> asyncio.AbstractServer:
-        _only_plain("create_server", given)
+        _reject_tls_and_sockets("create_server", kwargs)
         assert self.network is not None
         return self.network.listen(protocol_factory, port)
 
-    async def getaddrinfo(self, host: Any, port: Any, **given: Any) -> list[Any]:
+    async def getaddrinfo(self, host: Any, port: Any, **kwargs: Any) -> list[Any]:
         assert self.network is not None
         address = (self.network.resolve(host), port)
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", address)]
@@ -294,7 +296,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         """Log a process' unhandled error in its log; report the harness' own as asyncio does."""
-        if self._over:
+        if self._torn_down:
             return
         process = _process_of(context)
         if process is None:
@@ -307,18 +309,17 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self.on_error(process, text)
 
     def tasks_by_process(self) -> str:
-        """Return a suffix for an error message: the pending tasks by process, each with the line
-        where it waits."""
+        """Return a suffix for an error message that lists where each process's tasks wait."""
         lines: dict[str, list[str]] = {}
-        for task in sorted(asyncio.all_tasks(self), key=_number):
+        for task in sorted(asyncio.all_tasks(self), key=_task_number):
             process = getattr(task, "process", None)
-            whose = "harness" if process is None else f"{process!r} ({process.state})"
-            lines.setdefault(whose, []).append(_where(task))
-        parts = [f"{whose}: {', '.join(tasks)}" for whose, tasks in lines.items()]
+            owner = "harness" if process is None else f"{process!r} ({process.state})"
+            lines.setdefault(owner, []).append(_describe_wait(task))
+        parts = [f"{owner}: {', '.join(tasks)}" for owner, tasks in lines.items()]
         return "; waiting tasks: " + "; ".join(parts) if parts else ""
 
 
-def _number(task: asyncio.Task[Any]) -> int:
+def _task_number(task: asyncio.Task[Any]) -> int:
     return task.number if isinstance(task, SimulatedTask) else 0
 
 
@@ -330,7 +331,7 @@ def _process_of(context: dict[str, Any]) -> Process | None:
     return context["process"] if "process" in context else PROCESS.get()
 
 
-def _where(task: asyncio.Task[Any]) -> str:
+def _describe_wait(task: asyncio.Task[Any]) -> str:
     """Return `name at file:line` for the innermost frame that is not asyncio's own."""
     coroutine: Any = task.get_coro()
     where = ""
@@ -342,15 +343,15 @@ def _where(task: asyncio.Task[Any]) -> str:
     return task.get_name() + where
 
 
-def _only_plain(call: str, given: dict[str, Any]) -> None:
+def _reject_tls_and_sockets(call: str, kwargs: dict[str, Any]) -> None:
     """Raise `SimulationEscape` for TLS or for a socket that is passed in."""
     for name in ("ssl", "sock"):
-        if given.get(name):
+        if kwargs.get(name):
             raise SimulationEscape(f"loop.{call} with {name}=")
 
 
-def _refusal(name: str) -> Any:
-    def refuse(self: Any, *args: Any, **given: Any) -> NoReturn:
+def _escaping_method(name: str) -> Any:
+    def refuse(self: Any, *args: Any, **kwargs: Any) -> NoReturn:
         raise SimulationEscape(f"loop.{name}")
 
     return refuse
@@ -384,4 +385,4 @@ for _name in (
     "set_default_executor",
     "getnameinfo",
 ):
-    setattr(SimulatedLoop, _name, _refusal(_name))
+    setattr(SimulatedLoop, _name, _escaping_method(_name))

@@ -27,7 +27,7 @@ from harness.simulation.trace import Trace
 from harness.simulation.transport import Kind, Transport, timed_out
 
 RETRANSMIT_LIMIT_NS = 924 * NANOS  # Linux' tcp_retries2 of 15
-SYN_TRIES = 7  # with time-outs of 1, 2, 4, … s: 127 s in all
+SYN_TRIES = 7  # with timeouts of 1, 2, 4, … s: 127 s in total
 
 
 class Hosts(Protocol):
@@ -134,62 +134,70 @@ class SimulatedNetwork:
         return SimulatedServer(process, port, (machine.ip, port))
 
     async def connect(self, factory: Callable[[], Any], host: str, port: int) -> tuple[Any, Any]:
-        """Connect to a process. `host`: its name or IP address; the harness' clients, which are
-        not on a machine, give `name@source`."""
+        """Connect to the process whose name or IP address is `host`.
+
+        The harness's clients are not on a machine, so they pass `name@source`.
+        """
         sink, _, source = host.partition("@")
         process = PROCESS.get()
         if process is not None:
             source, sink = process.name, self.hosts.process_at(host, port)
         elif not source:
-            raise _unknown(host)
+            raise _bad_address(host)
         self.hosts.ip(sink)
         self._connections += 1
         number = self._connections
-        made: asyncio.Future[Transport] = self.loop.create_future()
+        connected: asyncio.Future[Transport] = self.loop.create_future()
         self._note(f"connect {source}>{sink}:{port} #{number}")
-        attempt = _Attempt(self, number, process, source, sink, port, factory, made)
+        attempt = _Attempt(self, number, process, source, sink, port, factory, connected)
         attempt.send_syn(0)
-        transport = await made
+        transport = await connected
         return transport, transport.protocol
 
     # --- segments
 
     def send(self, end: Transport, kind: Kind, data: bytes) -> None:
-        """Send a segment as soon as the process' processor is free, after those sent before."""
+        """Send a segment as soon as the process's CPU is free, after any earlier segments."""
         process = end.process
         if (
             process is None
             or not process.runs  # its kernel sends
             or (not end.unsent and process.busy_until <= self._events.now)
         ):
-            (self._leave if end.link.cut or end.held else self._transmit)(end, kind, data)
+            (self._send_or_hold if end.link.cut or end.held else self._transmit)(end, kind, data)
         else:
             end.unsent += 1
-            late = Callback(self._leave_late, (end, kind, data), end.context)
-            self._events.run_at(process.busy_until, process.name, late)
+            deferred = Callback(self._send_deferred, (end, kind, data), end.context)
+            self._events.run_at(process.busy_until, process.name, deferred)
 
-    def _leave_late(self, end: Transport, kind: Kind, data: bytes) -> None:
+    def _send_deferred(self, end: Transport, kind: Kind, data: bytes) -> None:
         end.unsent -= 1
-        self._leave(end, kind, data)
+        self._send_or_hold(end, kind, data)
 
-    def _leave(self, end: Transport, kind: Kind, data: bytes) -> None:
+    def _send_or_hold(self, end: Transport, kind: Kind, data: bytes) -> None:
         link = end.link
         if link.cut or end.held:
             end.held.append((kind, data))
             link.held_total += len(data)
             link.held_now += len(data)
-            self._unanswered(end)
+            self._start_retransmit_timer(end)
             return
         self._transmit(end, kind, data)
 
     def _transmit(self, end: Transport, kind: Kind, data: bytes, later: int = 0) -> None:
         link, events = end.link, self._events
-        if len(data) > link.piece:
-            for start in range(0, len(data), link.piece):
-                self._transmit(end, kind, data[start : start + link.piece], later)
+        if len(data) > link.max_segment_bytes:
+            for start in range(0, len(data), link.max_segment_bytes):
+                self._transmit(end, kind, data[start : start + link.max_segment_bytes], later)
             return
-        at = end.horizon = link.send(
-            events.now, end.number // 2, kind, len(data), zlib.crc32(data), end.horizon + 1, later
+        at = end.last_arrival_ns = link.send(
+            events.now,
+            end.number // 2,
+            kind,
+            len(data),
+            zlib.crc32(data),
+            end.last_arrival_ns + 1,
+            later,
         )
         events.at(at, link.sink, self._arrive, end.peer, kind, data)
 
@@ -197,14 +205,14 @@ class SimulatedNetwork:
         """Receive a segment in the kernel of the receiving machine."""
         sender = end.peer
         if end.process is not None and not end.process.machine.powered:
-            self._unanswered(sender)
+            self._start_retransmit_timer(sender)
             return
         if end.gone:
             if kind != "rst" and not sender.gone:
-                self._leave(end, "rst", b"")  # by the kernel, even if the process is paused
+                self._send_or_hold(end, "rst", b"")  # by the kernel, even if the process is paused
             return
         sender.silent_since = None
-        self._events.deliver(end.process, Callback(end.give, (kind, data), end.context))
+        self._events.deliver(end.process, Callback(end.receive_segment, (kind, data), end.context))
 
     def consumed(self, end: Transport, size: int) -> None:
         """Acknowledge `size` bytes that the owner of `end` has read; a cut link delays that."""
@@ -215,11 +223,11 @@ class SimulatedNetwork:
         at, acks = self._events.now + 2 * LOOPBACK_NS, sender.acks
         if sender.paused or (acks and acks[-1][0] > at):
             self._acknowledge(sender, at, size)
-        else:  # as for nearly every segment
+        else:  # the common case, inlined
             acks.append((at, size))
 
     def _acknowledge(self, end: Transport, at: int, size: int) -> None:
-        """Have an acknowledgement of `size` bytes arrive at the sender, after earlier ones."""
+        """Schedule an acknowledgement of `size` bytes to reach the sender, after earlier ones."""
         if end.acks:
             at = max(at, end.acks[-1][0])
         end.acks.append((at, size))
@@ -235,10 +243,10 @@ class SimulatedNetwork:
         if not end.gone:
             self._events.deliver(end.process, Callback(end.resume_writing_data, (), end.context))
 
-    # --- time-outs
+    # --- timeouts
 
-    def _unanswered(self, end: Transport) -> None:
-        """Start the retransmission time-out of an end, unless it is running."""
+    def _start_retransmit_timer(self, end: Transport) -> None:
+        """Start the retransmission timer of an end, unless it is already running."""
         if end.silent_since is None:
             end.silent_since = now = self._events.now
             limit = now + RETRANSMIT_LIMIT_NS
@@ -313,8 +321,11 @@ class SimulatedNetwork:
                 self._transmit(end, kind, data, later)
 
     def silence(self, source: str, sink: str, *, silent: bool) -> None:
-        """Cut the connections that `source` has opened to `sink`, and no later ones; or heal that.
-        An end that holds a segment holds all that follow, so each gets an empty one."""
+        """Block or unblock the existing connections from `source` to `sink`.
+
+        New connections are not affected. Segments queue behind any held segment, so holding an
+        empty one at each end blocks the connection.
+        """
         self._note(f"silence {source}>{sink} {silent}")
         for end in self._ends():
             if end.number % 2 == 0 and (end.link.source, end.link.sink) == (source, sink):
@@ -325,7 +336,7 @@ class SimulatedNetwork:
                         self._release(side)
 
     def drop_held(self, source: str) -> None:
-        """Drop the held segments of a dead process, but for resets."""
+        """Drop the held segments of a dead process, except for resets."""
         for end in self._ends():
             if end.link.source == source and end.held:
                 reset = [segment for segment in end.held if segment[0] == "rst"]
@@ -353,8 +364,10 @@ class SimulatedNetwork:
         return count
 
     def kill(self, process: Process, *, silent: bool) -> None:
-        """Close the connections and listeners of a dead process; its kernel sends resets, unless
-        it is dead too (`silent`)."""
+        """Close the connections and listeners of a dead process.
+
+        Its kernel sends resets, unless `silent` says that the kernel is dead too.
+        """
         for number in sorted(process.connections):
             end = process.connections[number]
             process.holds.append(end)
@@ -367,7 +380,7 @@ class SimulatedNetwork:
         process.listeners.clear()
 
     def boot(self, names: Iterable[str]) -> None:
-        """Machines are on again: reset old connections whose peers still retransmit to them."""
+        """After machines boot, reset the old connections whose peers are still retransmitting."""
         booted = frozenset(names)
         for end in self._ends():
             if end.link.sink in booted and end.peer.gone and end.silent_since is not None:
@@ -393,8 +406,10 @@ class SimulatedNetwork:
             end.mark_dead()
 
     def _ends(self) -> list[Transport]:
-        """Return the ends that are open, have an open peer or hold segments, in order of creation;
-        forgets the others."""
+        """Return the live connection ends in order of creation, and forget the others.
+
+        An end is live if it is open, has an open peer or holds segments.
+        """
         self._open = {
             n: end
             for n, end in self._open.items()
@@ -418,89 +433,100 @@ class _Attempt:
         sink: str,
         port: int,
         factory: Callable[[], Any],
-        made: asyncio.Future[Transport],
+        connected: asyncio.Future[Transport],
     ) -> None:
         self._network = network
         self._number = number
         self._process = process
         self._port = port
         self._factory = factory
-        self._made = made
+        self._connected_future = connected
         self._context = copy_context()
-        self._there = network.link(source, sink)
-        self._back = network.link(sink, source)
-        self._settled = False  # for the kernels; a paused process may not have noticed
+        self._outbound = network.link(source, sink)
+        self._inbound = network.link(sink, source)
+        self._settled = False  # in the kernels; a paused process may not have noticed yet
 
     def send_syn(self, tries: int) -> None:
         """Send a SYN and schedule the next, unless the attempt is settled or was cancelled."""
         loop, hosts = self._network.loop, self._network.hosts
-        if self._settled or self._made.done():
+        if self._settled or self._connected_future.done():
             return
         if tries == SYN_TRIES:
-            self._answer(timed_out())
+            self._fail_connect(timed_out())
             return
-        loop.events.at(loop.now_ns + (NANOS << tries), self._there.source, self.send_syn, tries + 1)
-        if not self._there.cut and hosts.machine_powered(self._there.sink):
-            at = loop.now_ns + self._there.latency()
-            loop.events.at(at, self._there.sink, self._arrived)
+        loop.events.at(
+            loop.now_ns + (NANOS << tries), self._outbound.source, self.send_syn, tries + 1
+        )
+        if not self._outbound.cut and hosts.machine_powered(self._outbound.sink):
+            at = loop.now_ns + self._outbound.latency()
+            loop.events.at(at, self._outbound.sink, self._arrived)
 
     def _arrived(self) -> None:
-        """Receive the SYN in the other kernel, and answer it."""
+        """Receive the SYN in the server's kernel, and reply to it."""
         network, loop = self._network, self._network.loop
-        sink = self._there.sink
-        if self._settled or self._back.cut or not network.hosts.machine_powered(sink):
+        sink = self._outbound.sink
+        if self._settled or self._inbound.cut or not network.hosts.machine_powered(sink):
             return
-        at = loop.now_ns + self._back.latency()
+        at = loop.now_ns + self._inbound.latency()
         listener = network.hosts.listener(sink, self._port)
         if listener is None:
             refused = ConnectionRefusedError(
                 errno.ECONNREFUSED, f"Connect call failed {(sink, self._port)!r}"
             )
-            loop.events.at(at, self._there.source, self._answer, refused)
+            loop.events.at(at, self._outbound.source, self._fail_connect, refused)
             return
-        loop.events.at(at, self._there.source, self._establish, listener)
+        loop.events.at(at, self._outbound.source, self._establish, listener)
 
-    def _answer(self, error: OSError) -> None:
+    def _fail_connect(self, error: OSError) -> None:
         loop = self._network.loop
         if self._settled:
             return
         self._settled = True
-        handle = Callback(_set_exception, (self._made, error), self._context)
+        handle = Callback(_set_exception, (self._connected_future, error), self._context)
         loop.events.deliver(self._process, handle)
 
     def _establish(self, listener: Listener) -> None:
         """Receive the SYN-ACK: create both ends, if both processes are still alive."""
         network, loop = self._network, self._network.loop
         server = listener.process
-        if self._settled or self._made.done() or server.state == "dead":
+        if self._settled or self._connected_future.done() or server.state == "dead":
             return
         if self._process is not None and self._process.state == "dead":
             return
         self._settled = True
-        source, sink = self._there.source, self._there.sink
-        here = (network.hosts.ip(source), network.local_port(source))
-        there = (server.machine.ip, self._port)
-        near = Transport(
-            network, 2 * self._number, self._process, self._there, (here, there), self._context
+        source, sink = self._outbound.source, self._outbound.sink
+        client_address = (network.hosts.ip(source), network.local_port(source))
+        server_address = (server.machine.ip, self._port)
+        client_end = Transport(
+            network,
+            2 * self._number,
+            self._process,
+            self._outbound,
+            (client_address, server_address),
+            self._context,
         )
-        far = Transport(
+        server_end = Transport(
             network,
             2 * self._number + 1,
             server,
-            self._back,
-            (there, here),
+            self._inbound,
+            (server_address, client_address),
             listener.context.copy(),
         )
-        near.peer, far.peer = far, near
-        network.established((near, far))
+        client_end.peer, server_end.peer = server_end, client_end
+        network.established((client_end, server_end))
         network._note(f"established {source}>{sink}:{self._port} #{self._number}")
-        server.connections[far.number] = far
+        server.connections[server_end.number] = server_end
         if self._process is not None:
-            self._process.connections[near.number] = near
-        loop.events.deliver(server, Callback(_accept, (far, listener.factory), far.context))
+            self._process.connections[client_end.number] = client_end
+        loop.events.deliver(
+            server, Callback(_accept, (server_end, listener.factory), server_end.context)
+        )
         loop.events.deliver(
             self._process,
-            Callback(_connected, (near, self._factory, self._made), self._context),
+            Callback(
+                _connected, (client_end, self._factory, self._connected_future), self._context
+            ),
         )
 
 
@@ -514,23 +540,23 @@ def _accept(transport: Transport, factory: Callable[[], Any]) -> None:
 
 
 def _connected(
-    transport: Transport, factory: Callable[[], Any], made: asyncio.Future[Transport]
+    transport: Transport, factory: Callable[[], Any], connected: asyncio.Future[Transport]
 ) -> None:
-    if made.done():
+    if connected.done():
         transport.abort()
         return
     try:
         _accept(transport, factory)
     except Exception as e:
-        made.set_exception(e)
+        connected.set_exception(e)
     else:
-        made.set_result(transport)
+        connected.set_result(transport)
 
 
-def _set_exception(made: asyncio.Future[Transport], error: OSError) -> None:
-    if not made.done():
-        made.set_exception(error)
+def _set_exception(connected: asyncio.Future[Transport], error: OSError) -> None:
+    if not connected.done():
+        connected.set_exception(error)
 
 
-def _unknown(host: str) -> socket.gaierror:
+def _bad_address(host: str) -> socket.gaierror:
     return socket.gaierror(socket.EAI_NONAME, f"{host!r} is not of the form process@client_host")

@@ -1,4 +1,4 @@
-"""Which simulated process reaches which point (`harness.points`), for those who wait for one."""
+"""Lets a nemesis wait until a simulated process reaches a failpoint (see `harness.points`)."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from collections.abc import Callable
 
 from harness.simulation.process import PROCESS
 
-Chooses = Callable[[int], bool]
+HitFilter = Callable[[int], bool]
 
 
 class WatchedPoints:
-    """Counts the points that the processes of a world reach."""
+    """Counts the failpoints that simulated processes reach, and wakes the tasks that await them."""
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
-        self._watching: dict[asyncio.Future[tuple[str, str]], tuple[Chooses, str | None]] = {}
+        self._watching: dict[asyncio.Future[tuple[str, str]], tuple[HitFilter, str | None]] = {}
 
-    async def next(self, is_chosen: Chooses, named: str | None) -> tuple[str, str]:
+    async def next(self, is_chosen: HitFilter, named: str | None) -> tuple[str, str]:
         """See `CanWatchPoints.next_point`."""
         found: asyncio.Future[tuple[str, str]] = asyncio.get_running_loop().create_future()
         self._watching[found] = is_chosen, named
@@ -28,7 +28,7 @@ class WatchedPoints:
             del self._watching[found]
 
     def reached(self, point: str) -> None:
-        """Note that the code that runs has reached a point."""
+        """Record that the running code has reached the failpoint `point`."""
         process = PROCESS.get()
         if process is None:
             return

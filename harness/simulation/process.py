@@ -42,11 +42,10 @@ class Listener:
 
 
 class Process(Processor):
-    """A process from its start to its end. A restart creates a new one with the same name and the
-    next `life`.
+    """One incarnation of a simulated process. A restart creates a new one with the next `life`.
 
-    A dead process' tasks and callbacks are kept, but not run, until the world is torn down:
-    dropping the last reference to a suspended coroutine would run its `finally` blocks.
+    A dead process's tasks and callbacks stay referenced, but are not run, until the world is torn
+    down. Dropping the last reference to a suspended coroutine would run its `finally` blocks.
     """
 
     def __init__(self, name: str, machine: Machine, life: int, seed: str) -> None:

@@ -70,12 +70,12 @@ _REFUSED_TO_PROCESSES = frozenset(
     }
 )
 Patch = tuple[Any, str, Any]  # owner, name, value
-_world: list[SimulatedLoop] = []  # the loop of the running world, if any
+_running_loops: list[SimulatedLoop] = []  # the loop of the running world, if any
 _hooked = False
 
 
 def _audit(event: str, args: tuple[Any, ...]) -> None:
-    if not _world:
+    if not _running_loops:
         return
     if event in _REFUSED_EVENTS:
         raise SimulationEscape(f"{event}{args!r:.200}")
@@ -94,7 +94,7 @@ def _reading_code() -> bool:
 
 
 def _refuse(name: str) -> Callable[..., NoReturn]:
-    def refuse(*args: Any, **given: Any) -> NoReturn:
+    def refuse(*args: Any, **kwargs: Any) -> NoReturn:
         raise SimulationEscape(name)
 
     return refuse
@@ -102,36 +102,35 @@ def _refuse(name: str) -> Callable[..., NoReturn]:
 
 @contextlib.contextmanager
 def sandbox(loop: SimulatedLoop, seed: str) -> Iterator[None]:
-    """Within the block, take time and randomness from the simulation, and refuse other access to
-    the machine."""
+    """Take time and randomness from the simulation, and block other access to the machine."""
     global _hooked
     if not _hooked:
         sys.addaudithook(_audit)
         _hooked = True
-    patches = [*_times(loop), *_randomness(seed), *_REFUSED]
+    patches = [*_clock_patches(loop), *_entropy_patches(seed), *_REFUSED]
     with _patched(patches), _seeded(f"{seed}/global"):
-        _world.append(loop)
+        _running_loops.append(loop)
         try:
             yield
         finally:
-            _world.remove(loop)
+            _running_loops.remove(loop)
 
 
-def _times(loop: SimulatedLoop) -> list[Patch]:
-    """Return patches of the clocks, to those of the caller's machine. The time zone is UTC."""
+def _clock_patches(loop: SimulatedLoop) -> list[Patch]:
+    """Return patches that make `time` read the caller's simulated clock, in UTC."""
 
     def clock() -> Clock:
         process = PROCESS.get()
         return loop.clock if process is None else process.machine.clock
 
-    def counted() -> int:
+    def monotonic_ns() -> int:
         return clock().count(loop.events.now)
 
     def wall() -> int:
         return clock().wall(loop.events.now)
 
     def gettime_ns(number: int) -> int:
-        return wall() if number == time.CLOCK_REALTIME else counted()
+        return wall() if number == time.CLOCK_REALTIME else monotonic_ns()
 
     gmtime, strftime, asctime = time.gmtime, time.strftime, time.asctime
 
@@ -150,13 +149,13 @@ def _times(loop: SimulatedLoop) -> list[Patch]:
         (time, "strftime", lambda form, when=None: strftime(form, when or date())),
     ]
     for name in ("monotonic", "perf_counter", "process_time", "thread_time"):
-        patches.append((time, name, lambda: counted() / NANOS))
-        patches.append((time, f"{name}_ns", counted))
+        patches.append((time, name, lambda: monotonic_ns() / NANOS))
+        patches.append((time, f"{name}_ns", monotonic_ns))
     return patches
 
 
-def _randomness(seed: str) -> list[Patch]:
-    """Return patches of the entropy sources, to one stream per process and one for the harness."""
+def _entropy_patches(seed: str) -> list[Patch]:
+    """Return patches that give each process, and the harness, its own seeded entropy."""
     rng = random.Random(f"{seed}/entropy")
 
     def entropy(size: int, flags: int = 0) -> bytes:
@@ -164,7 +163,7 @@ def _randomness(seed: str) -> list[Patch]:
         return (rng if process is None else process.entropy).randbytes(size)
 
     class Seeded(random.Random):
-        """Takes a missing seed from the simulation; Python's class asks the machine, in C."""
+        """Seeds itself from the simulation by default; the base class reads real entropy in C."""
 
         def __init__(self, x: Any = None) -> None:
             super().__init__(entropy(32) if x is None else x)
@@ -232,30 +231,33 @@ def _seeded(seed: str) -> Iterator[None]:
 
 # The watchdog stops a simulated process that never returns to the event loop. Virtual time stands
 # still meanwhile, so no timeout of the run would fire; a CPU timer does. When it fires depends on
-# the machine, but such a run has no other end.
+# the machine, but such a run would otherwise never end.
 
-HANGS_S = 15.0  # of processor time in one call; twice that may pass until it is noticed
+HANG_TIMEOUT_S = 15.0  # CPU time in one callback; detection may take twice as long
 _RESUMED: Final = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 
 
 @contextlib.contextmanager
 def watchdog(loop: CodeType) -> Iterator[None]:
-    """Within the block, end a process whose call hangs. `loop`: the function that makes the calls.
-    Signals reach only the main thread, so in others nothing is done."""
+    """Terminate any simulated process whose callback hangs.
+
+    `loop` is the code of the function that runs the callbacks. Signals reach only the main thread,
+    so in other threads this does nothing.
+    """
     is_free = signal.getsignal(signal.SIGVTALRM) is signal.SIG_DFL
     if threading.current_thread() is not threading.main_thread() or not is_free:
         yield
         return
     before: FrameType | None = None
 
-    def look(number: int, frame: FrameType | None) -> None:
+    def on_timer(number: int, frame: FrameType | None) -> None:
         nonlocal before
-        call, before = before, _call(frame, loop) if PROCESS.get() is not None else None
+        call, before = before, _step_frame(frame, loop) if PROCESS.get() is not None else None
         if frame is not None and call is not None and call is before:
             raise SystemExit(f"hangs in {frame.f_code.co_qualname}, and was ended")
 
-    signal.signal(signal.SIGVTALRM, look)
-    signal.setitimer(signal.ITIMER_VIRTUAL, HANGS_S, HANGS_S)
+    signal.signal(signal.SIGVTALRM, on_timer)
+    signal.setitimer(signal.ITIMER_VIRTUAL, HANG_TIMEOUT_S, HANG_TIMEOUT_S)
     try:
         yield
     finally:
@@ -263,9 +265,11 @@ def watchdog(loop: CodeType) -> Iterator[None]:
         signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
 
 
-def _call(frame: FrameType | None, loop: CodeType) -> FrameType | None:
-    """Return the outermost frame below the loop that ends with the step; a coroutine has the same
-    frame in many steps."""
+def _step_frame(frame: FrameType | None, loop: CodeType) -> FrameType | None:
+    """Return the outermost non-coroutine frame that `loop` called, directly or indirectly.
+
+    That frame identifies one step. A coroutine's frame would not, because it lasts for many steps.
+    """
     found = None
     while frame is not None and frame.f_code is not loop:
         found = found if frame.f_code.co_flags & _RESUMED else frame

@@ -17,11 +17,14 @@ from harness.native._core import TraceText
 
 
 class Trace:
-    """Hashes the line of every event, and writes it to a file if a path is given. `text`: takes the
-    lines."""
+    """Hashes the trace of a run, and writes it to a file if a path is given.
+
+    Attributes:
+        text: The buffer to which events are added.
+    """
 
     def __init__(self, path: Path | None = None) -> None:
-        self.text = TraceText(self._take)
+        self.text = TraceText(self._write_chunk)
         self._hash = hashlib.blake2b(digest_size=16)
         self._path = path
         self._file: IO[bytes] | None = None
@@ -32,11 +35,11 @@ class Trace:
             with self._history_errors():
                 self._file = self._path.open("wb")
 
-    def _take(self, piece: bytes) -> None:
-        self._hash.update(piece)
+    def _write_chunk(self, chunk: bytes) -> None:
+        self._hash.update(chunk)
         if self._file is not None:
             with self._history_errors():
-                self._file.write(piece)
+                self._file.write(chunk)
 
     def seal(self) -> None:
         """Ignore all later events: the run has ended."""

@@ -1,8 +1,8 @@
 """One end of a simulated TCP connection: an asyncio transport.
 
-What a protocol has written counts as unsent until the other end has read it, as with a real socket
-whose buffers are full. A transport that takes everything would never show a server that does not
-wait for slow clients. Closing with unread data resets the connection, as Linux does.
+Written bytes count as unsent until the peer has read them, as with a real socket whose buffers are
+full. Without that backpressure, the simulation could not expose a server that mishandles slow
+clients. Closing with unread data resets the connection, as Linux does.
 """
 
 from __future__ import annotations
@@ -67,8 +67,10 @@ class FakeSocket:
         return self._options.get((level, option), 0)
 
     def keepalive(self) -> tuple[int, int, int]:
-        """Return (idle seconds, seconds between probes, number of probes), zeros if it is off.
-        Values that are not set are Linux' defaults."""
+        """Return (idle seconds, seconds between probes, number of probes), or zeros if disabled.
+
+        Options that are not set have Linux's defaults.
+        """
         if not self._options.get((socket.SOL_SOCKET, socket.SO_KEEPALIVE)):
             return KEEPALIVE_OFF
         names = (("TCP_KEEPIDLE", 7200), ("TCP_KEEPINTVL", 75), ("TCP_KEEPCNT", 9))
@@ -110,12 +112,12 @@ class Transport(asyncio.Transport):
         self.peer: Transport
         self.protocol: Any = None
         self.gone = False  # closed in its kernel
-        self.horizon = 0  # when the last segment arrives, so that the next arrives later
-        self.unsent = 0  # segments waiting for the process' processor
-        self.held: list[tuple[Kind, bytes]] = []  # segments, by a cut link
+        self.last_arrival_ns = 0  # of the last segment sent, to keep segments in order
+        self.unsent = 0  # segments waiting for the process's CPU
+        self.held: list[tuple[Kind, bytes]] = []  # segments held back by a cut link
         self.acks_held = 0  # bytes whose acknowledgement a cut link holds
         self.acks: deque[tuple[int, int]] = deque()  # (time of arrival, bytes) in flight
-        self.silent_since: int | None = None  # when the retransmission time-out began
+        self.silent_since: int | None = None  # when the retransmission timer started
         self.failed_probes = 0
         self._unread: list[tuple[Kind, bytes]] = []
         self._inflight = 0
@@ -123,7 +125,7 @@ class Transport(asyncio.Transport):
         self._reading = True
         self._closing = False
         self._eof_sent = False
-        self.paused = False  # the protocol's writing, until the peer acknowledges more
+        self.paused = False  # whether writing is paused until the peer acknowledges more
         self._socket = FakeSocket(self)
         self._info = {"sockname": addresses[0], "peername": addresses[1], "socket": self._socket}
 
@@ -151,7 +153,7 @@ class Transport(asyncio.Transport):
         self._reading = True
         unread, self._unread = self._unread, []
         for kind, data in unread:
-            self.give(kind, data)
+            self.receive_segment(kind, data)
 
     def write(self, data: Any) -> None:
         if type(data) is not bytes:
@@ -209,7 +211,7 @@ class Transport(asyncio.Transport):
 
     # --- the kernel
 
-    def give(self, kind: Kind, data: bytes) -> None:
+    def receive_segment(self, kind: Kind, data: bytes) -> None:
         """Handle a segment that has arrived; runs in the owner's context."""
         if self._closing:
             if kind == "data" and not self.peer.gone:

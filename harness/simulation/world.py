@@ -3,10 +3,10 @@
 Each process is addressed by its name. Client hosts and the operator have names too: the harness
 connects from one of them (`n1@c2`: to n1, from c2). Grudges use the same names.
 
-A killed process just stops: its tasks are kept and never run again. To cancel them would run their
-`finally` blocks, in which a server that is dead could still write, or say goodbye to others. Its
-machine's kernel lives on and resets its connections; without power nobody does, and others have to
-notice the silence.
+A killed process simply stops: its tasks stay referenced and never run again. Cancelling them would
+run their `finally` blocks, in which a dead server could still write to disk or notify its peers.
+After a kill, the machine's kernel resets the process's connections. After a power loss nothing is
+sent, and peers must detect the failure by timeout.
 """
 
 from __future__ import annotations
@@ -35,8 +35,9 @@ EPOCH_NS = 1_767_225_600 * 10**9 - START_NS  # worlds begin on 2026-01-01
 PORT = 6379
 OPERATOR = "operator"
 SERVICE_NS = 20_000
-# Events of the trace in a second, beside one for each byte of clients; and for how many seconds.
-BUSY_EVENTS, BUSY_S = 50_000, 2
+# A message storm: this many trace events per second, beyond one per byte that clients sent, for
+# this many consecutive seconds.
+STORM_EVENTS_PER_S, STORM_DURATION_S = 50_000, 2
 Main = Callable[[Any], Coroutine[Any, Any, None]]
 
 
@@ -80,8 +81,10 @@ class SimulatedHost:
 class World:
     """The machines of one simulation, with their event loop, network, disks and trace.
 
-    `on_log` is called with (process, text), `on_exit` with (process, exit code, whether the
-    harness ended it).
+    Attributes:
+        places: The machine of each process, by process name.
+        on_log: Called with (process, text).
+        on_exit: Called with (process, exit code, whether the harness stopped it).
     """
 
     def __init__(
@@ -101,17 +104,17 @@ class World:
         self.loop.network = self.network
         self.loop.on_error = self.log
         self.loop.on_system_exit = self._exited
-        self.loop.on_second = self._end_busy
+        self.loop.on_second = self._stop_message_storm
         self.machines: dict[str, Machine] = {}
-        self.places: dict[str, Machine] = {}  # by the name of the process
+        self.places: dict[str, Machine] = {}
         self.on_log: Callable[[Process, str], None] = lambda process, text: None
         self.on_exit: Callable[[Process, int, bool], None] = lambda process, code, expected: None
         self._sources: dict[str, str] = {}  # the client hosts' IP addresses
         self._disks: dict[str, SimulatedDisk] = {}
         self._lives: dict[str, int] = {}
         self._dead: list[Process] = []
-        self._unasked = self._busy_s = 0
-        self._passed: dict[Link, int] = {}  # bytes, until the last second
+        self._excess_events = self._storm_s = 0
+        self._passed: dict[Link, int] = {}  # bytes sent on each link, as of the previous check
 
     def run(self, main: Coroutine[Any, Any, Any]) -> Any:
         """Run until `main` returns, then tear the world down; return the result of `main`."""
@@ -139,20 +142,26 @@ class World:
         finally:
             self.trace.close()
 
-    def _end_busy(self) -> None:
-        """End a process that keeps another one busy with what no client has asked for. Until its
-        time-outs are over such a run would take many minutes."""
+    def _stop_message_storm(self) -> None:
+        """Terminate a process that floods another with messages that no client caused.
+
+        Such a run would otherwise take many minutes of real time to reach its timeouts.
+        """
         passed = {link: link.passed for link in self.network.links()}
-        asked = sum(size for link, size in passed.items() if link.source not in self.places)
-        before, self._unasked = self._unasked, self.trace.text.count - asked
-        self._busy_s = self._busy_s + 1 if self._unasked - before > BUSY_EVENTS else 0
+        client_bytes = sum(size for link, size in passed.items() if link.source not in self.places)
+        before, self._excess_events = self._excess_events, self.trace.text.count - client_bytes
+        self._storm_s = (
+            self._storm_s + 1 if self._excess_events - before > STORM_EVENTS_PER_S else 0
+        )
         sent = {link: size - self._passed.get(link, 0) for link, size in passed.items()}
         self._passed = passed
-        among = [link for link in sent if link.source in self.places and sent[link]]
-        if self._busy_s >= BUSY_S and among:
-            most, self._busy_s = max(among, key=sent.__getitem__), 0
-            process = self.places[most.source].processes[most.source]
-            self._exited(process, SystemExit(f"keeps {most.sink} busy without end, and was ended"))
+        server_links = [link for link in sent if link.source in self.places and sent[link]]
+        if self._storm_s >= STORM_DURATION_S and server_links:
+            busiest, self._storm_s = max(server_links, key=sent.__getitem__), 0
+            process = self.places[busiest.source].processes[busiest.source]
+            self._exited(
+                process, SystemExit(f"keeps {busiest.sink} busy without end, and was ended")
+            )
 
     # --- machines
 
@@ -171,8 +180,7 @@ class World:
         return machine is None or machine.powered
 
     def ip(self, name: str) -> str:
-        """Return the IP address of a process' machine, a client host or the operator; raises
-        gaierror."""
+        """Return the IP address of a process, a client host or the operator, or raise gaierror."""
         machine = self.places.get(name)
         if machine is not None:
             return machine.ip
@@ -200,8 +208,11 @@ class World:
         self.trace.text.add(self.loop.now_ns, what)
 
     def log(self, process: Process, text: str) -> None:
-        """Log a text of a process. The trace gets only its last line: the other lines of a
-        traceback differ between versions of Python."""
+        """Log a message of a process.
+
+        The trace gets only the last line, because the other lines of a traceback differ between
+        Python versions.
+        """
         self.note(f"log {process.name} {text.strip().splitlines()[-1] if text.strip() else ''}")
         self.on_log(process, text)
 
@@ -248,15 +259,14 @@ class World:
         self.on_exit(process, -signal.SIGKILL, True)
 
     def power_off(self, machine: Machine) -> None:
-        """Stop a machine's processes and kernel: no connection is closed, and writes that were not
-        synced may be lost."""
+        """Stop a machine and its kernel. No connection is closed; unsynced writes may be lost."""
         self.note(f"power off {machine.name}")
         for process in machine.alive():
             self._mark_dead(process, silent=True)
             self.on_exit(process, -signal.SIGKILL, True)
         machine.powered = False
-        for name, place in self.places.items():
-            if place is machine:
+        for name, host_machine in self.places.items():
+            if host_machine is machine:
                 self.note(f"disk {name} lost {self.disk(name).power_cut() or 'nothing'}")
 
     def pause(self, process: Process) -> None:
@@ -287,7 +297,7 @@ class World:
         self.network.cut(flows)
 
     def _mark_dead(self, process: Process, *, silent: bool) -> None:
-        """`silent`: its kernel is dead too, and resets no connections."""
+        """Mark a process dead. With `silent`, its kernel is dead too and resets no connections."""
         process.state = "dead"
         self._dead.append(process)
         process.holds += [
@@ -296,7 +306,7 @@ class World:
         self.network.kill(process, silent=silent)
 
     def _ended(self, process: Process, task: asyncio.Task[None]) -> None:
-        """End a process whose `main` has returned, with exit code 0, or raised, with 1."""
+        """Exit a process whose `main` has finished: with code 0 if it returned, 1 if it raised."""
         if process.state == "dead":
             return
         error = None if task.cancelled() else task.exception()
@@ -312,8 +322,10 @@ class World:
         self._exit(process, 0)
 
     def _exited(self, process: Process, error: SystemExit) -> None:
-        """End a process after `sys.exit` in any of its tasks or callbacks. A text is logged, as a
-        real process prints it, and the code is 1."""
+        """Exit a process after `sys.exit` in any of its tasks or callbacks.
+
+        As in a real process, a string argument is logged and the exit code is 1.
+        """
         if isinstance(error.code, str):
             self.log(process, error.code)
         self._exit(process, error.code if isinstance(error.code, int) else int(bool(error.code)))
@@ -328,8 +340,11 @@ class World:
 
 @contextmanager
 def _interruptible() -> Iterator[list[asyncio.Task[Any]]]:
-    """Yield a list: Ctrl-C cancels the task that was appended to it, and appends it once more, so
-    that the caller can tell."""
+    """Yield a list, to which the caller appends the task that Ctrl-C should cancel.
+
+    Ctrl-C appends that task a second time, so the caller can distinguish it from other
+    cancellations.
+    """
     tasks: list[asyncio.Task[Any]] = []
 
     def cancel(number: int, frame: object) -> None:
@@ -339,14 +354,14 @@ def _interruptible() -> Iterator[list[asyncio.Task[Any]]]:
         else:
             raise KeyboardInterrupt
 
-    ours = (
+    owns_sigint = (
         threading.current_thread() is threading.main_thread()
         and signal.getsignal(signal.SIGINT) is signal.default_int_handler
     )
-    if ours:
+    if owns_sigint:
         signal.signal(signal.SIGINT, cancel)
     try:
         yield tasks
     finally:
-        if ours:
+        if owns_sigint:
             signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -122,7 +122,7 @@ def test_time_that_stands_still_is_a_livelock() -> None:
 
 def test_a_process_that_hangs_in_one_call_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     """One that works as long in many steps is not."""
-    monkeypatch.setattr("harness.simulation.sandbox.HANGS_S", 0.05)
+    monkeypatch.setattr("harness.simulation.sandbox.HANG_TIMEOUT_S", 0.05)
     w, said = world(), []
     w.on_log = lambda process, text: said.append((process.name, text))
 

@@ -17,7 +17,7 @@ from tests.support.exploration import amount
 
 def test_a_process_that_keeps_another_busy_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     """As much traffic of a client ends none."""
-    monkeypatch.setattr("harness.simulation.world.BUSY_EVENTS", 500)
+    monkeypatch.setattr("harness.simulation.world.STORM_EVENTS_PER_S", 500)
 
     def run(by_client: bool) -> list[str]:
         w, said = world(), []

@@ -39,8 +39,8 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
         az = AZS[seed % 3]
         disk = logs.world.disk(az)
         await asyncio.sleep(0.5)  # a quorum has synced the entries, but this AZ may lag behind
-        assert disk.lasting_sizes() == {name: disk.size(name) for name in disk.names()}
-        size = sum(disk.lasting_sizes().values())
+        assert disk.durable_sizes() == {name: disk.size(name) for name in disk.names()}
+        size = sum(disk.durable_sizes().values())
         for position in which:
             logs.world.kill(logs.azs[az])
             names, at = [n for n in disk.names() if "damaged-" not in n], position
