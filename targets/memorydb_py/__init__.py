@@ -1,8 +1,13 @@
-"""A reference implementation of Amazon MemoryDB: Redis' commands, a transaction log, leases.
+"""A reference implementation of Amazon MemoryDB: a Redis engine on a transaction log.
 
-`log` is the log, `node` a node of the shard, `snapshots` what nodes recover from, `slots` what
-moves between shards, `entries` the content of the log, which all of them use. `processes`
-puts the parts of a process together, and `__main__` runs one. Of harness, all these import no more
-than the `Host` protocol. The rest faces the harness: `target` is where to begin. The commands are
-`targets.engine`'s.
+The server, which imports little from `harness` beyond the `Host` protocol:
+
+- `log`: the transaction log, replicated over three availability zones (AZs).
+- `entries`: the format of log entries.
+- `node`: a primary or replica of a shard. `targets.engine` implements its data commands.
+- `snapshots`: off-box snapshots, from which nodes recover.
+- `slots`: slot ownership and migration between shards.
+- `processes`, `__main__`: assemble and run one process.
+
+The other modules connect the server to the harness; start with `target`.
 """

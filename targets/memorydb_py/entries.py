@@ -19,10 +19,14 @@ from targets.memorydb_py.log.interface import Batch
 
 
 class Leader(NamedTuple):
-    """A node has become the primary. `nonce`: makes the entry unlike any other. `version`: the
-    engine version of the entries that it will append. `lease_ms`: for how long it has the lease; 0
-    from versions that do not say so. `slots`: those of the shard, as text; only the first
-    primary says so."""
+    """A leadership entry: a node has become the primary.
+
+    Attributes:
+        nonce: Makes the entry unique.
+        version: The engine version of the entries that the node will append.
+        lease_ms: The lease duration; 0 if the writer's version does not record it.
+        slots: The shard's slot ranges, as text. Only the first primary sets this.
+    """
 
     node: str
     nonce: int
@@ -32,8 +36,12 @@ class Leader(NamedTuple):
 
 
 class Renew(NamedTuple):
-    """The primary renews its lease. `checksum`: the running checksum of all batches before it.
-    `lease_ms`: for how long; 0 from versions that do not say so."""
+    """A lease renewal by the primary.
+
+    Attributes:
+        checksum: The running checksum of all earlier batches.
+        lease_ms: The lease duration; 0 if the writer's version does not record it.
+    """
 
     checksum: int
     lease_ms: int = 0
@@ -45,11 +53,11 @@ class Release(NamedTuple):
     successor: str | None
 
 
-# --- moves of slots, see docs/slot-migration.md; each entry begins with the name of the move
+# --- slot migration (docs/slot-migration.md); the first field of each entry names the migration
 
 
 class Export(NamedTuple):
-    """This shard begins to copy slots, given as text, to another one."""
+    """Source shard: starts migrating `slots`, given as text, to the shard `target`."""
 
     move: str
     target: str
@@ -57,33 +65,32 @@ class Export(NamedTuple):
 
 
 class Copied(NamedTuple):
-    """Some keys as they are now. `commands`: the effects that recreate them, each encoded."""
+    """Source shard: the current values of some keys, as encoded commands that recreate them."""
 
     move: str
     commands: list[bytes]
 
 
 class Commit(NamedTuple):
-    """From here on the slots belong to the other shard."""
+    """Source shard: the commit point, after which the target shard owns the slots."""
 
     move: str
 
 
 class Abort(NamedTuple):
-    """The slots stay."""
+    """Source shard: aborts the migration and keeps the slots."""
 
     move: str
 
 
 class Closed(NamedTuple):
-    """The other shard serves the slots, and needs this log no more."""
+    """Source shard: the target shard serves the slots and no longer needs this log."""
 
     move: str
 
 
 class Import(NamedTuple):
-    """This shard begins to take over slots. `after`: the entry of the source's log that began the
-    move."""
+    """Target shard: starts importing slots. `after` is the position of the source's `Export`."""
 
     move: str
     source: str
@@ -92,8 +99,7 @@ class Import(NamedTuple):
 
 
 class Received(NamedTuple):
-    """What the source's log has of the slots, up to its entry `upto`. `parts`: each encoded, see
-    `encode_parts`."""
+    """Target shard: slot data from the source's log up to entry `upto`; see `encode_parts`."""
 
     move: str
     upto: int
@@ -101,13 +107,13 @@ class Received(NamedTuple):
 
 
 class Own(NamedTuple):
-    """The source has committed the move: from here on the slots belong to this shard."""
+    """Target shard: the source has committed the migration, so this shard owns the slots."""
 
     move: str
 
 
 class Drop(NamedTuple):
-    """The source has aborted the move."""
+    """Target shard: the source has aborted the migration."""
 
     move: str
 
@@ -132,17 +138,17 @@ class Undecodable(Exception):
 
 
 def encode(entries: Sequence[Sequence[Any]]) -> bytes:
-    """Return the payload of a batch of entries, with effects or as `fields` returns them."""
+    """Encode a batch. Each entry is a list of effects or the result of `fields`."""
     return _encoder.encode(entries)
 
 
 def fields(entry: Control) -> list[Any]:
-    """Return an entry without effects as it is in the log."""
+    """Return the log representation of a control entry: its type number, then its fields."""
     return [_TYPES.index(type(entry)), *entry]
 
 
 def encode_control(entry: Control) -> bytes:
-    """Return the payload of a batch of one entry without effects."""
+    """Encode a batch that consists of one control entry."""
     return _encoder.encode([fields(entry)])
 
 
@@ -152,7 +158,7 @@ def encode_commands(commands: Effects) -> list[bytes]:
 
 
 def decode_commands(encoded: Sequence[bytes]) -> Effects:
-    """Return what `encode_commands` was given."""
+    """Invert `encode_commands`."""
     return [_command.decode(each) for each in encoded]
 
 
@@ -162,7 +168,7 @@ def encode_parts(parts: Sequence[Part]) -> list[bytes]:
 
 
 def decode_parts(encoded: Sequence[bytes]) -> Sequence[Part]:
-    """Return what `encode_parts` was given."""
+    """Invert `encode_parts`."""
     return [_part.decode(each) for each in encoded]
 
 
@@ -210,6 +216,6 @@ def check(outcome: Outcome) -> Outcome:
 
 
 def checksum(batch: Batch, before: int) -> int:
-    """Return the running checksum, a CRC-32, after a batch. `before`: that of all earlier ones."""
+    """Extend the running checksum `before`, a CRC-32, with a batch."""
     head = b"%d %d %d " % (batch.epoch, batch.first, batch.last)
     return zlib.crc32(batch.payload, zlib.crc32(head, before))

@@ -1,7 +1,10 @@
-"""The transaction log: three processes, one per availability zone; see docs/transaction-log.md.
+"""The transaction log: three processes, one per availability zone (AZ).
 
-`interface` is the protocol for nodes, and `client` its implementation, with its parts in
-`session/`. `service` is the process of an AZ, with what it does for nodes in `serving/`; `replica`
-is Raft among the three, in `raft/`; `store` is the durable log of one, in `storage/`. `messages`
-and `wire` are what they send.
+- `interface`: the API that nodes use. `client` and `session/` implement it.
+- `service`: the process of an AZ. `serving/` handles its requests from nodes.
+- `replica`, `raft/`: Raft among the three AZs.
+- `store`, `storage/`: the durable log of one AZ.
+- `messages`, `wire`: the network protocol.
+
+See docs/transaction-log.md.
 """

@@ -27,9 +27,14 @@ class LogClient:
         log: str = FIRST,
         name: str | None = None,
     ) -> None:
-        """`azs`: the nearest first, which is followed if possible. `secret`: of the AZs. `log`:
-        which of their logs. `name`: by which the others know this client, instead of that of the
-        process."""
+        """Connect to the AZs of a log.
+
+        Args:
+            azs: The AZs, nearest first. The client streams from the nearest usable one.
+            secret: The shared secret of the AZs.
+            log: The name of the log.
+            name: The client's name as other nodes see it; by default the process name.
+        """
         name = name or host.name
         self._azs = [Az(az) for az in azs]
         numbers = itertools.count(1)

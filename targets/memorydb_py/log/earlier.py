@@ -1,20 +1,19 @@
-"""What lies in an AZ's folder when it starts: files of format 1 become those of format 2.
+"""Upgrades an AZ's data directory from format 1 to format 2 at startup.
 
-Format 1, written by release 0.1, is a folder with one log, in files `meta` and `segment-…`. In
-format 2, written by release 0.2, a folder has several logs, and the names of files begin with
-that of their log, as in `s1-meta`. The contents are the same; `storage.migration` then converts
-them to format 3.
+Format 1 (release 0.1) has one log per directory, in the files `meta` and `segment-…`. Format 2
+(release 0.2) has several logs and prefixes each file with the log's name, as in `s1-meta`. The file
+contents are the same; `storage.migration` then converts them to format 3.
 
-So the log of format 1 becomes the log `s1` by renaming, its segments first and `meta` last, each
-step durable before the next. As long as there is a `meta`, some of its segments may have their new
-names already, and a start goes on from there. To read the old names where they are was rejected, as
-every later release would need both ways; to copy, as it takes the disk twice.
+The format 1 log becomes the log `s1` by renaming: segments first and `meta` last, each step durable
+before the next. While `meta` exists, some segments may already be renamed, and the next startup
+resumes from there. Reading the old names in place would burden every later release with both
+layouts, and copying would double the disk usage.
 
-Release 0.2 did not look for format 1. An AZ that it started beside such files counted as wiped, and
-nobody readmitted it: its term is still 0. That store is removed.
+Release 0.2 did not detect format 1. An AZ that it started on such files counted as wiped and was
+never readmitted, so its term is still 0. That empty store is removed.
 
-Release 0.1 erases all files of a folder that has no `meta`. So a wiped AZ keeps its `meta`, with
-which it waits for the other AZs, and erases nothing.
+Release 0.1 erases all files in a directory without `meta`. The upgrade therefore leaves the `meta`
+of a wiped AZ behind, which makes release 0.1 wait for the other AZs and erase nothing.
 """
 
 from __future__ import annotations
@@ -37,9 +36,11 @@ _WIPED: Final = msgspec.msgpack.encode((1, 0, None, 0))  # as release 0.1 writes
 
 
 async def take_over(host: Host, logs: Sequence[str], *, create: bool) -> None:
-    """Make what an earlier release has left in the folder today's. Raises `Unreadable` for files
-    that can't be, and for the files of other logs only, unless new ones are to be created. `logs`:
-    the names of those that the AZ is to serve."""
+    """Upgrade the files of an earlier release. `logs` names the logs that the AZ will serve.
+
+    Raises `Unreadable` if the files cannot be upgraded, or if the directory contains only other
+    logs and `create` is false.
+    """
     names = host.disk.names()
     old = [name for name in names if name == META or SEGMENT.fullmatch(name)]
     if old:
@@ -86,13 +87,13 @@ async def _take_over_format_1(host: Host, logs: Sequence[str], old: list[str]) -
     await disk.fsync_dir()
     disk.rename(META, f"{FIRST}-{META}")
     await disk.fsync_dir()
-    with contextlib.suppress(OSError):  # there may be no room for it
-        await replace_meta(disk, _WIPED)  # with which release 0.1 waits
+    with contextlib.suppress(OSError):  # the disk may be full
+        await replace_meta(disk, _WIPED)  # stops release 0.1 from erasing the files
     host.log(f"log: renamed the files of an earlier release to {FIRST}-*")
 
 
 def _is_idle(disk: Disk) -> bool:
-    """Return whether a store is that of a wiped AZ to which no leader has ever spoken."""
+    """Return whether a store belongs to a wiped AZ that no leader has ever contacted."""
     if any(SEGMENT.fullmatch(name) or "damaged-" in name for name in disk.names()):
         return False
     try:
@@ -103,7 +104,7 @@ def _is_idle(disk: Disk) -> bool:
 
 
 def _check_names(names: Sequence[str], logs: Sequence[str]) -> None:
-    """Raise `Unreadable` if there are logs, but none of those wanted."""
+    """Raise `Unreadable` if the directory contains logs, but none of `logs`."""
     end = f"-{META}"
     there = [name.removesuffix(end) for name in names if name.endswith(end)]
     there = [log for log in there if not log.endswith("-damaged")]

@@ -30,7 +30,7 @@ _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 class _Talk:
-    """A connection from outside. Raises OSError, TimeoutError or IncompleteReadError."""
+    """An inspection connection. Methods raise OSError, TimeoutError or IncompleteReadError."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -50,13 +50,13 @@ class _Talk:
 
 @contextlib.asynccontextmanager
 async def _talking(name: str, address: Address, secret: bytes) -> AsyncIterator[_Talk]:
-    """Connect to an AZ; prove the secret of the log, and have it proven."""
+    """Connect to an AZ and authenticate both ends with the log's shared secret."""
     talk = _Talk(*await asyncio.open_connection(*address))
     try:
         challenge = await talk.receive()
         if not isinstance(challenge, Challenge):
             raise OSError(f"{address[0]}:{address[1]} is not a transaction log replica")
-        # A simulated run repeats every byte, so this nonce is no random one.
+        # The nonce is derived, not random, so that simulated runs are reproducible byte for byte.
         nonces = challenge.nonce, hashlib.blake2b(challenge.nonce, digest_size=16).digest()
         talk.send(opening(secret, name, *nonces))
         if await talk.receive() != accepting(secret, name, *nonces):
@@ -99,12 +99,11 @@ async def read_from(
     secret: bytes = b"",
     log: str = FIRST,
 ) -> int:
-    """Read all entries after an n that an AZ knows to be committed; returns the n after which its
-    log begins.
+    """Read an AZ's committed entries after position `after`; return its trim position.
 
-    Calls `take(n, batches after n)` as they arrive: first with no batches, to say where it begins,
-    which is later if the next entries have been trimmed. Batches taken before a failure are valid.
-    Raises as `_Talk` does.
+    Calls `take(n, batches after n)` as batches arrive. The first call has no batches and reports
+    the start position, which is later than `after` if entries were trimmed. Batches delivered
+    before a failure are valid. Raises as `_Talk` does.
     """
     async with asyncio.timeout(timeout_s), _talking(name, address, secret) as talk:
         status = await _status(talk, log)
@@ -125,8 +124,7 @@ async def read_from(
 
 
 class AzCopies:
-    """The `LogCopies` of a log's AZs. `address`: returns the address of an AZ. `secret`: of the
-    AZs. `log`: which of their logs."""
+    """Implements `LogCopies` for the AZs of one log. `address` resolves an AZ's name."""
 
     def __init__(
         self,
@@ -157,8 +155,11 @@ class AzCopies:
 
 
 class NewLogs:
-    """Creates logs in the AZs. An AZ that does not answer is asked again by `complete`, but never
-    after it has lost its disk: then it is started with the log, as a wiped one."""
+    """Creates logs on the AZs.
+
+    `complete` retries on AZs that did not respond. An AZ that has lost its disk must not be
+    retried: it is restarted with the log instead, and joins as a wiped member.
+    """
 
     def __init__(
         self, azs: Sequence[str], address: Callable[[str], Address], secret: bytes
@@ -179,13 +180,13 @@ class NewLogs:
             )
 
     async def complete(self) -> None:
-        """Ask the AZs that lack a log."""
+        """Retry the creation of logs on the AZs that still lack them."""
         for az, log in list(self._lacking):
             try:
                 await create(az, self._address(az), self._secret, log)
             except (OSError, TimeoutError, asyncio.IncompleteReadError):
                 continue
-            if (az, log) in self._lacking:  # else another task has asked it
+            if (az, log) in self._lacking:  # a concurrent task may have removed it
                 self._lacking.remove((az, log))
 
 

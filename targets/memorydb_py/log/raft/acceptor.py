@@ -1,7 +1,8 @@
-"""What an AZ does with a leader's records: its log becomes the leader's, as far as that reaches.
+"""The follower's side of Raft log replication: AppendEntries and InstallBase.
 
-A follower may lack records that the leader has trimmed. It begins after the leader's base then, in
-place of Raft's InstallSnapshot: nodes have snapshots of their own.
+A follower may lack records that the leader has trimmed. It then restarts its log after the leader's
+base, the last trimmed record. Unlike Raft's InstallSnapshot this transfers no data, because
+database nodes restore their own snapshots.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from targets.memorydb_py.log.raft.membership import CommitIndex, Reply
 from targets.memorydb_py.log.raft.terms import Terms
 from targets.memorydb_py.log.store import Store
 
-PATIENCE_MS = 1000  # at most, by which a leader may ask the others to wait longer
+PATIENCE_MS = 1000  # the most by which a leader may extend its followers' election timeout
 
 
 class _Unanswered(NamedTuple):
-    """An append whose records are not all durable yet. `match`: the index of the last one."""
+    """An append whose reply waits for fsync. `match` is the index of its last record."""
 
     term: int
     match: int
@@ -29,7 +30,7 @@ class _Unanswered(NamedTuple):
 
 
 class Acceptor:
-    """Accepts the records of the leader. `leader`: who has last sent some, or a heartbeat."""
+    """Stores the leader's records. `leader` names the sender of the latest AppendEntries."""
 
     def __init__(
         self,
@@ -95,7 +96,7 @@ class Acceptor:
                 if append.term != self._terms.current:
                     return
             store.append(records)
-        except OSError:  # the leader sends them again
+        except OSError:  # the leader resends them
             match = records[0].index - 1
         if min(append.commit, match) > self._commit.index:
             self._commit.advance(min(append.commit, match))
@@ -106,7 +107,7 @@ class Acceptor:
             self._acknowledge(match, append.round, reply)
 
     def _check_committed(self, index: int, term: int) -> None:
-        """Check a record of the leader against what is committed, which never changes."""
+        """Check that the leader's record does not conflict with a committed record."""
         own = self._store.index
         if own.base.index <= index <= self._commit.index and own.term_at(index) != term:
             raise Broken(
@@ -115,20 +116,22 @@ class Acceptor:
             )
 
     async def _enters(self, term: int, reply: Reply) -> bool:
-        """Return whether the sender of a message of another term is to be followed; tell one of an
-        earlier term that it is not."""
+        """Handle a message from another term; return whether to follow its sender.
+
+        A later term is adopted. A sender with a stale term receives a rejection.
+        """
         if term < self._terms.current:
             self._reject(0, 0, reply)
             return False
         return await self._terms.enter(term)
 
     def _reject(self, agree: int, round: int, reply: Reply) -> None:
-        """Answer that the logs differ. `agree`: the last index at which they may not."""
+        """Reject an append. `agree` is the last index at which the logs may still match."""
         incarnation = self._store.meta.incarnation
         reply(AppendReply(self._terms.current, False, agree, round, incarnation))
 
     def synced(self) -> None:
-        """Acknowledge what has become durable."""
+        """Acknowledge the records that have become durable."""
         waits = self._unanswered
         if waits is not None and waits.term == self._terms.current:
             self._acknowledge(waits.match, waits.round, waits.reply)

@@ -1,9 +1,9 @@
-"""What an AZ does while it leads: it appends records, and commits what a quorum has.
+"""The Raft leader: appends records and commits those that a quorum has stored.
 
-A commit takes a record of the leader's own term, as one of an earlier term may be at a quorum and
-still be replaced, by a leader whose last record is of a later term (section 3.6.2 of the
-dissertation). So a new leader appends a record without contents at once. Which AZs count is the
-matter of `membership`: also those that a leader readmits.
+The leader counts replicas only for records of its own term. A record of an earlier term can be on a
+quorum and still be overwritten by a leader whose last record has a later term (section 3.6.2 of the
+dissertation). A new leader therefore appends a no-op record immediately. `membership` decides which
+AZs count towards the quorum.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ CAUGHT_UP_RECORDS = 64
 
 
 class Leader:
-    """Leads the log, while `terms` say so."""
+    """The leader role of an AZ, active while `terms.leads` is true."""
 
     def __init__(
         self,
@@ -42,8 +42,7 @@ class Leader:
         replication: Replication,
         changed: Callable[[], None],
     ) -> None:
-        """`changed`: called when this AZ leads, and when the commit index may have grown, or an AZ
-        may have answered a round of appends."""
+        """`changed`: called on election, and when the commit index or a round may have advanced."""
         self._host = host
         self._store = store
         self._commit = commit
@@ -54,11 +53,11 @@ class Leader:
         self._changed = changed
         self._loop = asyncio.get_running_loop()
         self._first = 0  # index of the first record of its term
-        self._furthest = 0  # of the last record that another voting AZ has
+        self._furthest = 0  # highest index stored by another voting AZ
 
     @property
     def commit_is_complete(self) -> bool:
-        """Whether it leads and has committed a record of its term: its commit index is complete."""
+        """Whether this AZ leads and has committed a record of its term, and so all earlier ones."""
         return self._terms.leads and self._commit.index >= self._first
 
     def begin(self) -> None:
@@ -72,7 +71,7 @@ class Leader:
         self._append(NOOP, b"")
 
     def keep_contact(self) -> None:
-        """Send heartbeats, and step down if no quorum answers, or the disk takes no writes."""
+        """Send heartbeats; step down if no quorum responds or the disk rejects writes."""
         now = self._loop.time()
         replication = self._replication
         if now - replication.sent_at >= HEARTBEAT_S:
@@ -102,7 +101,7 @@ class Leader:
         record = Record(index.last + 1, term, kind, epoch, first, last, payload)
         replication.is_busy = len(payload) > BIG_BYTES
         if replication.is_busy:
-            replication.broadcast()  # to ask for patience
+            replication.broadcast()  # extends the followers' election timeout before the slow write
         try:
             self._store.append([record])
         except OSError as e:
@@ -134,7 +133,7 @@ class Leader:
         self._changed()
 
     def synced(self) -> None:
-        """Commit what has become durable here."""
+        """Try to advance the commit index after a local fsync."""
         self._advance()
         self._changed()
 
@@ -167,17 +166,19 @@ class Leader:
                 self._host.log(f"log: {name} has caught up and is readmitted")
                 self._append(MEMBERS, members)
 
-    # --- who still follows
+    # --- confirming leadership
 
     def ask_round(self) -> int:
-        """Begin a round of appends and return its number. An AZ that answers it recognises this
-        leader after the call (as in Raft's ReadIndex)."""
+        """Start a heartbeat round and return its number.
+
+        An AZ that replies to the round recognised this leader after the call (Raft's ReadIndex).
+        """
         self._replication.round += 1
         self._replication.broadcast()
         return self._replication.round
 
     def confirmed(self, round: int) -> bool:
-        """Return whether it still leads and a quorum has answered a round."""
+        """Return whether this AZ still leads and a quorum has replied to a round."""
         agreed = 1 + sum(p.round >= round and self._counts(name, p)
                          for name, p in self._replication.progress.items())  # fmt: skip
         return self._terms.leads and agreed >= self._quorum

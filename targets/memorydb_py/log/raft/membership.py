@@ -1,12 +1,12 @@
-"""Raft's view of the AZs: the peers, the commit index, and the stores that count in a quorum.
+"""Raft's view of the AZs: the peers, the commit index, and the voting members.
 
-Raft lets a majority decide, because any two majorities share a member that remembers. A member that
-has lost its disk does not remember: AZ1 and AZ2 have an entry, AZ1 is wiped, and AZ1 and AZ3, which
-both lack the entry, would elect a leader. So every store has an incarnation, and a new store counts
-only when a committed members record names it. docs/transaction-log.md explains why the record must
-be committed, whereas Raft itself uses the last membership in the log.
+Raft is safe because any two majorities share a member that remembers its log. A wiped disk breaks
+that assumption. Suppose that AZ1 and AZ2 have stored an entry and AZ1 is then wiped: AZ1 and AZ3
+both lack the entry and could elect a leader. Every store therefore has an incarnation number, and a
+new store counts only once a committed members record lists its incarnation. docs/transaction-log.md
+explains why the record must be committed, whereas Raft itself uses the last membership in the log.
 
-The three AZs are always the same, so Raft's membership changes are not needed.
+The set of three AZs is fixed, so Raft's membership changes are not needed.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ class Peers(Protocol):
         ...
 
     def arriving(self, name: str) -> float:
-        """Return when a part of a request of another AZ last came; 0 if none is under way."""
+        """Return when a partly received request from an AZ last grew; 0 if there is none."""
         ...
 
     def heard(self, name: str) -> float:
-        """Return when anything last came from another AZ, 0.0 if it is not connected."""
+        """Return when data last arrived from an AZ; 0.0 if it is not connected."""
         ...
 
 
 class CommitIndex:
-    """What this AZ knows to be committed. It is not on the disk: a leader tells it again."""
+    """Raft's commitIndex. It is volatile: after a restart, the leader sends it again."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -56,8 +56,11 @@ class CommitIndex:
         return self._store.index.id_at(self.index)
 
     def advance(self, index: int) -> None:
-        """Note that the records up to an index are committed. The last members record among them
-        is saved, as it says who may vote when this AZ starts again."""
+        """Mark the records up to an index as committed.
+
+        The index of the last committed members record is saved, because that record determines who
+        may vote after a restart.
+        """
         if index < self.index:
             raise Broken(f"the commit index decreased from {self.index} to {index}")
         self._known = index
@@ -81,8 +84,10 @@ class Membership:
         return self._store.index.members_at(agreed).get(name) == incarnation
 
     def readmitting(self, name: str, incarnation: int) -> bytes | None:
-        """Return the contents of the record that makes a wiped AZ a member again; None while
-        another members record is not committed."""
+        """Return the payload of a members record that readmits a wiped AZ.
+
+        Return None while another members record is uncommitted.
+        """
         commit = self._commit.index
         if any(index > commit for index, _ in self._store.index.members):
             return None

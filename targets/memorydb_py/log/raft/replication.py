@@ -1,12 +1,13 @@
-"""How a leader sends its log to the other AZs: each record once, as long as they answer.
+"""The leader's side of Raft log replication: pipelined AppendEntries with flow control.
 
-Records that are in flight are bounded, and a message has about a megabyte. Heartbeats go on
-meanwhile, but a big record keeps both sides busy for longer than a heartbeat may take: the leader
-asks the others for patience before it writes one.
+The bytes in flight are bounded, and a message holds about a megabyte. A large record keeps both
+sides busy for longer than the heartbeat interval, so the leader extends its followers' election
+timeout (`patience_ms`) before it writes one.
 
-A commit needs the leader and one other AZ. While many clients write, only the AZ that answers first
-gets each record at once. The other one gets several together, for one wake-up and one fsync, as in
-thrifty Paxos (Moraru et al., SOSP 2013). When it answers such a message first, they swap.
+A commit needs the leader and one other AZ. Under heavy write load, only the fastest follower
+receives each record immediately. The other follower receives several records together, which costs
+it one wake-up and one fsync, as in thrifty Paxos (Moraru et al., SOSP 2013). If the slower follower
+acknowledges the newest record first, the two swap roles.
 """
 
 from __future__ import annotations
@@ -23,12 +24,14 @@ from targets.memorydb_py.log.store import Store
 
 APPEND_BYTES_MAX = 1 << 20
 UNANSWERED_BYTES_MAX = 8 << 20
-BIG_BYTES = 1 << 20  # of records, that take longer to write, send and receive than a heartbeat may
-LONG_BYTES = 32 << 10  # of a message that may take as long on a slow link
-COMMIT_DELAY_S = 0.001  # how long sending a new commit index may wait for records
-BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008  # and after a record so big: many write, so more come
-THRIFT_S = 0.02  # for how long such records may go to one AZ alone
-UNKNOWN_INCARNATION = -1  # incarnation of an AZ that has not answered this leader yet
+# Records above this size can take longer to replicate than a heartbeat interval.
+BIG_BYTES = 1 << 20
+LONG_BYTES = 32 << 10  # messages above this size can do the same on a slow link
+COMMIT_DELAY_S = 0.001  # how long a new commit index waits to piggyback on a record
+# The same delay after a record of this size, which indicates heavy write load.
+BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008
+THRIFT_S = 0.02  # how long such records may go to the fastest follower only
+UNKNOWN_INCARNATION = -1  # until the AZ first replies to this leader
 
 
 class Progress:
@@ -41,14 +44,20 @@ class Progress:
         self.round = 0
         self.heard = now
         self.unanswered = 0  # bytes in flight
-        self.big = 0  # index of the last record that was sent with others of BIG_BYTES together
-        self.long = 0  # and of LONG_BYTES
+        self.big = 0  # last index of the latest message larger than BIG_BYTES
+        self.long = 0  # last index of the latest message larger than LONG_BYTES
 
 
 class Replication:
-    """Sends AppendEntries. `progress`: of each other AZ; `round`: the number of the present round
-    of appends; `is_busy`: with a big record; `sent_at`: when all were last sent something;
-    `quickest`: the voting AZ that was the first to have the newest record."""
+    """Sends AppendEntries to the followers.
+
+    Attributes:
+        progress: The replication state of each follower.
+        round: The number of the current heartbeat round.
+        is_busy: Whether the leader is writing a large record.
+        sent_at: The time of the last broadcast.
+        quickest: The voting follower that first acknowledged the newest record.
+    """
 
     def __init__(
         self,
@@ -74,7 +83,7 @@ class Replication:
         self._timer: asyncio.TimerHandle | None = None
 
     def begin(self) -> None:
-        """Begin as a new leader, which does not know what the others have."""
+        """Reset the followers' progress at the start of a term as leader."""
         last, now = self._store.index.last, self._loop.time()
         self.progress = {other: Progress(last, now) for other in self._others}
         self.quickest = None
@@ -118,7 +127,7 @@ class Replication:
                 self.send(other, answer=False)
 
     def connected(self, other: str) -> None:
-        """Resend from the match index, as what an earlier connection sent may be lost."""
+        """Resend from the match index after a reconnect, because data in flight may be lost."""
         progress = self.progress.get(other)
         if progress is not None and self._terms.leads:
             progress.next = progress.match + 1
@@ -156,7 +165,7 @@ class Replication:
         )  # fmt: skip
 
     def answered(self, name: str, answer: AppendReply) -> bool:
-        """Handle an answer of the present term; returns whether the logs agree so far."""
+        """Handle a reply from the current term; return whether the append was accepted."""
         progress = self.progress[name]
         progress.heard = self._loop.time()
         if progress.incarnation != answer.incarnation:  # unknown so far, or wiped since
@@ -164,7 +173,7 @@ class Replication:
         progress.round = max(progress.round, answer.round)
         progress.unanswered = 0
         if not answer.ok:  # go back by one record at least, also if the other AZ has more
-            progress.match = min(progress.match, answer.match)  # a start may drop a damaged end
+            progress.match = min(progress.match, answer.match)  # recovery may drop a damaged tail
             progress.next = max(progress.match, min(answer.match, progress.next - 2)) + 1
             self.send(name)
             return False
@@ -173,8 +182,11 @@ class Replication:
         return True
 
     def heard(self, name: str) -> float:
-        """Return when another AZ was last heard from. While it writes big records, or receives
-        a long message, it does not answer, but its heartbeats come."""
+        """Return when a follower was last known to be alive.
+
+        A follower cannot reply while it writes large records or receives a long message, so its
+        connection heartbeats count during that time.
+        """
         progress = self.progress[name]
         if progress.match < progress.big:
             return max(progress.heard, self._peers.heard(name))
@@ -184,5 +196,5 @@ class Replication:
         return progress.heard
 
     def patience_ms(self, progress: Progress) -> int:
-        """Return how much longer than usual this AZ and another wait for each other."""
+        """Return by how much the leader and a follower extend their timeouts for each other."""
         return PATIENCE_MS if self.is_busy or progress.match < progress.big else 0

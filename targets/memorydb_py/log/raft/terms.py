@@ -1,12 +1,22 @@
-"""Terms and votes: which AZ leads the log.
+"""Raft leader election among the AZs: terms, pre-votes and votes.
 
-A pre-vote comes before each election (section 9.6 of the dissertation), so that an AZ that was cut
-off does not depose a healthy leader when it returns. The time-outs are short, as a lease of the
-database must outlast an election. They are not random but differ by AZ, which is enough for three.
+Example: AZ1 leads term 4 and crashes. AZ2 and AZ3 have the same log.
 
-An AZ that has lost records to damage may have acknowledged them, so it votes as if it still had
-them: only for a log that is at least as new. That holds for its own candidacy too, which then needs
-the votes of both other AZs.
+1. AZ2's election timeout (140 ms) expires before AZ3's (180 ms). AZ2 requests pre-votes for term 5,
+   without changing its own term.
+2. AZ3 grants the pre-vote: it has had no heartbeat for 100 ms, and AZ2's log is up to date.
+3. AZ2 saves term 5 and its own vote to disk, then requests real votes.
+4. AZ3 saves its vote, then replies. With two votes of three, AZ2 leads term 5.
+
+If AZ2 had merely been partitioned from a healthy AZ1, AZ3 would refuse in step 2 and no term would
+change. That is the purpose of the pre-vote (section 9.6 of the dissertation).
+
+The timeouts are short because a database lease must outlast an election. They are staggered by AZ
+rather than randomized, which is enough for three members.
+
+An AZ that lost records to disk corruption may have acknowledged them, so it votes as if it still
+had them: only for a log that is at least as up to date. The rule also applies to its vote for
+itself, so as a candidate it needs the votes of both other AZs.
 """
 
 from __future__ import annotations
@@ -22,16 +32,21 @@ from targets.memorydb_py.log.messages import Vote, VoteReply
 from targets.memorydb_py.log.raft.membership import Membership, Peers, Reply
 from targets.memorydb_py.log.store import Store
 
-ELECTION_TIMEOUT_S = 0.1  # of the first AZ; a step longer for each next one
+ELECTION_TIMEOUT_S = 0.1  # for the first AZ; each further AZ adds ELECTION_STEP_S
 ELECTION_STEP_S = 0.04
 CONTACT_S = 0.15
-SAVES = 4  # of a vote, that an election may take
+SAVES = 4  # time allowed for an election, in multiples of the time to save a vote
 
 
 class Terms:
-    """The role of an AZ in the present term. `heard`: when a leader was last heard from;
-    `patience_s`: how much longer than usual it has asked to wait for it; `quorum`: how many AZs
-    decide."""
+    """The election state of an AZ.
+
+    Attributes:
+        role: The AZ's role in the current term.
+        heard: When the last message from a leader arrived.
+        patience_s: The current extension of the election timeout.
+        quorum: The size of a majority.
+    """
 
     def __init__(
         self,
@@ -42,7 +57,7 @@ class Terms:
         peers: Peers,
         changed: Callable[[], None],
     ) -> None:
-        """`changed`: called when this AZ leads no more."""
+        """`changed`: called when this AZ steps down."""
         self.role: Literal["follower", "candidate", "leader"] = "follower"
         self.heard = 0.0
         self.patience_s = 0.0
@@ -76,17 +91,17 @@ class Terms:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether it leads, or has heard from a leader recently, and so knows what is committed."""
+        """Whether this AZ leads or has recent contact with a leader, so its commits are current."""
         return self.leads or self._loop.time() - self.heard < CONTACT_S + self.patience_s
 
     def begin(self) -> None:
-        """Wait for a leader from now on."""
+        """Start the election timer."""
         self.heard = self._loop.time() - ELECTION_TIMEOUT_S
 
     # --- as a candidate
 
     def campaign(self) -> None:
-        """Request pre-votes if no leader was heard from for long."""
+        """Request pre-votes if the election timeout has expired."""
         now = self._loop.time()
         if (
             now - max(self.heard, self._waited_from) > self._timeout_s + self.patience_s
@@ -111,7 +126,7 @@ class Terms:
             self._peers.send(other, vote)
 
     def voted(self, name: str, vote: VoteReply) -> bool:
-        """Count the vote of another AZ; returns whether this one leads with it."""
+        """Count the vote of another AZ; return whether it wins this AZ the election."""
         if vote.now > self.current:
             sometimes("a candidate heard of a later term")
             self.adopt(vote.now)
@@ -133,7 +148,7 @@ class Terms:
         return True
 
     async def _stand(self, term: int) -> None:
-        """Begin a term with a vote for this AZ, and request those of the others."""
+        """Become a candidate: save the new term and a vote for this AZ, then request votes."""
         if term != self.current + 1 or self.leads:
             return
         self.role = "candidate"
@@ -146,7 +161,7 @@ class Terms:
     # --- as a voter
 
     async def vote(self, vote: Vote, reply: Reply) -> None:
-        """Answer a request for a vote, which is durable before it is sent."""
+        """Handle RequestVote. A real vote is saved to disk before the reply is sent."""
         store = self._store
         now = self._loop.time()
         eligible = (
@@ -179,45 +194,50 @@ class Terms:
         reply(VoteReply(vote.pre, vote.term, self.current, granted, store.meta.incarnation))
 
     def _is_new_enough(self, vote: Vote) -> bool:
-        """Return whether a candidate's log is at least as new as every record that this AZ has, or
-        may have acknowledged before it was damaged."""
+        """Apply Raft's election restriction: is the candidate's log at least as up to date?
+
+        The comparison includes records that this AZ may have acknowledged and lost to corruption.
+        """
         index = self._store.index
         newest = max((index.term_at(index.last), index.last), self._store.meta.lost)
         return (vote.last_term, vote.last_index) >= newest
 
     def _let_vote(self) -> None:
-        """Begin no other election while one may be under way: candidate and voters save their votes
-        one after the other, which on slow disks takes longer than the election timeout."""
+        """Postpone the next election until the current one has had time to finish.
+
+        The candidate and the voters save their votes one after the other, which on slow disks takes
+        longer than the election timeout.
+        """
         self._voting_until = self._loop.time() + SAVES * self._store.file.save_s
 
     # --- later terms
 
     def adopt(self, term: int) -> None:
-        """Adopt a later term, of which another AZ knows."""
+        """Adopt a later term seen in a reply, and save it in the background."""
         self._leave(term)
         self._store.file.save_soon(term=term)
 
     async def enter(self, term: int) -> bool:
-        """Enter the later term of a leader; returns whether there is no later one by then."""
+        """Adopt and save a leader's later term; return whether it is still the current term."""
         self._leave(term)
         await self._store.file.save(term=term)
         return term == self.current
 
     def follow(self) -> None:
-        """Follow the leader of the present term, which was just heard from."""
+        """Become a follower and reset the election timer, on a message from the current leader."""
         if self.leads:
             raise Broken(f"two log replicas are both the leader in term {self.current}")
         self.role, self._requested = "follower", None
         self.heard = self._loop.time()
 
     def _leave(self, term: int) -> None:
-        """End the role in the present term, as there is a later one."""
+        """Revert to follower because a later term exists."""
         if self.leads:
             self.step_down(f"saw term {term}")
         self.role, self._requested = "follower", None
 
     def step_down(self, why: str) -> None:
-        """Lead no more."""
+        """Give up leadership."""
         sometimes("the leader of the log stepped down")
         self.role = "follower"
         self._host.log(f"role: follows the log; {why}")

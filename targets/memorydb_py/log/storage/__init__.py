@@ -1,3 +1,9 @@
-"""What an AZ has on its disk: `records` in `segments`, of which `index` knows the places, and
-`meta`, the term, the vote and the base. `targets.memorydb_py.log.store` makes one log of them.
-At a start, `migration` converts an earlier format and `recovery` handles a broken record."""
+"""The on-disk state of an AZ, which `targets.memorydb_py.log.store` combines into one log.
+
+- `records`: the encoding of a record.
+- `segments`: the files that contain the records.
+- `index`: the in-memory index of the records.
+- `meta`: the term, the vote and the base.
+- `room`: whether the disk accepts writes.
+- `migration`, `recovery`: convert an older format and repair a broken record, at startup.
+"""

@@ -1,9 +1,8 @@
-"""What an AZ knows of its records without reading them: the term of each, the id of its last entry,
-and its place on the disk.
+"""The in-memory index of the log: each record's term, last entry id and position on disk.
 
-A log may have millions of records between two trims, so these are columns of numbers, 48 bytes a
-record, where an object each would take several times as much. The latest records are also kept
-whole, as they are sent to the other AZs and to nodes right after they were written.
+A log can grow by millions of records between trims, so the index uses columns of integers (48 bytes
+per record); one object per record would take several times as much. The newest records are also
+cached in full, because they are sent to followers and nodes right after they are written.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ CACHE_BYTES = 32 << 20
 
 
 class Place(NamedTuple):
-    """Where a record is: the number of its segment, and its bytes there."""
+    """The position of a record on disk: segment number, byte offset and size."""
 
     segment: int
     offset: int
@@ -29,7 +28,7 @@ class Place(NamedTuple):
 
 
 class Latest:
-    """The latest records, whole, up to `CACHE_BYTES`. They follow each other."""
+    """A cache of the newest consecutive records, limited to `CACHE_BYTES`."""
 
     def __init__(self) -> None:
         self.records: dict[int, Record] = {}
@@ -61,8 +60,12 @@ class Latest:
 
 
 class Index:
-    """The records after `base` up to `last`. `members`: (index, incarnations by AZ) of each members
-    record, the first of them at the base or before it."""
+    """The index of the records after `base`, up to and including `last`.
+
+    Attributes:
+        members: (index, incarnations by AZ) of each members record. The first one is at or before
+            the base.
+    """
 
     def __init__(self) -> None:
         self.base = Base()
@@ -115,11 +118,11 @@ class Index:
         return Place(self._segments[i], self._offsets[i], self._sizes[i])
 
     def latest(self, index: int) -> Record | None:
-        """Return a record if it is one of those that are kept."""
+        """Return a record from the cache, or None."""
         return self._latest.records.get(index)
 
     def add(self, records: Sequence[Record], segment: int, offset: int) -> None:
-        """Add the next records, which follow each other in a segment."""
+        """Add the next records, which are stored consecutively in one segment."""
         for record in records:
             size = OVERHEAD_BYTES + len(record.payload)
             self._terms.append(record.term)
@@ -152,7 +155,7 @@ class Index:
                     self.base.generation)  # fmt: skip
 
     def begin_after(self, base: Base, segments: int) -> None:
-        """Forget the records up to a later base, and that many segments."""
+        """Drop the records up to a later base, which filled the first `segments` segments."""
         count = base.index - self.base.index
         for column in self._columns():
             del column[:count]
@@ -163,7 +166,7 @@ class Index:
         self.base = base
 
     def begin_anew(self, base: Base) -> None:
-        """Forget all records; those after a base come."""
+        """Drop all records and restart the index after `base`."""
         for column in self._columns():
             del column[:]
         self._latest = Latest()

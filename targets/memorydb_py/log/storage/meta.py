@@ -1,11 +1,13 @@
-"""The file `meta`: what an AZ must not forget, as others have acted on it.
+"""The `meta` file: the persistent state that other AZs rely on.
 
-Raft needs the term and the vote in it; a store that may be wiped also its incarnation and the last
-members record that it knew to be committed. The base is here too, so that one rename moves it.
-The file is a list with the number of its format at the same place in every release, so that each
-can refuse what a later one wrote. In formats 1 and 2 the fields precede that number. In format 3
-they follow it, and nils precede it: release 0.2 ignores the number, and would take all records of
-format 3 for a torn write. The nils make it set the files aside instead.
+It contains Raft's term and vote. Because a store can be wiped, it also contains the store's
+incarnation and the index of the last members record known to be committed. The log's base is stored
+here too, so that a single rename moves it atomically.
+
+The file is a list with the format number at the same position in every release, so that a release
+can refuse a newer format. In formats 1 and 2 the fields precede the number. In format 3 they follow
+it, and nils precede it: release 0.2 ignores the number and would mistake all format 3 records for a
+torn write. The nils make it set the files aside instead.
 """
 
 from __future__ import annotations
@@ -30,13 +32,19 @@ RETRY_S = 0.1
 
 
 class Unreadable(Exception):
-    """Data that this release can't open, and must not replace: which, and what to do."""
+    """Data that this release cannot open and must not replace. The message says what to do."""
 
 
 class Meta(msgspec.Struct, array_like=True, frozen=True):
-    """The contents of the file `meta`. `agreed`: the index of the last members record that is known
-    to be committed. `format`: that of the segments. `lost`: (term, index) of the newest record that
-    this AZ may have acknowledged and then lost to damage."""
+    """The contents of the `meta` file.
+
+    Attributes:
+        incarnation: 0 for an original member, a random number for a store created after a wipe.
+        agreed: The index of the last members record known to be committed.
+        format: The format of the segments.
+        lost: (term, index) of the newest record that this AZ may have acknowledged and then lost to
+            corruption.
+    """
 
     incarnation: int
     term: int
@@ -48,8 +56,7 @@ class Meta(msgspec.Struct, array_like=True, frozen=True):
 
 
 def read_meta(disk: Disk, name: str = META) -> Meta:
-    """Return the contents of a file `meta`. Raises `Damaged`, and `Unreadable` for one of a later
-    format."""
+    """Read a `meta` file. Raises `Damaged`, or `Unreadable` if its format is newer."""
     body = disk.read(name)
     try:
         if int.from_bytes(body[:4], "big") != zlib.crc32(body[4:]):
@@ -69,7 +76,7 @@ def read_meta(disk: Disk, name: str = META) -> Meta:
 
 
 async def replace_meta(disk: Disk, body: bytes) -> None:
-    """Write the contents of `meta` to a new file, which then takes its place. Raises OSError."""
+    """Replace `meta` atomically and durably. Raises OSError."""
     if NEW_META in disk.names():
         disk.remove(NEW_META)
     disk.append(NEW_META, zlib.crc32(body).to_bytes(4, "big") + body)
@@ -79,7 +86,7 @@ async def replace_meta(disk: Disk, body: bytes) -> None:
 
 
 class MetaFile:
-    """Keeps `meta`: `now` in memory, which changes at once, and `saved`, as it is on the disk."""
+    """The `meta` file: `now` is the current state in memory, `saved` the state on disk."""
 
     def __init__(self, host: Host, room: Room) -> None:
         self.now = self.saved = Meta(0, 0, None, 0)
@@ -106,10 +113,11 @@ class MetaFile:
         agreed: int | None = None,
         base: Base | None = None,
     ) -> None:
-        """Save a later term, a vote in it, the index of committed members, or another base.
+        """Save a later term, a vote in it, the index of a committed members record, or a new base.
 
-        `now` changes at once, as a new term binds at once, and is durable when the call returns;
-        while the disk takes no changes, it waits. A new term begins without a vote.
+        `now` changes immediately, because a new term takes effect at once, and is durable when the
+        call returns. The call retries for as long as the disk rejects writes. A new term starts
+        without a vote.
         """
         now = self.now
         if term is not None and term > now.term:
@@ -148,15 +156,14 @@ class MetaFile:
         await self.write()
 
     async def write(self) -> None:
-        """Save `now`. Raises OSError, and may be called again: nothing of what could not be saved
-        is used."""
+        """Write `now` to disk. Raises OSError; a retry is safe, because it writes a new file."""
         meta = self.now
         fields = (*[None] * _FORMAT_AT, FORMAT, *msgspec.structs.astuple(meta))
         await replace_meta(self._host.disk, msgspec.msgpack.encode(fields))
         self.saved = meta
 
     def check_vote(self, term: int, vote: str) -> None:
-        """Check that a vote may be sent, or counted: it is not given twice, also after a crash."""
+        """Check that a vote is durable before it is used, so a crash cannot cause a double vote."""
         saved = self.saved
         if saved.term < term or (saved.term == term and saved.vote != vote):
             raise Broken(

@@ -1,14 +1,18 @@
-"""Recovery from a broken record that an AZ finds when it starts.
+"""Recovery from a torn or corrupt record that an AZ finds at startup.
 
-A torn record was never acknowledged, and is removed without a trace. A record that was written to
-its end may have been acknowledged, so the AZ must never count as lacking it. Before such records
-are removed, the position of the last one is saved in `meta`; the AZ then votes as if it still had
-them (`raft.terms`), and fetches them from a leader like any follower that is behind. This is
-protocol-aware recovery (Alagappan et al., FAST 2018), with the trailer of a record in the role of
-TigerBeetle's redundant header.
+Example: AZ2's last segment should contain records 7, 8 and 9, all of term 3.
 
-The position is durable before any record changes, so a start after a crash repeats or continues
-the recovery.
+- A power loss interrupted the write of record 9, so its trailer is missing. A torn record was never
+  acknowledged, and AZ2 simply truncates the segment after record 8.
+- Alternatively, all three were written completely and a bit of record 8 has flipped. Records 8 and
+  9 may be committed on AZ1 and AZ2 only. If AZ2 just truncated them, AZ2 and AZ3 could elect a
+  leader that lacks them. So AZ2 first saves `lost = (3, 9)` in `meta`, then moves both records to a
+  `damaged-` file. It votes as if it still had them (`raft.terms`) and fetches them from a leader
+  like any lagging follower.
+
+This is protocol-aware recovery (Alagappan et al., FAST 2018), with a record's trailer in the role
+of TigerBeetle's redundant header. `lost` is durable before any record changes, so after a crash the
+next startup repeats or continues the recovery.
 """
 
 from __future__ import annotations
@@ -70,8 +74,10 @@ async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Seque
 
 
 def _last_written(data: bytes, name: str, offset: int, index: int) -> Extent | None:
-    """Return the last record from an offset on that was written to its end, None if there is none.
-    `index`: that of the record at the offset. Raises `Damaged` if a record can't be identified."""
+    """Return the last completely written record at or after an offset, or None.
+
+    `index` is the expected index at the offset. Raises `Damaged` if a record is unidentifiable.
+    """
     written, last = _written_bytes(data), None
     while written - offset >= HEADER_BYTES:
         extent = extent_at(data, offset, index)

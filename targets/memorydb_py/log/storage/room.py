@@ -1,4 +1,4 @@
-"""Whether a disk takes writes. While it takes none, an AZ accepts no records and does not lead."""
+"""Tracks whether the disk accepts writes. An AZ with a failing disk cannot store or lead."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ _PROBE_BYTES = 4096
 
 
 class Room:
-    """`refused`: the error of the last write, if it failed. Only a write of records, or a probe of
-    some size, shows that there is room again: the file `meta` may still fit when they don't."""
+    """Whether the disk is writable. `refused` is the error of the last write, if it failed.
+
+    Only a successful record write or probe clears the error: the small `meta` file may still fit on
+    a disk that has no space for records.
+    """
 
     def __init__(self, disk: Disk) -> None:
         self.refused: str | None = None
@@ -21,7 +24,7 @@ class Room:
         self.refused = error.strerror or str(error)
 
     def is_there(self) -> bool:
-        """Return whether the disk takes writes; after a failed one this is tried."""
+        """Return whether the disk accepts writes, probing it if the last write failed."""
         if self.refused is not None:
             try:
                 try:

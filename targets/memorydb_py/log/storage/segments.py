@@ -1,12 +1,12 @@
-"""The files with the records, `segment-<generation>-<index of the first record>`.
+"""The segment files of the log, named `segment-<generation>-<index of the first record>`.
 
-Records are appended to the last one, and the next one begins when all before is durable. So a power
-loss can tear only the end of the last segment; `recovery` distinguishes that from damage.
+Records are appended to the last segment, and a new segment starts only when all earlier records are
+durable. A power loss can therefore tear only the end of the last segment; `recovery` distinguishes
+that from corruption.
 
-A write that fails may leave a part of itself, and that may fail to be removed as long as the disk
-takes no changes. So what counts is in memory: the names, and how much of the last file is records.
-A file that was begun is listed before anything is written to it, and whatever is behind the records
-is cut off before the next ones come.
+A failed write may leave partial data, which cannot be removed while the disk rejects changes. The
+in-memory state is therefore authoritative: the file names, and the valid size of the last file. A
+new file is listed before it is written, and partial data is truncated before the next append.
 """
 
 from __future__ import annotations
@@ -39,9 +39,13 @@ def named(segment: str) -> tuple[int, int]:
 
 
 class Segments:
-    """The names of the files, in order; the last one may not exist yet. `size`: bytes of records in
-    it. `ended`: whether to begin another one, if it has any. `synced`: the index of the last record
-    that is durable."""
+    """The ordered list of segment files. The last file may not exist yet.
+
+    Attributes:
+        size: The bytes of valid records in the last segment.
+        ended: Whether to start a new segment once the last one is non-empty.
+        synced: The index of the last durable record.
+    """
 
     def __init__(self, host: Host) -> None:
         self._names: list[str] = []
@@ -52,8 +56,8 @@ class Segments:
         self._synced_size = 0  # bytes of the last file that are durable
         self._host = host
         self._disk = host.disk
-        self._new = False  # whether the name of the last one is not durable yet
-        self._torn = False  # whether the last one may have more than `size` bytes
+        self._new = False  # whether the last file's directory entry still needs an fsync
+        self._torn = False  # whether the last file may have partial data after `size` bytes
         self._obsolete: list[str] = []  # files to remove that are not listed any more
 
     def __len__(self) -> int:
@@ -63,8 +67,10 @@ class Segments:
         return self._names[number]
 
     def load(self, name: str, after: int) -> list[Record]:
-        """Open the next segment, and return its records. `after`: the index of the last one before
-        it. Raises `Damaged`, which is a `BrokenRecord` unless segments are missing."""
+        """Open the next segment, which must start at index `after` + 1, and return its records.
+
+        Raises `BrokenRecord`, or plain `Damaged` if segments are missing.
+        """
         if named(name)[1] != after + 1:
             raise Damaged(f"records between {after} and {name} are missing")
         data = self._disk.read(name)
@@ -89,7 +95,7 @@ class Segments:
         self.size, self._synced_size, self.ended, self._new = 0, 0, False, True
 
     def append(self, records: Sequence[Record]) -> None:
-        """Append records to the last segment. Raises OSError, and has none of them then."""
+        """Append records to the last segment. On OSError, none of them is appended."""
         if self._torn:
             self._mend()
         data = b"".join(map(encode, records))
@@ -104,7 +110,7 @@ class Segments:
         self._written = records[-1].index
 
     def _mend(self) -> None:
-        """Cut off what a failed write has left."""
+        """Truncate the partial data left by a failed write."""
         if self._names[-1] in self._disk.names():
             self._disk.truncate(self._names[-1], self.size)
         self._torn = False
@@ -123,8 +129,8 @@ class Segments:
         try:
             await self._disk.fsync(name)
         except OSError as e:
-            # The records may be lost, and reads return them all the same, so that the next start
-            # would take them for saved.
+            # After a failed fsync the records may be lost while the page cache still returns them.
+            # Truncate them, or the next startup would treat them as durable.
             with contextlib.suppress(OSError):
                 self._disk.truncate(name, self._synced_size)
             self._stop(f"fsync of {name}", e)
@@ -145,8 +151,7 @@ class Segments:
         raise SystemExit(1) from error
 
     async def sync_found(self) -> None:
-        """Make durable what a start has found, or made: also the names, which a crash may lose.
-        Raises OSError."""
+        """Fsync the last segment and the directory at startup. Raises OSError."""
         await self._disk.fsync(self._names[-1])
         await self._disk.fsync_dir()
         self.synced, self._synced_size = self._written, self.size
@@ -164,18 +169,20 @@ class Segments:
         return last
 
     def cut(self, last: int, size: int) -> None:
-        """Remove the records of the last segment after an index, which are those behind `size`
-        bytes. Raises OSError, and has removed nothing then."""
+        """Truncate the last segment to `size` bytes, so that it ends with record `last`.
+
+        On OSError, nothing is removed.
+        """
         self._disk.truncate(self._names[-1], size)
         self._end_at(last, size)
 
     def _end_at(self, last: int, size: int) -> None:
         self.size, self._written, self._torn = size, last, False
-        self.ended = self.ended and size > 0  # an empty one has the name of the next one
+        self.ended = self.ended and size > 0  # an empty segment already has the next segment's name
         self.synced, self._synced_size = min(self.synced, last), min(self._synced_size, size)
 
     def forget(self, count: int) -> list[str]:
-        """Forget the first segments, and return them: `remove` is for them."""
+        """Drop the first `count` segments from the list; return their names for `remove`."""
         names, self._names = self._names[:count], self._names[count:]
         if not self._names:
             self.size, self.ended, self._torn, self.synced = 0, False, False, 0
@@ -183,8 +190,10 @@ class Segments:
         return names
 
     async def remove(self, names: Sequence[str]) -> None:
-        """Remove files from before the base that was saved. Those that the disk does not let go are
-        removed with the next ones, or by a start."""
+        """Delete segments that precede the saved base.
+
+        A failed deletion is retried by the next call or at the next startup.
+        """
         self._obsolete += names
         try:
             while self._obsolete:
