@@ -1,4 +1,4 @@
-"""The transaction log: what nodes, the snapshotter and the audit know of it."""
+"""The interface of the transaction log, as used by nodes, the snapshotter and the audit."""
 
 from __future__ import annotations
 
@@ -8,11 +8,16 @@ from typing import NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
-FIRST = "s1"  # the name of the only log, or shard, where there is one
+FIRST = "s1"  # the name of the first (or only) shard and of its log
 
 
 class Id(NamedTuple):
-    """The id of an entry: the n of the leadership entry it was written under, and its own n."""
+    """The id of a log entry.
+
+    Attributes:
+        epoch: The position of the leadership entry that this entry was written under.
+        n: The entry's own position. Positions are consecutive and start at 1.
+    """
 
     epoch: int
     n: int
@@ -25,8 +30,11 @@ ZERO = Id(0, 0)  # before the first entry
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
-    """Entries first..last of one epoch, committed together. `payload`: the entries, as their writer
-    encoded them. A batch whose `epoch` equals `first` is a leadership entry."""
+    """The entries `first` to `last` of one epoch, which commit atomically.
+
+    `payload` contains the entries as their writer encoded them. A batch whose `epoch` equals
+    `first` is a leadership entry.
+    """
 
     epoch: int
     first: int
@@ -40,11 +48,17 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
 
 
 class NodeInfo(msgspec.Struct, frozen=True, array_like=True):
-    """What a node tells the nodes of all shards: its address for clients, and, as of entry
-    (epoch, n) of its shard's log, the primary, or None, and the shard's slots: (first, last, moves)
-    each. `exports`: the moves of slots to other shards that are under way: (name, target, slots as
-    text, n of the entry with which it began) each. `version`: the engine version, which only the
-    primary tells."""
+    """The announcement that a node sends to the nodes of all shards.
+
+    Attributes:
+        host, port: The node's address for clients.
+        epoch, n: The entry of the shard's log as of which the following fields are valid.
+        leader: The shard's primary, or None.
+        slots: The shard's slot ranges, as (first, last, number of migrations).
+        exports: Outgoing slot migrations in progress, as (name, target shard, slots as text,
+            position of the `Export` entry).
+        version: The engine version. Only the primary sets it.
+    """
 
     name: str
     shard: str
@@ -59,8 +73,10 @@ class NodeInfo(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Refused(Exception):
-    """The precondition of an append failed for good: the entry that it names is not the last one.
-    `tail`: the last committed entry then."""
+    """A conditional append failed permanently: its predecessor is not the last entry.
+
+    `tail` is the last committed entry at the time of the refusal.
+    """
 
     def __init__(self, tail: Id) -> None:
         super().__init__(f"refused: the log is at {tail}")
@@ -68,11 +84,13 @@ class Refused(Exception):
 
 
 class TransactionLog(Protocol):
-    """A log with conditional appends, which may be pipelined: each names the one before it."""
+    """A log with conditional appends. Each names its predecessor, so they can be pipelined."""
 
     def append(self, after: Id, batch: Batch) -> asyncio.Future[None]:
-        """Append a batch directly after an entry. The future is done when the batch is durable,
-        however long that takes, or raises `Refused`."""
+        """Append a batch directly after an entry.
+
+        The future completes when the batch is durable, without a timeout, or raises `Refused`.
+        """
         ...
 
     async def tail(self) -> Id:
@@ -82,10 +100,11 @@ class TransactionLog(Protocol):
     def follow(
         self, after: int, deliver: Callable[[Batch], None], trimmed: Callable[[int], None]
     ) -> None:
-        """Deliver every committed batch with an entry beyond position `after`, in order, from now
-        on; replaces an earlier call. The first batch may begin before that position. If the next
-        entries were trimmed, `trimmed` is called with the position up to which the log was trimmed,
-        and nothing is delivered."""
+        """Stream every committed batch with an entry beyond position `after`, in order.
+
+        Replaces any earlier stream. The first batch may start before that position. If the next
+        entries were trimmed, `trimmed` is called with the trim position and nothing is delivered.
+        """
         ...
 
     def unfollow(self) -> None:
@@ -97,12 +116,11 @@ class TransactionLog(Protocol):
         ...
 
     def positions(self, watch: Callable[[Mapping[str, int]], None] | None) -> None:
-        """Call `watch` with the n that each other connected node has applied, whenever the
-        heartbeat of one tells another; None: stop."""
+        """Call `watch` with the other nodes' applied positions on every change; None stops it."""
         ...
 
     def report_at(self, n: int) -> None:
-        """Have the other nodes tell at once when they have applied all entries up to n."""
+        """Ask the other nodes to report as soon as they have applied entry n."""
         ...
 
     def trim(self, n: int) -> None:
@@ -114,10 +132,10 @@ class TransactionLog(Protocol):
 
 @runtime_checkable
 class Directory(Protocol):
-    """A log that tells the nodes of all shards about each other."""
+    """A log that also provides node discovery and pub/sub relay across shards."""
 
     def tell(self, node: NodeInfo) -> None:
-        """Tell the others about this node, now and whenever one connects."""
+        """Announce this node to the other nodes, including those that connect later."""
         ...
 
     def hear(
@@ -125,9 +143,12 @@ class Directory(Protocol):
         heard: Callable[[Sequence[NodeInfo], Collection[str]], None],
         published: Callable[[Sequence[tuple[bytes, bytes]]], None],
     ) -> None:
-        """Call `heard` with what others have told about themselves, and with the names of all that
-        are connected, whenever that changes; and `published` with the messages, (channel, text)
-        each, that clients of other shards publish."""
+        """Subscribe to announcements and to pub/sub messages from other shards.
+
+        Args:
+            heard: Called on every change with new announcements and the connected nodes' names.
+            published: Called with (channel, text) messages published on other shards.
+        """
         ...
 
     def publish(self, messages: Sequence[tuple[bytes, bytes]]) -> None:
@@ -140,7 +161,7 @@ class Unreachable(Exception):
 
 
 class LogCopies(Protocol):
-    """The copies of a log, each read by itself: what an audit compares. `names`: of the copies."""
+    """Direct access to each replica of a log, so that an audit can compare them."""
 
     names: Sequence[str]
 
@@ -155,10 +176,10 @@ class LogCopies(Protocol):
         take: Callable[[int, Sequence[Batch]], None],
         timeout_s: float,
     ) -> int:
-        """Read the committed entries of a copy after an n; return the n after which it begins.
+        """Read a replica's committed entries after position `after`; return its trim position.
 
-        Calls `take(n, batches after n)` as they arrive: first with no batches, to say where it
-        begins, which is later if the next entries were trimmed. Batches taken before a failure are
-        valid. Raises `Unreachable`.
+        Calls `take(n, batches after n)` as batches arrive. The first call has no batches and
+        reports the start position, which is later than `after` if entries were trimmed. Batches
+        delivered before a failure are valid. Raises `Unreachable`.
         """
         ...

@@ -11,8 +11,11 @@ GONE = -1  # the position of a node that has disconnected
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True):
-    """A record of the Raft log. `first`, `last`: its entries; NOOP and MEMBERS records have none:
-    `last` is that of the previous record, `first` one more."""
+    """A record of the Raft log, containing the database entries `first` to `last`.
+
+    NOOP and MEMBERS records contain no entries: `last` repeats that of the previous record, and
+    `first` is `last` + 1.
+    """
 
     index: int
     term: int
@@ -24,10 +27,15 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Base(msgspec.Struct, frozen=True, array_like=True):
-    """The committed record that a store begins after: it and all before it have been dropped.
-    `epoch`, `last`: the id of the last entry. `named`: the index of the last members record,
-    `members`: the incarnations by AZ in it. `generation`: that of the segments, increased whenever
-    a base from the leader replaces all of them."""
+    """The last trimmed record, after which a store's log starts. It is always committed.
+
+    Attributes:
+        epoch, last: The id of the last trimmed entry.
+        named: The index of the last members record.
+        members: The incarnations by AZ in that record.
+        generation: The generation in the segments' names. It increases whenever a base from the
+            leader replaces all segments.
+    """
 
     index: int = 0
     term: int = 0
@@ -39,21 +47,23 @@ class Base(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Challenge(msgspec.Struct, frozen=True, array_like=True, tag=26):
-    """The first message on every connection, by who accepts it."""
+    """The first message on every connection, sent by the accepting side."""
 
     nonce: bytes
 
 
 class Proof(msgspec.Struct, frozen=True, array_like=True, tag=27):
-    """The answer to `Challenge`, and then to the answer: a digest of both nonces, keyed with the
-    secret of the log. `nonce`: of who opened the connection, empty in the second one."""
+    """Authenticates one side: a digest of both nonces, keyed with the log's shared secret.
+
+    The connecting side sends it first, with its `nonce`. The accepting side replies without one.
+    """
 
     digest: bytes
     nonce: bytes = b""
 
 
 class Peer(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The first message of another AZ, after `Proof`: the connection is for one of their logs."""
+    """The first message from another AZ after `Proof`; selects the log for this connection."""
 
     name: str
     log: str = FIRST
@@ -71,7 +81,7 @@ class Vote(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The response to `Vote`. `term`: that of the request; `now`: the voter's current one."""
+    """The response to `Vote`. `term` is the request's term, `now` the voter's current term."""
 
     pre: bool
     term: int
@@ -81,9 +91,13 @@ class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Raft's AppendEntries, without records a heartbeat. `round`: see `Leader.ask_round`.
-    `patience_ms`: how much longer than usual to wait for the leader: big records keep it busy.
-    `answer`: whether the leader wants a reply, if the logs match."""
+    """Raft's AppendEntries; a heartbeat if it has no records.
+
+    Attributes:
+        round: The heartbeat round; see `Leader.ask_round`.
+        patience_ms: Extends the election timeout while large records keep the leader busy.
+        answer: Whether the leader wants a reply even if the logs match.
+    """
 
     term: int
     name: str
@@ -97,8 +111,11 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """The response to `Append` and `InstallBase`. `match`: the last durable index that matches
-    the leader's log; if not `ok`, the last index at which the logs may match."""
+    """The response to `Append` and `InstallBase`.
+
+    If `ok`, `match` is the last durable index that matches the leader's log. Otherwise it is the
+    last index at which the logs may match.
+    """
 
     term: int
     ok: bool
@@ -108,8 +125,10 @@ class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class InstallBase(msgspec.Struct, frozen=True, array_like=True, tag=23):
-    """Raft's InstallSnapshot, without data: the leader has dropped all records up to the base, and
-    the follower is to begin after it. Answered by `AppendReply`."""
+    """Raft's InstallSnapshot without data: the follower must restart its log after the base.
+
+    Sent when the follower lacks records that the leader has trimmed. The response is `AppendReply`.
+    """
 
     term: int
     name: str
@@ -118,22 +137,24 @@ class InstallBase(msgspec.Struct, frozen=True, array_like=True, tag=23):
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """The first message of a node, after `Proof`: the connection is for one of the AZ's logs."""
+    """The first message from a node after `Proof`; selects the log for this connection."""
 
     node: str
     log: str = FIRST
 
 
 class Leading(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Tells nodes whether an AZ is the leader: after `Hello`, and when that changes."""
+    """Reports to a node whether this AZ is the leader, after `Hello` and on every change."""
 
     term: int
     leads: bool
 
 
 class Propose(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """A request to append a batch after entry `first` - 1, which must be of epoch `after_epoch`.
-    `term`: that of the leader that it is meant for."""
+    """A request to append a batch after entry `first` - 1, which must have `after_epoch`.
+
+    `number` identifies the request, and `term` is the Raft term of the leader that it is meant for.
+    """
 
     number: int
     term: int
@@ -151,7 +172,7 @@ class Committed(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """Refuses a proposal: it contradicts a committed entry. `tail_*`: the last committed one."""
+    """Refuses a proposal that conflicts with a committed entry, and reports the log's tail."""
 
     number: int
     tail_epoch: int
@@ -226,7 +247,7 @@ class Positions(msgspec.Struct, frozen=True, array_like=True, tag=18):
 
 
 class ReportAt(msgspec.Struct, frozen=True, array_like=True, tag=28):
-    """Asks nodes to send `Applied` as soon as they have applied n: a client waits for it."""
+    """Asks nodes to send `Applied` as soon as they reach n, because a client is in WAIT."""
 
     n: int
 
@@ -238,22 +259,23 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, tag=21):
 
 
 class Tell(msgspec.Struct, frozen=True, array_like=True, tag=29):
-    """A node tells about itself: after `Hello`, and when that changes."""
+    """A node's announcement of itself, sent after `Hello` and on every change."""
 
     node: NodeInfo
 
 
 class Told(msgspec.Struct, frozen=True, array_like=True, tag=30):
-    """What other nodes, of all shards, have told. `gone`: the names of those that have disconnected
-    from this AZ."""
+    """Announcements of other nodes. `gone` names the nodes that disconnected from this AZ."""
 
     nodes: list[NodeInfo]
     gone: list[str] = []
 
 
 class Published(msgspec.Struct, frozen=True, array_like=True, tag=31):
-    """Messages that clients of a node have published, (channel, text) each, for the nodes of other
-    shards: those of its own have them from the log."""
+    """Pub/sub messages, as (channel, text), relayed to the nodes of other shards.
+
+    The nodes of the publisher's own shard receive them through the log.
+    """
 
     messages: list[tuple[bytes, bytes]]
 
@@ -271,9 +293,13 @@ class StatusRequest(msgspec.Struct, frozen=True, array_like=True, tag=19):
 
 
 class Status(msgspec.Struct, frozen=True, array_like=True, tag=20):
-    """The state of a log's AZ. `member`: whether it is a voting member that needs no repair.
-    `commit`: the n of the last entry that it knows to be committed; `trimmed`: that of the last one
-    that it has dropped."""
+    """The status of one log on one AZ.
+
+    Attributes:
+        member: Whether the AZ is a voting member that needs no repair.
+        commit: The position of the last entry known to be committed.
+        trimmed: The position of the last trimmed entry.
+    """
 
     member: bool
     leads: bool

@@ -1,7 +1,6 @@
-"""Consensus among the AZs: Raft, with stores that may be wiped; see docs/transaction-log.md.
+"""The Raft replica of an AZ: connects the parts in `raft/` and dispatches messages to them.
 
-`raft/` has its parts, each with what it is about. An AZ is follower, candidate or leader, and here
-is who of them gets which message.
+See docs/transaction-log.md for how it extends Raft to tolerate wiped disks.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ class Replica:
         self._store = store
         self._peers = peers
         self._inbox: asyncio.Queue[tuple[Request, Reply]] = asyncio.Queue()
-        self._is_handling = False  # a request of another AZ, which may change the store
+        self._is_handling = False  # whether a request that may change the store is in progress
 
     async def run(self) -> None:
         """Run the replica. Never returns."""
@@ -55,7 +54,7 @@ class Replica:
         await asyncio.gather(self._store.keep_synced(), self._handle(), self._tick())
 
     def receive(self, request: Request, reply: Reply) -> None:
-        """Queue a request of another AZ: one is handled after the other."""
+        """Queue a request from another AZ. Requests are handled one at a time."""
         self._inbox.put_nowait((request, reply))
 
     async def _handle(self) -> None:
@@ -81,8 +80,11 @@ class Replica:
                 self.terms.campaign()
 
     def _bear_with_a_slow_link(self) -> None:
-        """Wait longer for a leader while its message is arriving: heartbeats are behind that. The
-        next leader would begin to send the same records, and be deposed in turn."""
+        """Extend the election timeout while a long message from the leader is still arriving.
+
+        Heartbeats are queued behind that message. A new leader would start to send the same records
+        and be deposed in turn.
+        """
         terms = self.terms
         for_s = self._peers.arriving(self._acceptor.leader) - terms.heard
         terms.patience_s = max(terms.patience_s, min(for_s, PATIENCE_MS / 1000))

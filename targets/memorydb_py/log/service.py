@@ -1,5 +1,6 @@
-"""The process of an AZ, with a copy of each shard's log: its connections to the other two AZs, and
-to nodes. `serving/` has what it does for nodes, and `replica` what the AZs do among themselves.
+"""The process of an AZ: hosts a replica of each shard's log and manages its connections.
+
+`serving/` handles requests from nodes, and `replica` runs Raft with the other two AZs.
 """
 
 from __future__ import annotations
@@ -52,9 +53,15 @@ SILENCE_S = 0.4
 
 @dataclass(frozen=True, kw_only=True)
 class AzSettings:
-    """`azs`: all three, this one included. `logs`: their names, one for each shard. `create`: make
-    an empty store an original member's. `secret`: that other AZs and nodes must know. `folder`:
-    where the disk is, for messages."""
+    """The configuration of an AZ.
+
+    Attributes:
+        azs: All three AZs, including this one.
+        logs: The names of the logs, one per shard.
+        create: Whether an empty store becomes an original member instead of a wiped one.
+        secret: The shared secret that other AZs and nodes must know.
+        folder: The data directory, for error messages.
+    """
 
     azs: Sequence[str]
     logs: Sequence[str] = (FIRST,)
@@ -82,7 +89,7 @@ async def serve_az(host: Host, settings: AzSettings) -> None:
 
 @contextlib.contextmanager
 def _refused_in_a_line(folder: str) -> Iterator[None]:
-    """End the process with a line if the data in a folder can't be opened."""
+    """Exit with a one-line message if the data directory cannot be opened."""
     try:
         yield
     except (Unreadable, OSError) as e:
@@ -96,7 +103,7 @@ def _reason(error: Unreadable | OSError) -> str:
 
 
 class _Logs:
-    """The logs of an AZ. It hands a new connection to the one that its first message names."""
+    """The logs of an AZ. Routes each new connection to the log named in its first message."""
 
     def __init__(self, host: Host, settings: AzSettings, running: asyncio.TaskGroup) -> None:
         self._host = host
@@ -129,7 +136,7 @@ class _Logs:
             service.received(connection, message)
 
     async def _create(self, connection: Connection, log: str) -> None:
-        """Create a log. If the disk refuses it the others go on, and it may be asked again."""
+        """Create a log. A disk error does not affect other logs, and the request can be retried."""
         async with self._creating:  # a second request may come before the first one is done
             if log not in self._services:
                 try:
@@ -148,7 +155,7 @@ class _Logs:
 
 
 class _OtherEnd:
-    """Receives the responses of another AZ on the connection made to it."""
+    """Receives another AZ's responses on the outgoing connection to that AZ."""
 
     def __init__(self, replica: Replica, name: str) -> None:
         self._replica = replica
@@ -184,7 +191,7 @@ class Service:
         self._reports = Reports()
         self._out: dict[str, Connection] = {}
         self._nodes: dict[Connection, bool] = {}  # whether each sends heartbeats
-        self._peers: dict[Connection, str] = {}  # the names of the AZs that made them
+        self._peers: dict[Connection, str] = {}  # incoming connections, with the AZ's name
         self._announced: tuple[int, bool] = (0, False)
         self._trim_to = 0  # n up to which entries may be trimmed
         self._trim_wanted = asyncio.Event()
@@ -237,7 +244,7 @@ class Service:
             self._greet(connection, message)
 
     def _greet(self, connection: Connection, message: Message) -> None:
-        """Handle the first message, which says who has connected."""
+        """Handle the first message, which identifies the other side."""
         match message:
             case Peer() if message.name in self._azs:
                 self._peers[connection] = message.name
@@ -247,13 +254,13 @@ class Service:
                 terms = self._replica.terms
                 connection.send(Leading(terms.current, terms.leads))
                 connection.send(Beat(terms.is_fresh))
-            case StatusRequest() | Create():  # of a log that is there
+            case StatusRequest() | Create():  # the log already exists
                 connection.send(self._status())
             case _:
                 connection.abort()
 
     def _answer(self, connection: Connection, message: Message) -> None:
-        """Handle a message of another AZ, which speaks for itself alone."""
+        """Handle a request from another AZ, which must name that AZ as its sender."""
         match message:
             case Append() | InstallBase() | Vote() if message.name == self._peers[connection]:
                 self._replica.receive(message, connection.send)
@@ -319,10 +326,10 @@ class Service:
             before = now
             was, fresh = fresh, self._replica.terms.is_fresh
             for connection in (*self._nodes, *self._peers):
-                if connection.idle or fresh != was:  # else what was sent is a heartbeat, too
+                if connection.idle or fresh != was:  # any other message also serves as a heartbeat
                     connection.send(Beat(fresh))
                 connection.idle = True
-            for connection in self._nodes:  # what its socket had no room for
+            for connection in self._nodes:  # resume streams that a full socket had paused
                 self._feeds.send(connection, self._replica.commit.index)
 
     async def _trim(self) -> None:
@@ -335,7 +342,7 @@ class Service:
     # --- after changes
 
     def _changed(self) -> None:
-        """Answer what can be answered now: the leader or the commit index may have changed."""
+        """Send the replies that a change of leader or commit index has made possible."""
         leading = (self._replica.terms.current, self._replica.terms.leads)
         if leading != self._announced:
             self._announced = leading

@@ -1,4 +1,4 @@
-"""What each of several logs in a process sees of the process' machine."""
+"""A per-log view of the host, so that several logs can share a process and a directory."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from harness.host import Disk, Host
 
 
 class Share:
-    """The `Host` of one log. Its files and its lines in the process' log begin with its name, so
-    that several logs share a folder."""
+    """The `Host` of one log. Prefixes file names and log lines with the log's name."""
 
     def __init__(self, host: Host, log: str) -> None:
         self.name = host.name
@@ -23,7 +22,7 @@ class Share:
 
 
 class _Files:
-    """The files of a folder whose names begin with a prefix, without it."""
+    """A `Disk` restricted to the files with a prefix, which it adds and strips."""
 
     def __init__(self, disk: Disk, prefix: str) -> None:
         self._disk = disk

@@ -1,12 +1,11 @@
 """The durable state of an AZ: the log's records, its term and its vote.
 
-Records are appended, and one fsync makes all durable that were written while the one before was
-under way. Damaged records are fetched again from a leader. If damage hides which records there
-were, the whole store is set aside, and the AZ counts as wiped. A store removes and renames only its
-own files, as others may share the folder.
+Appends use group commit: one fsync covers all records written during the previous fsync. Corrupt
+records are fetched again from a leader. If corruption hides which records existed, the whole store
+is set aside and the AZ counts as wiped. A store removes and renames only its own files, because
+other stores may share the directory.
 
-`storage/` has the parts: `segments` are the files, `index` is what memory has of them, `meta` the
-rest; `recovery` and `migration` run at a start.
+The parts are in `storage/`.
 """
 
 from __future__ import annotations
@@ -33,8 +32,14 @@ SEGMENT_BYTES = 16 << 20
 
 
 class Store:
-    """The Raft log of an AZ: records after `base` up to `last`, durable up to `durable`. `index`:
-    for lookups; `file`: has the term and the vote; `room`: whether the disk takes writes."""
+    """The Raft log of an AZ: the records after `base`, up to and including `last`.
+
+    Attributes:
+        durable: The index of the last fsynced record.
+        index: The in-memory index of the records.
+        file: The `meta` file, with the term and the vote.
+        room: Whether the disk accepts writes.
+    """
 
     def __init__(self, host: Host, azs: Sequence[str], synced: Callable[[], None]) -> None:
         """`synced`: called when `durable` has grown."""
@@ -65,15 +70,20 @@ class Store:
 
     @property
     def needs_repair(self) -> bool:
-        """Whether this AZ lacks records that it may have acknowledged. It does until it has them
-        again, or has a record of a later term, whose leader had every committed record."""
+        """Whether this AZ lacks records that it may have acknowledged.
+
+        True until it has them again or has a record of a later term, whose leader had every
+        committed record.
+        """
         return (self.index.term_at(self.durable), self.durable) < self.meta.lost
 
     # --- opening
 
     async def open(self, *, create: bool) -> None:
-        """Load the store. If there is none it is created: as that of an original member if
-        `create`, else, and after damage, as that of a wiped AZ. Raises `Unreadable` and OSError.
+        """Load the store, or create it if there is none. Raises `Unreadable` and OSError.
+
+        A new store is an original member only if `create` is set and no damaged files exist.
+        Otherwise the AZ counts as wiped.
         """
         try:
             whole = await self._load()
@@ -84,7 +94,8 @@ class Store:
             self._host.log(f"log: {e}; the store is set aside, this AZ counts as wiped")
             whole = False
         if not whole:
-            # After a crash there may be no other store yet beside the damaged one.
+            # A crash may have happened after damaged files were set aside but before the new store
+            # was created.
             damaged = any(name.startswith(DAMAGED) for name in self._disk.names())
             await self._make(create and not damaged)
             if self.meta.incarnation:
@@ -102,7 +113,7 @@ class Store:
         names = self._own_names()
         found = [name for name in names if SEGMENT.fullmatch(name)]
         if META not in names:
-            # One that was not completed has at most the first record.
+            # A store whose creation was interrupted has at most the first record.
             if sum(map(self._disk.size, found)) > len(encode(self._first_record())):
                 raise Damaged(f"{META} is missing")
             return False
@@ -134,7 +145,7 @@ class Store:
 
     def _check_not_empty(self) -> None:
         if not self.last and not self.meta.incarnation and not any(self.meta.lost):
-            raise Damaged("all records are missing")  # an original member has the first one
+            raise Damaged("all records are missing")  # an original member always has record 1
 
     def _own_names(self) -> list[str]:
         return [name for name in self._disk.names() if is_of_a_store(name)]
@@ -158,7 +169,7 @@ class Store:
     # --- records
 
     def record(self, index: int) -> Record:
-        """Return a record after the base. Damage ends the process; its next start recovers."""
+        """Return a record after the base. Corruption exits the process; the restart recovers."""
         record = self.index.latest(index)
         if record is None:
             try:
@@ -169,8 +180,7 @@ class Store:
         return record
 
     def append(self, records: Sequence[Record]) -> None:
-        """Write records that follow the last one; they become durable later. Raises OSError, and
-        has none of them then, if the disk does not accept them."""
+        """Write the next records, without waiting for fsync. On OSError, none is appended."""
         if not records:
             return
         segments = self._segments
@@ -188,8 +198,10 @@ class Store:
         self._written.set()
 
     async def truncate(self, last: int) -> None:
-        """Remove all records after this one, durably. Nothing may be appended meanwhile. Raises
-        OSError if the disk does not let them go; some may be removed then, the last ones."""
+        """Durably remove all records after index `last`. The caller must not append meanwhile.
+
+        Raises OSError if the disk refuses; some records at the end may have been removed by then.
+        """
         async with self._changing:
             segments, place = self._segments, self.index.place_of(last + 1)
             try:
@@ -208,7 +220,7 @@ class Store:
         self.durable = min(self.durable, last)
 
     async def keep_synced(self) -> None:
-        """Sync written records in the background, as many as there are at once. Never returns."""
+        """Fsync written records in the background (group commit). Never returns."""
         while True:
             await self._written.wait()
             self._written.clear()
@@ -223,7 +235,7 @@ class Store:
                     self._synced()
 
     def check_durable(self, index: int) -> None:
-        """Check a record that counts as durable: others rely on it from now on."""
+        """Check that a record is really fsynced before other AZs rely on it."""
         if index > self._segments.synced and index > self.base.index:
             raise Broken(
                 f"record {index} was treated as durable, but only records up to "
@@ -233,8 +245,10 @@ class Store:
     # --- the base
 
     async def trim(self, n: int, commit: int) -> None:
-        """Remove whole segments that contain only committed entries up to n. Such entries in the
-        last segment are removed by a later call, when it is not the last any more."""
+        """Remove the segments that contain only committed entries up to position n.
+
+        The last segment is never removed. It is closed instead, so that a later call can remove it.
+        """
         async with self._changing:
             before = self.base
             names = self._begin_later(n, commit)
@@ -246,7 +260,7 @@ class Store:
             self._host.log(f"log: begins after {Id(base.epoch, base.last)}")
 
     def _begin_later(self, n: int, commit: int) -> list[str]:
-        """Move the base in memory; returns the segments that are not needed any more."""
+        """Advance the base in memory; return the segments that are now obsolete."""
         index, segments = self.index, self._segments
         upto = min(index.index_of(n + 1) - 1, self.durable, commit)
         if upto <= self.base.index:
@@ -279,7 +293,7 @@ class Store:
 
 
 def is_of_a_store(name: str) -> bool:
-    """Return whether this is the name of one of a store's files; those set aside are not."""
+    """Return whether a file name belongs to a store. Files that were set aside do not."""
     return name in (META, NEW_META, PROBE) or bool(SEGMENT.fullmatch(name)) or is_copy(name)
 
 

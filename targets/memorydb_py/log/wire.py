@@ -1,6 +1,8 @@
-"""Messages over a connection: a length in four bytes, then MessagePack. First both ends prove that
-they know the secret of the log: who opens a connection, for the process that it means to reach, and
-then who accepts it."""
+"""The log's wire protocol: MessagePack messages with a four-byte length prefix.
+
+A connection starts with mutual challenge-response authentication by the log's shared secret. The
+connecting side sends its proof first, bound to the name of the process that it means to reach.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +17,9 @@ import msgspec
 from harness.host import Host
 from targets.memorydb_py.log.messages import Challenge, Message, Proof
 
-JOINED_BYTES_MAX = 1 << 16  # longer messages are not copied again
+JOINED_BYTES_MAX = 1 << 16  # longer messages are sent without copying them behind the prefix
 FRAME_BYTES_MAX = 1 << 30
-UNPROVEN_BYTES_MAX = 1 << 10  # before the secret is proven
+UNPROVEN_BYTES_MAX = 1 << 10  # frame limit before authentication
 UNPROVEN_S = 1.0
 REDIAL_S = 0.03
 CONNECT_TIMEOUT_S = 0.3
@@ -35,8 +37,7 @@ class Receiver(Protocol):
 
 
 def opening(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
-    """Return the proof of who opens a connection to the process `name`, which sent `challenge`. It
-    is of no use at another process."""
+    """Return the connecting side's proof, which is valid only for the process `name`."""
     return Proof(_shared_digest(secret, "opens", name, challenge, nonce), nonce)
 
 
@@ -51,7 +52,7 @@ def _shared_digest(secret: bytes, *said: str | bytes) -> bytes:
 
 
 class Connection(asyncio.Protocol):
-    """A connection that carries messages. It aborts if it receives anything else."""
+    """A connection that carries messages. Invalid data aborts it."""
 
     def __init__(
         self,
@@ -63,9 +64,15 @@ class Connection(asyncio.Protocol):
         nonce: bytes,
         secret: bytes = b"",
     ) -> None:
-        """`receiver`: of the messages after that; it may hand them over to another one.
-        `opened`: called when both ends have proven the secret. `name`: of the process that
-        accepts the connection; `accepts`: whether this end does. `nonce`: a number used once."""
+        """Create one end of a connection.
+
+        Args:
+            receiver: Handles messages after authentication. It may replace itself.
+            opened: Called when both ends have authenticated.
+            name: The name of the accepting process.
+            accepts: Whether this is the accepting end.
+            nonce: This end's authentication nonce.
+        """
         self.writable = True
         self.open = False
         self.heard = 0.0  # loop time when data last arrived
@@ -87,7 +94,7 @@ class Connection(asyncio.Protocol):
         self._transport.set_write_buffer_limits(high=4 << 20)
         self.open = True
         loop = asyncio.get_running_loop()
-        self._time = loop.time  # to ask for the loop takes a system call
+        self._time = loop.time  # cached: looking up the running loop costs a system call
         self.heard = self._time()
         if self._accepts:
             self.send(Challenge(self._nonce))
@@ -98,7 +105,7 @@ class Connection(asyncio.Protocol):
             self.abort()
 
     def _prove(self, message: Message) -> None:
-        """Handle a message before the secret is proven. Raises DecodeError."""
+        """Handle an authentication message. Raises DecodeError."""
         if self._challenge is None:
             if not isinstance(message, Challenge):
                 raise msgspec.DecodeError("no challenge came")
@@ -157,7 +164,7 @@ class Connection(asyncio.Protocol):
 
     @property
     def is_receiving(self) -> bool:
-        """Whether a part of a message has come."""
+        """Whether a message is partly received."""
         return bool(self._buffer)
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -187,8 +194,11 @@ class Connection(asyncio.Protocol):
             self._transport.abort()
 
     def discard(self) -> None:
-        """Note that connecting was given up: uvloop may have called `connection_made` just before;
-        it then closes the transport without calling `connection_lost`."""
+        """Clean up after a failed or cancelled connect.
+
+        uvloop may have just called `connection_made`. It then closes the transport without calling
+        `connection_lost`.
+        """
         if self.open:
             self.open = False
             self.receiver.lost(self)
@@ -210,8 +220,7 @@ async def keep_connected(
     silence_s: float,
     secret: bytes,
 ) -> None:
-    """Stay connected to a process: abort a connection that is silent for `silence_s`, and reconnect
-    whenever one ends. Never returns."""
+    """Stay connected to a process, reconnecting after `silence_s` without data. Never returns."""
     loop = asyncio.get_running_loop()
     while True:
         nonce = new_nonce(host)
@@ -229,7 +238,7 @@ async def keep_connected(
             now = loop.time()
             stalled = (
                 now - before > silence_s / 2
-            )  # this process itself: what came is still to be read
+            )  # this process stalled, so data may be waiting unread
             if now - connection.heard > silence_s and not stalled:
                 connection.abort()
             before = now

@@ -1,26 +1,28 @@
-"""A node of the shard: primary or replica, as the log decides.
+"""A node of a shard: the primary or a replica, as decided by the transaction log.
 
-Nodes neither replicate to each other nor vote: who is the primary and what was written is what the
-log accepts (sections 3 and 4.1 of the MemoryDB paper, SIGMOD 2024). A primary executes a command at
-once, appends its effects, and holds the reply back until they are committed. The log has effects
-and not commands, as SPOP or a script would do something else on each copy; so a command must be
-executed before it can be committed, and the data are ahead of the log.
+Nodes neither replicate to each other nor vote. The log alone determines which node is the primary
+and which writes happened (sections 3 and 4.1 of the MemoryDB paper, SIGMOD 2024). The primary
+executes a command immediately, appends its effects, and holds the reply until they are committed.
+The log contains effects rather than commands, because SPOP or a script would behave differently on
+each replica. A command must therefore execute before it can commit, and the primary's memory runs
+ahead of the log.
 
-That must not show. If only the writer waited: A's SET is executed, B reads the value, the primary
-dies, and its successor has never had it. So a reply also waits for the changes of others that it
-shows. It waits for those of its keys alone, as otherwise each read would be as slow as a write
-while anybody writes. A primary whose append is refused can't take single changes back, as the
-engine keeps no earlier values: it rebuilds everything from snapshot and log.
+Clients must never observe that. Suppose only the writer waited: A's SET executes, B reads the
+value, the primary crashes, and its successor never had the write. A reply therefore also waits for
+other clients' uncommitted writes that it reveals. It waits only for its own keys; otherwise every
+read would be as slow as a write whenever any client writes. A primary whose append is refused
+cannot undo single writes, because the engine keeps no old values, so it rebuilds its data from a
+snapshot and the log.
 
-| idea | module |
+| topic | module |
 | --- | --- |
-| what a node consists of, and its requests | `node` |
-| whether a command may be executed here and now | `admission` |
-| how it is executed, and what its reply waits for | `execution`, `atomic` for EXEC, `tracker` |
-| clients that wait or listen | `blocking`, `channels` |
-| who the primary is | `shard` (roles), `election`, `lease` (until when it serves) |
-| what a primary appends, what a replica applies | `appends`, `follower` |
-| keys whose time to live has passed | `expiry` |
-| slots that move | `moving/` |
-| commands of the node itself, beside the engine's | `commands/` |
+| the components of a node, and request dispatch | `node` |
+| whether this node may execute a command now | `admission` |
+| execution, and what a reply waits for | `execution`, `atomic` for EXEC, `tracker` |
+| blocked clients and pub/sub | `blocking`, `channels` |
+| leadership | `shard` (roles), `election`, `lease` |
+| appending to the log, and applying it | `appends`, `follower` |
+| key expiry | `expiry` |
+| slot migration | `moving/` |
+| commands that the node implements, not the engine | `commands/` |
 """

@@ -1,7 +1,7 @@
-"""What a node notes of each command: its time (INFO commandstats, SLOWLOG, LATENCY), and MONITOR.
+"""Command monitoring: INFO commandstats, SLOWLOG, LATENCY and MONITOR.
 
-The time is that of the execution, as in Redis: not that for which a reply waits for the log. A
-monitor sees a command when it is executed, too, so also one that a failover loses.
+As in Redis, durations cover execution only, not the time that a reply waits for the log. MONITOR
+also shows a command when it executes, so it can show a write that a failover then loses.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.settings import Settings
 from targets.servers.statistics import Statistics
 
-WORDS_MAX, WORD_BYTES_MAX = 32, 128  # of a slow command
+WORDS_MAX, WORD_BYTES_MAX = 32, 128  # limits on the arguments in a SLOWLOG entry
 SPIKES_MAX = 160
 NEVER_NS = 1 << 62
 REDACTED = b"(redacted)"
@@ -39,7 +39,7 @@ class Slow(NamedTuple):
 
 
 class Spikes:
-    """The longest time of an event in each second that had a long one: (time in s, ms)."""
+    """The LATENCY history of one event: (time in s, worst latency in ms) per second."""
 
     def __init__(self) -> None:
         self.samples: deque[tuple[int, int]] = deque(maxlen=SPIKES_MAX)
@@ -53,14 +53,19 @@ class Spikes:
 
 
 class Activity:
-    """`slow`: the newest first. `spikes`: by the name of the event. `long_ns`: from when on a
-    command is in one of them."""
+    """The slow log, the latency monitor and the MONITOR clients of a node.
+
+    Attributes:
+        slow: SLOWLOG entries, newest first.
+        spikes: Latency histories by event name.
+        long_ns: The lower of the SLOWLOG and LATENCY thresholds.
+    """
 
     def __init__(self, host: Host, statistics: Statistics) -> None:
         self.slow: deque[Slow] = deque()
         self.spikes: dict[bytes, Spikes] = {}
         self.monitors: dict[int, Connection] = {}
-        self.script_monitors: set[int] = set()  # those of them that get only scripts and PING
+        self.script_monitors: set[int] = set()  # monitors that receive only scripts and PING
         self.long_ns = self._slow_ns = self._spike_ns = NEVER_NS
         self._host = host
         self._spent_ns = host.spent_ns
@@ -78,7 +83,7 @@ class Activity:
     def ran(
         self, session: Connection, spec: CommandSpec[Any], command: Command, began: int, reply: Any
     ) -> None:
-        """Note a command that has ended. `began`: by `Host.spent_ns`."""
+        """Record a finished command. `began` is a reading of `Host.spent_ns`."""
         ns = self._spent_ns() - began
         calls = self._by_name[spec.name]
         calls.ns += ns
@@ -89,7 +94,7 @@ class Activity:
             self._took_long(session, spec, command, ns)
 
     def took(self, event: bytes, ns: int) -> None:
-        """Note the time of something for LATENCY, if it is long."""
+        """Record an event for LATENCY if it reached the threshold."""
         if ns >= self._spike_ns:
             time_s = self._host.wall_ns() // 10**9
             self.spikes.setdefault(event, Spikes()).add(time_s, ns // 1_000_000)
@@ -130,7 +135,7 @@ class Activity:
 
 
 def _redacted(name: str, command: Command) -> Sequence[bytes]:
-    """Return the words of a command without passwords."""
+    """Return a command's arguments with passwords redacted."""
     if name in ("AUTH", "ACL|SETUSER"):
         shown = name.count("|") + 1
         return [*command[:shown], *[REDACTED] * (len(command) - shown)]

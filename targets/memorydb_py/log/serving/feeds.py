@@ -1,7 +1,7 @@
-"""The committed entries that nodes follow, each from where it asked.
+"""Streams committed entries to the nodes that follow this AZ.
 
-Any AZ sends them, as far as it knows them to be committed. A node whose socket is full waits until
-there is room, so a slow one costs no memory.
+Any AZ can stream the entries that it knows to be committed. A stream pauses while its socket is
+full, so a slow node costs no memory.
 """
 
 from __future__ import annotations
@@ -15,8 +15,13 @@ ENTRIES_BYTES_MAX = 1 << 20
 
 
 class Feed:
-    """`number`: of the node's `Follow`; `after`: the n up to which it has the entries; `next`: the
-    index of the next record for it."""
+    """The stream to one node.
+
+    Attributes:
+        number: The number of the node's `Follow` request.
+        after: The last entry position that the node has.
+        next: The index of the next record to send.
+    """
 
     def __init__(self, number: int, after: int) -> None:
         self.number = number
@@ -48,7 +53,7 @@ class Feeds:
         self._feeds.pop(connection, None)
 
     def send(self, connection: Connection, commit: int) -> None:
-        """Send a node what it lacks of the records up to the commit index."""
+        """Send a node the records that it lacks, up to the commit index."""
         feed = self._feeds.get(connection)
         if feed is not None and feed.next <= commit:
             self._send(connection, feed)
@@ -63,7 +68,7 @@ class Feeds:
         store, commit = self._store, self._commit.index
         while feed.next <= commit and connection.writable:
             base = store.base
-            if feed.next <= base.index:  # which the leader has installed since it began to follow
+            if feed.next <= base.index:  # the base has advanced since the stream started
                 if feed.after < base.last:
                     self._end(connection, feed)
                     return

@@ -17,23 +17,25 @@ class Registry:
         self._nodes: dict[Connection, NodeInfo] = {}
 
     def tell(self, connection: Connection, node: NodeInfo) -> None:
-        """Note what a node tells about itself, and tell it to the others; the node is told about
-        the others when it tells for the first time."""
+        """Record and broadcast a node's announcement. A new node receives all other ones."""
         if connection not in self._nodes:
             connection.send(Told(list(self._nodes.values())))
         self._nodes[connection] = node
         self._tell_others(connection, Told([node]))
 
     def lost(self, connection: Connection) -> None:
-        """Tell the others that a node has disconnected. If it has connected anew before that, what
-        it told last on this connection may have come after what it tells now."""
+        """Broadcast that a node has disconnected.
+
+        If it has already reconnected, rebroadcast its current announcement instead: one from the
+        old connection may have arrived later.
+        """
         node = self._nodes.pop(connection, None)
         if node is not None:
             anew = [other for other in self._nodes.values() if other.name == node.name]
             self._tell_others(connection, Told(anew) if anew else Told([], [node.name]))
 
     def publish(self, connection: Connection, message: Published) -> None:
-        """Pass on what a client has published to the nodes of other shards."""
+        """Relay pub/sub messages to the nodes of other shards."""
         sender = self._nodes.get(connection)
         for other, node in self._nodes.items():
             if sender is not None and node.shard != sender.shard:
@@ -46,7 +48,7 @@ class Registry:
 
 
 class Reports:
-    """What the connected nodes have reported, and who watches that."""
+    """The applied positions of the connected nodes, and the subscribers to them."""
 
     def __init__(self) -> None:
         self._names: dict[Connection, str] = {}
@@ -73,7 +75,7 @@ class Reports:
     def lost(self, connection: Connection) -> None:
         self._watchers.pop(connection, None)
         name = self._names.pop(connection, None)
-        if name is not None and name not in self._names.values():  # it has not connected anew
+        if name is not None and name not in self._names.values():  # unless it has reconnected
             self._positions.pop(name, None)
             self._tell(name, GONE)
 

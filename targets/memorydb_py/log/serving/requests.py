@@ -12,14 +12,13 @@ from targets.memorydb_py.log.replica import Replica
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection
 
-# The conditional append, by which the database elects its primaries: an entry names the one that it
-# must follow. Two cases would go wrong if the leader just compared that with the end of its log:
-#
-# - The leader has an entry there that is not committed, and may never be. A writer that is refused
-#   gives up its role, for an entry that is truncated after the next election. So it is refused when
-#   the entry that it contradicts is committed, and not before.
-# - The entry is there because the same append came earlier, and its acknowledgement was lost with
-#   the leader or the connection. It is compared whole, and acknowledged again.
+# The conditional append, with which the database elects its primaries: each proposal names the
+# entry that it must follow. Simply comparing that entry with the end of the log would be wrong in
+# two cases. First, the conflicting entry may be uncommitted and be truncated after the next Raft
+# election. A refused primary steps down, so a proposal is refused only once the conflicting entry
+# is committed. Second, the entry may come from an earlier attempt of the same append, whose
+# acknowledgement was lost with the leader or the connection. It is compared in full and
+# acknowledged again.
 
 
 class Conflict(NamedTuple):
@@ -31,7 +30,7 @@ class Conflict(NamedTuple):
 
 
 class Proposals:
-    """The proposals that wait for an answer of this AZ, as the leader."""
+    """The pending conditional appends on this AZ, while it is the leader."""
 
     def __init__(self, replica: Replica, store: Store) -> None:
         self._replica = replica
@@ -63,7 +62,7 @@ class Proposals:
         self._accepted.setdefault(connection, deque()).append((index, ask.number))
 
     def _again(self, connection: Connection, ask: Propose) -> None:
-        """Handle a proposal for entries that exist already: the same ones, resent, or others."""
+        """Handle a proposal for positions that are taken: either a retry or a conflict."""
         store = self._store
         index = store.index.index_of(ask.last)
         while index <= store.last:
@@ -117,8 +116,10 @@ class Proposals:
 
 
 def may_follow(ask: Propose, epoch: int) -> bool:
-    """Return whether a proposal may follow an entry of an epoch: it is of that epoch, or the
-    first entry of its own."""
+    """Return whether a proposal may follow an entry of `epoch`.
+
+    It must have the same epoch, or be a leadership entry, which starts a new epoch.
+    """
     return ask.epoch == epoch or ask.epoch == ask.first == ask.last
 
 
@@ -128,7 +129,7 @@ def may_follow(ask: Propose, epoch: int) -> bool:
 
 
 class Question(NamedTuple):
-    """`round`: the round of appends that an AZ must answer, 0 if none has begun."""
+    """A pending tail read. `round` is the heartbeat round that confirms it, 0 if not started."""
 
     round: int
     number: int
@@ -136,7 +137,7 @@ class Question(NamedTuple):
 
 
 class Tails:
-    """The questions for the tail that wait for an answer of this AZ, as the leader."""
+    """The pending tail reads on this AZ, while it is the leader."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -149,7 +150,7 @@ class Tails:
             self._questions.append(Question(round, number, connection))
 
     def answer(self) -> None:
-        """Answer the questions that can be answered now."""
+        """Reply to the tail reads whose heartbeat round is confirmed."""
         leader = self._replica.leader
         if not self._questions or not leader.commit_is_complete:
             return
@@ -163,7 +164,7 @@ class Tails:
         self._questions = waiting
 
     def forget(self) -> None:
-        """Forget all questions: nodes ask the next leader."""
+        """Drop all pending reads: nodes resend them to the next leader."""
         self._questions.clear()
 
     def lost(self, connection: Connection) -> None:

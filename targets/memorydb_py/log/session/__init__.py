@@ -1,3 +1,7 @@
-"""The parts of `targets.memorydb_py.log.client`: the connections of a node to the AZs
-(`connections`, `azs`), what it asks the leader (`requests`), the entries that it follows
-(`following`), and the other nodes (`peers`)."""
+"""The parts of `targets.memorydb_py.log.client`.
+
+- `connections`, `azs`: the node's connections to the AZs.
+- `requests`: appends and tail reads, sent to the leader.
+- `following`: the stream of committed entries.
+- `peers`: announcements and applied positions of other nodes.
+"""

@@ -7,7 +7,12 @@ from targets.memorydb_py.log.wire import Connection
 
 
 class Az:
-    """`term`, `leads`: what it said last of its leadership. `fresh`: whether it hears a leader."""
+    """A node's view of one AZ.
+
+    Attributes:
+        term, leads: The leadership status that the AZ last reported.
+        fresh: Whether the AZ leads or has recent contact with a leader.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name

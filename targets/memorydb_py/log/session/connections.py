@@ -1,4 +1,4 @@
-"""The connections of a node to the AZs, and who gets what comes on them."""
+"""A node's connections to the AZs, and the dispatch of incoming messages."""
 
 from __future__ import annotations
 
@@ -31,13 +31,12 @@ from targets.memorydb_py.log.session.requests import Requests
 from targets.memorydb_py.log.wire import Connection, keep_connected
 
 CHECK_S = 0.05
-UNLED_CHECKS = 200  # without a leader, before this is logged
+UNLED_CHECKS = 200  # consecutive checks without a leader before a warning is logged
 PING_S = 0.1
 
 
 class Connections:
-    """Keeps a node connected to all AZs. `trim_to`: the n up to which entries may be trimmed, which
-    each AZ is told when it is connected."""
+    """Keeps a node connected to all AZs. `trim_to` is resent to an AZ on every connect."""
 
     def __init__(
         self,
@@ -85,8 +84,7 @@ class Connections:
         await keep_connected(self._host, az.name, self, opened, SILENCE_S, self._secret)
 
     async def _check(self) -> None:
-        """Follow another AZ when the present one is disconnected or not fresh; log once that there
-        has been no leader for long."""
+        """Periodically switch away from a stale AZ, and log a long absence of a leader once."""
         unled = 0
         while True:
             await asyncio.sleep(CHECK_S)
@@ -103,8 +101,11 @@ class Connections:
         )
 
     async def _ping(self) -> None:
-        """Send heartbeats to every AZ. One that hears nothing aborts the connection, and a new one
-        is made at once, where TCP could wait long before it retransmits."""
+        """Send heartbeats to every AZ.
+
+        An AZ aborts a silent connection and the node reconnects at once, which is faster than
+        waiting for TCP to retransmit.
+        """
         while True:
             await asyncio.sleep(PING_S)
             self._following.ping()
@@ -130,7 +131,7 @@ class Connections:
             case Committed() | Refusal() | Tail():
                 self._requests.answered(az, message)
             case Gap():
-                # It lacks entries that were acknowledged: do not take it for the leader.
+                # This AZ lacks acknowledged entries, so it cannot be the current leader.
                 if self._requests.is_wrong(az, message):
                     connection.abort()
             case Entries() | Trimmed():

@@ -1,9 +1,9 @@
-"""The committed entries as a node follows them: in order, without gaps, each once.
+"""A node's stream of committed entries: in order, without gaps or duplicates.
 
-Any AZ may be followed, as each sends committed entries only, and the nearest one is. One that is
-cut off from the others keeps its connections and has nothing new, which looks like a log in which
-nobody writes. So AZs say in their heartbeats whether they hear a leader, and a node follows only
-one that does.
+Every AZ streams only committed entries, so the node can use the nearest one. An AZ that is
+partitioned from the others stays connected but sends no new entries, which looks like an idle log.
+AZs therefore report in their heartbeats whether they are fresh (in contact with a leader), and a
+node streams only from a fresh AZ.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from targets.memorydb_py.log.session.azs import Az
 
 
 class Following:
-    """`az`: which one is followed; `applied`: how far this node has applied the entries."""
+    """The stream from one AZ, `az`. `applied` is the last position that this node has applied."""
 
     def __init__(self, azs: Sequence[Az], numbers: Iterator[int]) -> None:
-        """`numbers`: for the requests, none of which comes twice."""
+        """`numbers`: yields unique request numbers."""
         self.az: Az | None = None
         self.applied = 0
         self._azs = azs
@@ -31,7 +31,7 @@ class Following:
         self._number = 0  # of the present `Follow`, 0 if there is none
         self._received = 0  # n of the last entry delivered
         self._has_delivered = False  # if not, the first batch may begin before the next entry
-        self._reported = 0  # what other nodes know of `applied`
+        self._reported = 0  # the last value of `applied` that was reported
         self._wanted = 0  # the n that a client of another node waits for
 
     def follow(
@@ -80,7 +80,7 @@ class Following:
 
     def received(self, message: Entries | Trimmed) -> None:
         """Handle an answer to `Follow`."""
-        if message.number != self._number:  # to an earlier one
+        if message.number != self._number:  # belongs to an earlier stream
             return
         if isinstance(message, Entries):
             self._take(message)
@@ -93,7 +93,7 @@ class Following:
     def _take(self, message: Entries) -> None:
         for record in message.records:
             if self._deliver is None or message.number != self._number:
-                return  # the previous delivery has ended this
+                return  # the previous callback ended the stream
             first, last, received = record.first, record.last, self._received
             if last <= received:
                 continue
@@ -105,7 +105,7 @@ class Following:
             self._received, self._has_delivered = last, True
             self._deliver(Batch(record.epoch, first, last, record.payload))
 
-    # --- how far they are applied
+    # --- reporting the applied position
 
     def connected(self, az: Az) -> None:
         az.send(Applied(self.applied))

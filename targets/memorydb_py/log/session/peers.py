@@ -13,7 +13,7 @@ Messages = Sequence[tuple[bytes, bytes]]  # (channel, text) each
 
 
 class NodeDirectory:
-    """This node as the others know it, and the others."""
+    """Announces this node and tracks the announcements of other nodes."""
 
     def __init__(self, azs: Sequence[Az]) -> None:
         self._azs = azs
@@ -60,7 +60,7 @@ class NodeDirectory:
 
 
 class NodePositions:
-    """`name`: of this node, whose own position is left out."""
+    """The applied positions of the other nodes, merged over all AZs."""
 
     def __init__(self, name: str, azs: Sequence[Az]) -> None:
         self._name = name

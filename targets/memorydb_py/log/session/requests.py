@@ -1,8 +1,8 @@
-"""What a node asks the leader of the log: to append, and for the tail.
+"""A node's requests to the log's leader: appends and tail reads.
 
-An append without an answer may be in the log or not, and only the log can tell. So it is neither
-given up nor written anew, which could double it: the client sends the same one, under the same id,
-to each later leader until there is an answer.
+The outcome of an append without a reply is indeterminate. Abandoning it could lose it, and
+appending it under a new id could duplicate it. The client therefore resends the same append, with
+the same id, to each new leader until it receives a reply.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ class Proposal(NamedTuple):
 
 
 class Requests:
-    """The requests that have no answer yet, by number, and the leader that they were sent to."""
+    """The pending requests, by number, and the leader that they were sent to."""
 
     def __init__(self, azs: Sequence[Az], numbers: Iterator[int]) -> None:
-        """`numbers`: for the requests, none of which comes twice."""
+        """`numbers`: yields unique request numbers."""
         self.leader: Az | None = None
         self._azs = azs
         self._loop = asyncio.get_running_loop()
@@ -65,7 +65,7 @@ class Requests:
     # --- the leader
 
     def led(self, az: Az) -> None:
-        """Note that an AZ has said whether it leads: its requests of another term are void."""
+        """Handle a change in an AZ's leadership, which voids the requests sent to that AZ."""
         if self.leader is az:
             self.leader = None
         self._choose_leader()
@@ -123,13 +123,12 @@ class Requests:
                     other.future.set_exception(Refused(tail))
 
     def is_wrong(self, az: Az, gap: Gap) -> bool:
-        """Return whether an AZ leads that lacks entries before a proposal, which were
-        acknowledged."""
+        """Return whether a `Gap` shows that the supposed leader lacks acknowledged entries."""
         return az is self.leader and gap.number in self._proposals
 
 
 def _is_open(number: int, future: asyncio.Future[None]) -> bool:
-    """Return whether somebody waits for the answer to a proposal, which comes once."""
+    """Return whether a proposal's future is still pending. A second reply is a violation."""
     if future.done() and not future.cancelled():
         raise Broken(f"append request {number} received a second reply from the log")
     return not future.done()
