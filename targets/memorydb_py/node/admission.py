@@ -1,11 +1,11 @@
 """Admission control: whether this node may execute a command now.
 
-A command is rejected before the engine executes it, because clients take such an error to mean that
-nothing was done. Some commands are only delayed: under backpressure from the log, during CLIENT
-PAUSE, while their slots are handed over, or until the lease outlasts them.
+A command is rejected only before the engine executes it, because clients take such an error to mean
+that nothing happened. Some commands are delayed instead: under backpressure from the log, during
+CLIENT PAUSE, while their slots change owner, or until the lease is long enough for them.
 
 The lease is checked when requests are handled. A process that was paused finds requests in its
-buffers, and would otherwise reply from data that its successor has changed.
+buffers, and would otherwise reply with data that its successor has since changed.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ _WITH_EFFECTS = ("PUBLISH", "SPUBLISH", "PFCOUNT")  # although Redis does not ca
 
 
 class Pauses:
-    """`timer`: until the pause ends; None if there is none."""
+    """The state of CLIENT PAUSE. `timer` ends the pause; it is None if there is no pause."""
 
     def __init__(self, engine: Engine, table: Mapping[bytes, CommandSpec[Any]]) -> None:
         self.timer: asyncio.TimerHandle | None = None
@@ -77,7 +77,7 @@ class Pauses:
         self._held: dict[int, Connection] = {}
 
     def begin(self, ms: int, *, of_all: bool) -> None:
-        """Begin a pause. Of two, the longer time and the stricter kind hold."""
+        """Start a pause. Overlapping pauses use the later end and the stricter mode."""
         loop = asyncio.get_running_loop()
         if self.timer is not None:
             self.timer.cancel()
@@ -97,7 +97,7 @@ class Pauses:
         self._held.pop(session.number, None)
 
     def holds(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> bool:
-        """Return whether a command waits until the pause ends."""
+        """Postpone a command if the pause applies to it; return whether it was postponed."""
         commands = session.queued if spec.name == "EXEC" and session.queued else [command]
         if self.timer is None or not (self._all or any(map(self._may_write, commands))):
             return False
@@ -120,15 +120,15 @@ READONLY = Error("READONLY You can't write against a read only replica.")
 TRYAGAIN = Error("TRYAGAIN Too much is waiting for the transaction log")
 OOM = Error("OOM command not allowed when used memory > 'maxmemory'.")
 NOAUTH = Error("NOAUTH Authentication required.")
-KNOWS_FUNCTIONS = 4  # the first engine version that does
+KNOWS_FUNCTIONS = 4  # the first engine version that supports functions
 TOO_OLD = Error(f"ERR functions need engine-version {KNOWS_FUNCTIONS}: upgrade this node")
 _WITHOUT_AUTH = ("AUTH", "HELLO", "QUIT", "RESET")
-BIG_BYTES = 1 << 20  # of requests: the log takes longer for them than for others
-BYTES_AN_ELEMENT = 100  # of such a request
+BIG_BYTES = 1 << 20  # requests above this size take the log noticeably longer
+BYTES_AN_ELEMENT = 100  # bytes of such a request that count as one element of work
 
 
 class Admitting(Protocol):
-    """A node, as `Admission` uses it. `own`: the node's own commands, of all in `table`."""
+    """The part of a node that `Admission` uses. `own` is the non-engine subset of `table`."""
 
     context: NodeContext
     engine: Engine
@@ -145,10 +145,14 @@ class Admitting(Protocol):
 
 
 class Admission:
-    """`serving`: whether the node held the lease when the commands being executed arrived. `whole`:
-    whether the shard owns all slots, and hands none over. `brief`: commands that never take long,
-    unless their arguments are many. `plain`: those of them on one key, which need no look at slots
-    where the shard has all."""
+    """Decides whether a command is executed, rejected or postponed.
+
+    Attributes:
+        serving: Whether the node held the lease when the current commands arrived.
+        whole: Whether the shard owns all slots and none is frozen for a migration.
+        brief: Commands that are always fast unless they have many arguments.
+        plain: Single-key `brief` commands, which need no slot check while `whole` is true.
+    """
 
     def __init__(self, node: Admitting) -> None:
         self.serving = self.whole = False
@@ -172,7 +176,7 @@ class Admission:
         return self.serving
 
     def admits(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> bool:
-        """Return whether a command may be executed now. If not, it was answered, or waits."""
+        """Return whether a command may execute now. If not, it has been rejected or postponed."""
         size = session.largest
         if (
             self.serving
@@ -183,7 +187,7 @@ class Admission:
             and self.overloaded() is None
             and not (spec.write and self._appends.is_full)
         ):
-            return True  # as most are
+            return True  # the common case
         error = self.redirect(session, command, spec) or self.overloaded()
         writes = spec.write or spec.nested
         if writes and size > self._node.settings.max_record_bytes:
@@ -202,16 +206,14 @@ class Admission:
         return work < LONG_WORK or not self._waits_for_lease(session, command, work)
 
     def admits_plain(self, count: int, size: int) -> bool:
-        """Return whether so many plain commands may be executed now, also as one entry. `size`: the
-        bytes of each, at most."""
+        """Return whether `count` plain commands of at most `size` bytes fit in one entry now."""
         settings = self._node.settings
         waiting = max(self._node.waiting_replies(), self._tracker.waiting)
         room = waiting + count <= settings.max_waiting
         return room and count * size <= settings.max_record_bytes and not self._appends.is_full
 
     def admits_transaction(self, session: Connection) -> bool:
-        """Return whether the session's transaction may be executed now, or refused. If not, it
-        waits."""
+        """Return whether EXEC may proceed now, to execute or be rejected. If not, it waits."""
         if not self.serving and self.waits_for_renewal(session, (b"EXEC",)):
             return False
         if session.queued and not session.aborted:
@@ -225,7 +227,7 @@ class Admission:
                 return False
         return not (self._routing.unsettled and self._routing.holds_transaction(session))
 
-    # --- what refuses
+    # --- rejecting commands
 
     def refusal(
         self, session: Connection, command: Command, spec: CommandSpec[Any] | None
@@ -246,7 +248,7 @@ class Admission:
         return error or (refused_to_listener(spec.name) if session.listens_only else None)
 
     def out_of_memory(self, spec: CommandSpec[Any]) -> Error | None:
-        """Return OOM for a command that may take more memory, while a primary has too much."""
+        """Return OOM for a `denyoom` command while the primary exceeds `maxmemory`."""
         most = self._node.settings.maxmemory
         grows = most and self.serving and "denyoom" in spec.flags
         return OOM if grows and self._node.context.usage().memory > most else None
@@ -254,10 +256,11 @@ class Admission:
     def refuse(
         self, session: Connection, command: Command, error: Error, reply: Error | None = None
     ) -> None:
-        """Answer a command that is not executed; `reply`: instead of the error itself.
+        """Reject a command with `error`, or with `reply` if that is given.
 
-        For want of a primary also close the connection: if there was one again soon, commands that
-        the client has sent already would be executed without this one."""
+        CLUSTERDOWN also closes the connection. Otherwise, if a primary appeared soon afterwards,
+        the client's pipelined commands would execute without this one.
+        """
         if error is CLUSTERDOWN and self.waits_for_renewal(session, command):
             return
         session.reply(reply or error)
@@ -286,7 +289,7 @@ class Admission:
         if not data:
             return None
         reads = not spec.write and "pubsub" not in spec.flags
-        foreign = bool(keys) and self._routing.is_foreign(slot)  # its primary lets the client wait
+        foreign = bool(keys) and self._routing.is_foreign(slot)  # the primary will hold the client
         shard = self._shard
         if shard.role == "primary":
             sometimes("a primary refused a command after its lease had ended")
@@ -334,11 +337,13 @@ class Admission:
         error = CROSSSLOT if len(slots) > 1 else None
         return error or self.overloaded() or self._too_big(commands)
 
-    # --- what waits
+    # --- postponing commands
 
     def waits_for_renewal(self, session: Connection, command: Command) -> bool:
-        """Return whether a command waits because this node may be the primary again at once: on a
-        busy machine a renewal may come late."""
+        """Postpone a command while an expired lease may still be renewed; return whether it was.
+
+        On a busy machine a renewal can be acknowledged late.
+        """
         if not self._shard.lease.is_in_doubt:
             return False
         session.postpone(command)
@@ -346,8 +351,10 @@ class Admission:
         return True
 
     def _waits_for_log(self, session: Connection, command: Command) -> bool:
-        """Return whether a command is executed later, when the log has taken more. One that has
-        waited is executed next, as a client that writes without a pause may be first again."""
+        """Postpone a command under backpressure from the log; return whether it was postponed.
+
+        A command waits only once, so that a client that writes continuously cannot starve it.
+        """
         if not self.serving or session.has_waited:
             session.has_waited = False
             return False
@@ -357,20 +364,22 @@ class Admission:
         return True
 
     def _waits_for_lease(self, session: Connection, command: Command, work: int) -> bool:
-        """Return whether a command that may take long is executed later, when the lease outlasts
-        it: meanwhile nothing else is done, so it could not be renewed."""
+        """Postpone a slow command until the lease outlasts it; return whether it was postponed.
+
+        The command blocks the event loop, so the lease cannot be renewed while it runs.
+        """
         if not self.serving or self._shard.lease.outlasts(work, session.unblock):
             return False
         session.postpone(command)
         return True
 
     def _work(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> int:
-        """Return roughly how many elements a command may look at."""
+        """Estimate how many elements a command processes."""
         if self._estimating is None or spec.name.encode() in self._node.own:
             return 0
         work = self._estimating.work(command, spec)
         if spec.name in FUNCTIONS and self._shard.moves.under_way:
-            work += LONG_WORK  # it does not pause
+            work += LONG_WORK  # a script cannot yield during a slot migration
         if session.largest > BIG_BYTES:
             work += sum(map(len, command)) // BYTES_AN_ELEMENT
         return work

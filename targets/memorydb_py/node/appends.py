@@ -1,17 +1,17 @@
-"""What a primary appends to the log: in batches, and no more at once than the log soon takes.
+"""The primary's appends to the log: batching, pipelining and flow control.
 
-Each batch names the entry before it, so several are under way at once. An entry has its position as
-soon as it is written, as replies wait for positions.
+Each batch names its predecessor, so several can be in flight. An entry is assigned its position
+immediately, because replies wait for positions.
 
-A renewal of the lease is an entry like others, and waits behind all that clients have put in. So
-what is under way is bounded, and what counts is the time that the log takes for it: a number of
-entries or bytes says nothing about a busy machine. `Window` finds the number that fits, as
-congestion control does. (A renewal that overtakes the others would need a position before theirs.)
+A lease renewal is an ordinary entry and queues behind all client writes; it cannot overtake them,
+because their positions are already assigned. The bytes in flight must therefore be bounded by the
+time that the log needs for them, which no fixed limit can do on a busy machine. `Window` adapts the
+limit, like TCP congestion control.
 
-A batch costs the three AZs a millisecond of their processors, whatever is in it. So while many
-clients wait for one write each, a batch waits a moment for three quarters of them, as with
-PostgreSQL's `commit_delay` and `commit_siblings`. A few clients never wait for that, nor does a
-pipeline: only the native front tells of such clients.
+A batch costs the three AZs about a millisecond of CPU time regardless of its contents. So when many
+clients each wait for one write, a batch briefly waits for three quarters of them, like PostgreSQL's
+`commit_delay` and `commit_siblings`. Only the native fast path reports such clients; a few clients
+or a pipeline never incur this delay.
 """
 
 from __future__ import annotations
@@ -30,17 +30,19 @@ from targets.memorydb_py.node.tracker import Progress, Tracker
 
 BATCH_BYTES_MAX = 4 << 20
 GATHER_S = 0.001  # with a batch in flight, how long later entries are gathered
-CROWD = 64  # clients that wait at once, from which on a batch waits for most of them
-CROWD_NS = 10_000_000  # but no longer
-UNACKNOWLEDGED_BATCHES = 4  # with so many, later entries wait and form one batch
-ENTRY_BYTES = 100  # that an entry costs the log besides its own
-FIRST_WINDOW = 128 << 10  # bytes, before the log has shown how fast it is
+CROWD = 64  # number of waiting clients from which the commit delay applies
+CROWD_NS = 10_000_000  # maximum commit delay
+UNACKNOWLEDGED_BATCHES = 4  # with this many in flight, later entries accumulate into one batch
+ENTRY_BYTES = 100  # the log's overhead per entry
+FIRST_WINDOW = 128 << 10  # bytes, until the log's speed has been measured
 LEAST_WINDOW = 32 << 10
 
 
 class Window:
-    """`size`: how many bytes the log takes within a time, as far as it has shown. Only the time in
-    the queue counts, not that on the way: a distant log is no slow one."""
+    """A congestion window: `size` is how many bytes the log can commit within a target time.
+
+    Only queueing delay counts, not the base round trip, so a distant log is not treated as slow.
+    """
 
     def __init__(self, within_ns: int) -> None:
         self.size = FIRST_WINDOW
@@ -48,7 +50,9 @@ class Window:
         self._way_ns: int | None = None
 
     def took(self, batch: int, under_way: int, ns: int) -> None:
-        """The log has taken a batch, with which so much was under way, in this time."""
+        """Adapt to a batch of `batch` bytes that took `ns` with `under_way` bytes in flight."""
+        # The base round trip is the minimum seen. It may rise by 1% per batch, so that it follows a
+        # network that has become slower.
         known = ns if self._way_ns is None else self._way_ns + self._way_ns // 100
         self._way_ns = min(ns, known)
         queued_ns = ns - self._way_ns
@@ -60,7 +64,7 @@ class Window:
 
 
 class Appends:
-    """`under_way`: roughly the bytes that the log has not acknowledged."""
+    """Batches entries and appends them. `under_way` estimates the unacknowledged bytes."""
 
     def __init__(
         self,
@@ -72,8 +76,13 @@ class Appends:
         committed: Callable[[int], None],
         failed: Callable[[], None],
     ) -> None:
-        """`within_ms`: in which the log should take what is under way. `committed`: called with
-        the position up to which entries are. `failed`: called if the log has refused some."""
+        """Create the append pipeline of a node.
+
+        Args:
+            within_ms: The target queueing delay for the bytes in flight.
+            committed: Called with the new commit position.
+            failed: Called when an append is refused or fails.
+        """
         self.under_way = 0
         self._host = host
         self._log = log
@@ -85,15 +94,15 @@ class Appends:
         self._loop = asyncio.get_running_loop()
         self._unsent: list[Sequence[Any]] = []
         self._unsent_first = 0
-        self._crowd = 0  # the most clients that waited at once, of late
-        self._joined = self._joined_ns = 0  # of them, for the unsent entries; since when
-        self._sent = 0  # of the bytes that are under way
-        self._batches = 0  # that are under way
+        self._crowd = 0  # recent peak of concurrently waiting clients
+        self._joined = self._joined_ns = 0  # clients in the unsent batch; when the first joined
+        self._sent = 0  # the part of `under_way` that has been sent
+        self._batches = 0  # batches in flight
         self._flushing = False
-        self._waiting: list[Callable[[], None]] = []  # for the log to take more
+        self._waiting: list[Callable[[], None]] = []  # callbacks waiting for window space
 
     def begin(self) -> None:
-        """This node has become the primary, or is none any more: nothing is under way."""
+        """Reset the pipeline when this node gains or loses the primary role."""
         self._unsent.clear()
         self._batches = self.under_way = self._sent = self._crowd = self._joined = 0
         self._wake()
@@ -101,8 +110,10 @@ class Appends:
     # --- entries
 
     def write(self, effects: Sequence[Any], keys: Collection[bytes], size: int = 0) -> int:
-        """Append an entry with effects that changed some keys. Return its position, which replies
-        that show these keys have to wait for. `size`: of the entry, if it is known."""
+        """Append the effects of a write to `keys`; return the position that replies wait for.
+
+        `size` is the entry's size in bytes, if the caller knows it.
+        """
         if not size:
             size = sum(map(len, effects[0] if len(effects) == 1 else chain.from_iterable(effects)))
         self.under_way += size + ENTRY_BYTES
@@ -118,12 +129,14 @@ class Appends:
         return n
 
     def note(self, entry: entries.Moving) -> int:
-        """Append an entry about a move of slots; return its position."""
+        """Append a slot migration entry; return its position."""
         return self.write(entries.fields(entry), (), len(entries.encode_control(entry)))
 
     async def control(self, entry: Callable[[int], entries.Leadership]) -> bool:
-        """Append an entry about leadership, after all others; return whether it was committed.
-        `entry`: makes it of the checksum of all batches before it."""
+        """Append a leadership entry after all pending entries; return whether it committed.
+
+        `entry` builds it from the running checksum of all earlier batches.
+        """
         self.send(everything=True)
         progress = self._progress
         n = progress.n = progress.n + 1
@@ -135,16 +148,15 @@ class Appends:
             return False
         return True
 
-    # --- how many
+    # --- flow control
 
     @property
     def is_full(self) -> bool:
-        """Whether later entries should wait until the log has taken some."""
+        """Whether the window is full, so that new writes should wait."""
         return self.under_way >= self._window.size
 
     def when_room(self, then: Callable[[], None]) -> None:
-        """Call `then` when the log has taken half of what it may have, or this node is no primary
-        any more."""
+        """Call `then` when the window is half empty or this node is no longer the primary."""
         sometimes("a command waited until the log had taken more")
         self._waiting.append(then)
 
@@ -156,7 +168,7 @@ class Appends:
     # --- batches
 
     def join(self, clients: int, waiting: int) -> None:
-        """So many clients have sent one command each; `waiting`: all such without a reply."""
+        """Record that `clients` clients sent one command each, and `waiting` await a reply."""
         if self._unsent:
             self._joined_ns = self._joined_ns if self._joined else self._host.lease_ns()
             self._joined += clients
@@ -166,14 +178,14 @@ class Appends:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether batches wait for more clients."""
+        """Whether enough clients are waiting for the commit delay to apply."""
         return self._crowd >= CROWD
 
     def _expects_more(self) -> bool:
         if not self.is_crowded or not 0 < 4 * self._joined < 3 * self._crowd or self.is_full:
             return False
         if self._host.lease_ns() - self._joined_ns >= CROWD_NS:
-            self._crowd = 0  # they have gone
+            self._crowd = 0  # the other clients have stopped writing
         return self._crowd > 0
 
     def _flush(self) -> None:
@@ -181,8 +193,10 @@ class Appends:
         self.send()
 
     def send(self, *, everything: bool = False) -> None:
-        """Append the unsent entries as one batch; while many batches are not acknowledged, wait for
-        more entries."""
+        """Append the unsent entries as one batch, unless they should accumulate further.
+
+        With `everything`, they are always sent.
+        """
         if not self._unsent or (self._batches >= UNACKNOWLEDGED_BATCHES and not everything):
             return
         if not everything and self._expects_more():
@@ -207,7 +221,7 @@ class Appends:
         self._append(Batch(self._progress.epoch, first, first + len(unsent) - 1, payload), size)
 
     def _append(self, batch: Batch, size: int = 0) -> Awaitable[None]:
-        """Append a batch that has added `size` to what is under way."""
+        """Append a batch that accounts for `size` bytes of `under_way`."""
         self._progress.cover(batch)
         self._batches += 1
         under_way, sent = self.under_way, self._host.lease_ns()

@@ -1,4 +1,4 @@
-"""WATCH and EXEC: a transaction is one entry of the log, so that all of it or nothing survives."""
+"""WATCH and EXEC. A transaction is one log entry, so it commits atomically."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from targets.servers.transactions import ABORTED, Transactions, discarded
 
 
 class Transacting(Protocol):
-    """A node, as `Atomic` uses it; see there."""
+    """The part of a node that `Atomic` uses."""
 
     host: Host
     engine: Engine
@@ -53,8 +53,10 @@ class Atomic:
         self._lane = lane
 
     def _time_ms(self) -> int:
-        """Return the time by which a watched key has expired. A replica shows it until its DEL
-        arrives, so that is a change there whatever the clock says."""
+        """Return the time against which the expiry of watched keys is checked.
+
+        A replica ignores its clock: a key stays visible until the primary's DEL arrives.
+        """
         return NEVER_MS if self._node.shard.role == "replica" else self._node.time_ms()
 
     def watch(self, session: Connection, keys: Sequence[bytes]) -> None:
@@ -109,7 +111,7 @@ class Atomic:
             began = node.host.spent_ns()
             outcome = yield node.execution.start(session, command, spec, context)
             if progress.generation != generation:
-                session.abort()  # its effects are lost: the data are rebuilt
+                session.abort()  # the data is being rebuilt, so its effects are lost
                 return
             node.execution.note(session, command, spec, began, outcome)
             replies.append(outcome.reply)
@@ -121,7 +123,7 @@ class Atomic:
             session.diverted_position,
         )
         node.execution.answer(session, replies, whole, after)
-        if session.number not in node.sessions:  # it has gone, and may have subscribed since
+        if session.number not in node.sessions:  # it disconnected; undo any later subscriptions
             node.end(session)
         if session.blocked:  # the engine answered asynchronously
             session.unblock()

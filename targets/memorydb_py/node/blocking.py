@@ -21,7 +21,7 @@ from targets.servers.statistics import Statistics
 
 
 class Waiting:
-    """A client in a blocking command, and the timer of its time-out."""
+    """A client in a blocking command, and its timeout timer."""
 
     __slots__ = ("blocked", "timer")
 
@@ -31,7 +31,7 @@ class Waiting:
 
 
 class Executes(Protocol):
-    """`Execution`, as `Blocking` uses it; see there."""
+    """The part of `Execution` that `Blocking` uses."""
 
     def now(self, *, may_block: bool = False, resumed: bool = False) -> Context: ...
 
@@ -41,7 +41,7 @@ class Executes(Protocol):
 
 
 class BlockingNode(Protocol):
-    """A node, as `Blocking` uses it."""
+    """The part of a node that `Blocking` uses."""
 
     engine: Engine
     shard: Shard
@@ -53,8 +53,12 @@ class BlockingNode(Protocol):
 
 
 class Blocking:
-    """`ready`: keys that were written and have blocked clients. `by_key`: the clients blocked on
-    each key."""
+    """The clients blocked on keys, as by BLPOP.
+
+    Attributes:
+        ready: Keys that were written and have blocked clients.
+        by_key: The clients blocked on each key.
+    """
 
     def __init__(self, node: BlockingNode, lane: Lane) -> None:
         self.ready: dict[bytes, None] = {}
@@ -62,12 +66,12 @@ class Blocking:
         self._node = node
         self._lane = lane
         self._waiting: dict[int, Waiting] = {}  # by session
-        self._serving: Connection | None = None  # whose command the engine is executing again
-        # That client and the error to reply, if its time ran out meanwhile.
+        self._serving: Connection | None = None  # the client whose command is being retried
+        # That client and its error reply, if it timed out during the retry.
         self._late: tuple[Connection, Error | None] | None = None
 
     def add(self, session: Connection, blocked: Blocked) -> None:
-        """Block a session until its time is up, or one of its keys was written."""
+        """Block a session until it times out or one of its keys is written."""
         waiting = self._waiting[session.number] = Waiting(blocked)
         session.block()
         for key in blocked.keys:
@@ -115,7 +119,7 @@ class Blocking:
 
     def time_out(self, session: Connection, error: Error | None = None) -> None:
         """End a blocking command with nil or an error, once its keys' changes are committed."""
-        if self._serving is session:  # its command is being executed: see what it returns
+        if self._serving is session:  # a retry is running and may still succeed
             self._late = (session, error)
             return
         blocked = self.remove(session)
@@ -141,14 +145,14 @@ class Blocking:
             del ready[key]
             for session, blocked in self.of(key):
                 if self.on(session) is not blocked:
-                    continue  # it has gone, or timed out, while others were served
+                    continue  # it disconnected or timed out while others were served
                 self._serving = session
                 context = execution.now(may_block=True, resumed=True)
                 outcome = yield node.engine.execute(blocked.again[key], context)
                 self._serving = None
                 late, self._late = self._late, None
                 if progress.generation != generation:
-                    return  # no client is blocked any more, and the data are rebuilt
+                    return  # the role changed: clients are unblocked and the data is rebuilt
                 reply = outcome.reply
                 if type(reply) is Blocked:
                     sometimes("a blocked client was woken in vain")
@@ -172,7 +176,7 @@ class Blocking:
             session.unblock()
 
 
-Reply = Callable[[int], object]  # makes it of the number of replicas
+Reply = Callable[[int], object]  # builds the reply from the number of replicas
 
 
 class Log(Protocol):
@@ -203,7 +207,7 @@ class Waits:
     """
 
     def __init__(self, log: Log, report_at: Callable[[int], None]) -> None:
-        """`report_at`: has replicas report when they have applied a position."""
+        """`report_at`: asks the replicas to report when they have applied a position."""
         self.positions: Mapping[str, int] = {}
         self._log = log
         self._report_at = report_at

@@ -1,14 +1,14 @@
-"""The caches of clients (CLIENT TRACKING): who has read which keys, and is told when they change.
+"""Client-side caching (CLIENT TRACKING): tracks who read each key and sends invalidations.
 
-An invalidation is sent when a write is executed, not when it is committed. It shows no value, so it
-need not wait, and whoever reads the key again waits for the commit as any reader does. It follows
-the earlier replies on its connection, which wait for earlier entries. So a client has it after each
-reply with the old value, and it leaves the node before the writer's reply does.
+An invalidation is sent when a write executes, not when it commits. It reveals no value, and a
+client that rereads the key waits for the commit like any reader. It is queued behind the earlier
+replies on its connection, so a client receives it after every reply with the old value, and it
+leaves the node before the writer's reply does.
 
-A node knows of writes only as long as it is the primary, or follows the log. So when its lease
-ends, its data are rebuilt or slots leave it, every client is told to forget everything: another
-node may soon take writes. A node that hangs or can't reach a client tells it nothing; against that
-a client has to send PING, as with Redis.
+A node sees writes only while it is the primary or follows the log. When its lease ends, its data is
+rebuilt or it loses slots, another node may soon accept writes, so every client receives a full
+invalidation. A node that hangs or is partitioned cannot send one; as with Redis, clients must
+detect that with PING.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.slots.moves import FLUSHES
 
 CHANNEL = b"__redis__:invalidate"
-FORGOTTEN_AT_ONCE = 100  # keys, of a table that is too big
+FORGOTTEN_AT_ONCE = 100  # keys evicted per check from an oversized tracking table
 
 
 class Caching(Protocol):
-    """A node, as `Caches` uses it."""
+    """The part of a node that `Caches` uses."""
 
     settings: Settings
 
@@ -37,11 +37,15 @@ class Caching(Protocol):
 
 
 class Caches:
-    """`clients`: those that track, by number. `readers`: those that may have each key, the oldest
-    key first."""
+    """The tracking table.
+
+    Attributes:
+        clients: The clients with tracking enabled, by number.
+        readers: The clients that may have cached each key, oldest key first.
+    """
 
     def __init__(self, node: Caching, authority: Callable[[], Hashable]) -> None:
-        """`authority`: returns something else whenever the node may miss writes from now on."""
+        """`authority`: returns a value that changes whenever the node may start to miss writes."""
         self.clients: dict[int, Connection] = {}
         self.readers: dict[bytes, dict[int, None]] = {}
         self._node = node
@@ -76,15 +80,14 @@ class Caches:
             session.tracking.owed = []
 
     def answered(self, session: Connection) -> None:
-        """A client's command has its reply, or is blocked: tell what must not overtake that."""
+        """Send the invalidations that were deferred until a command replied or blocked."""
         if session.tracking is not None:
             owed, session.tracking.owed = session.tracking.owed, None
             for keys in owed or ():
                 self._tell(session, keys)
 
     def check(self) -> None:
-        """Have clients forget everything if the node may miss writes, and else the oldest keys if
-        there are too many."""
+        """Invalidate everything if the node may miss writes; evict keys if the table is full."""
         if not self.clients:
             return
         if self._authority() != self._held:
@@ -96,7 +99,7 @@ class Caches:
             self._invalidate(next(iter(self.readers)), None)
 
     def wrote(self, writer: Connection | None, outcome: Outcome) -> None:
-        """Tell of a write that was executed or applied."""
+        """Send the invalidations for a write that was executed or applied."""
         self._await_reply(writer)
         if outcome.whole and any(effect[0].upper() in FLUSHES for effect in outcome.effects):
             self._forget_all()

@@ -32,11 +32,15 @@ def refused_to_listener(name: str) -> Error | None:
 
 
 class Channels:
-    """`listeners`: the subscribed sessions, by kind (b"" of SUBSCRIBE, b"p" of PSUBSCRIBE, b"s" of
-    SSUBSCRIBE), by channel or pattern, and by number."""
+    """The pub/sub subscriptions of a node's clients.
+
+    Attributes:
+        listeners: Sessions by kind, then by channel or pattern, then by number. The kind is b"" for
+            SUBSCRIBE, b"p" for PSUBSCRIBE and b"s" for SSUBSCRIBE.
+    """
 
     def __init__(self, elsewhere: Directory | None = None) -> None:
-        """`elsewhere`: passes messages on to other shards."""
+        """`elsewhere`: relays messages to other shards."""
         self._elsewhere = elsewhere
         self.listeners: dict[bytes, Listeners] = {b"": {}, b"p": {}, b"s": {}}
 
@@ -52,7 +56,7 @@ class Channels:
         session.subscriptions.pop((kind, name), None)
 
     def end_sharded(self, name: bytes) -> None:
-        """End the subscriptions to a shard channel that another shard has now."""
+        """End the subscriptions to a shard channel whose slot has moved to another shard."""
         for session in list(self.listeners[b"s"].get(name, {}).values()):
             self.remove(session, b"s", name)
             left = sum(kind == b"s" for kind, _ in session.subscriptions)
@@ -70,14 +74,14 @@ class Channels:
         return len(self.listeners[b""].get(channel, ())) + sum(map(len, fitting))
 
     def publish(self, messages: Sequence[Message]) -> None:
-        """Deliver committed messages here, and to other shards: this one has them from the log."""
+        """Deliver committed messages locally and to other shards. Replicas get them by the log."""
         self.deliver(messages)
         others = [(channel, text) for sharded, channel, text in messages if not sharded]
         if others and self._elsewhere is not None:
             self._elsewhere.publish(others)
 
     def hear(self, messages: Sequence[tuple[bytes, bytes]]) -> None:
-        """Deliver messages, (channel, text) each, of another shard."""
+        """Deliver (channel, text) messages that were published on another shard."""
         self.deliver([Message(False, channel, text) for channel, text in messages])
 
     def deliver(self, messages: Sequence[Message]) -> None:
@@ -102,7 +106,7 @@ LETTERS = ALL + "nKEm"
 
 
 def normalized(letters: str) -> str:
-    """Return the letters as Redis tells them; raises ValueError for an unknown one."""
+    """Return the flags in Redis's canonical form. Raises ValueError for an unknown flag."""
     given = letters.replace("A", ALL)
     if not set(given) <= set(LETTERS):
         raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")

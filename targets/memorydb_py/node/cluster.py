@@ -1,9 +1,9 @@
-"""The cluster, as a node knows it: its nodes and their addresses, and who owns which slots.
+"""A node's view of the cluster: the nodes, their addresses, and slot ownership.
 
-Logs decide who owns a slot; nodes only tell each other what their logs say, late and in any order.
-So of one shard the news with the latest position in its log counts, and of several shards that
-claim a slot the one to which it has moved last: times of arrival would let an old owner take it
-back.
+The logs decide who owns a slot. Nodes only announce what their logs say, and announcements can be
+late or reordered. For each shard, the announcement with the highest log position therefore wins. If
+several shards claim a slot, the claim with the highest migration count wins. Going by arrival time
+would let a former owner take a slot back.
 """
 
 from __future__ import annotations
@@ -23,13 +23,17 @@ from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.slots.ownership import NEVER, SLOTS, Range, runs
 
-HANDED_OVER_S = 2.0  # most that clients wait for the new owner of a slot
+HANDED_OVER_S = 2.0  # how long clients wait for the new owner of a slot
 NOT_SERVED = Error("CLUSTERDOWN Hash slot not served")
 
 
 class _Span(NamedTuple):
-    """Slots of which the same is known. `last_owner`: the shard that owns them, or did last.
-    `unowned_since`: by the loop's clock; None if they have an owner."""
+    """A range of slots with the same ownership state.
+
+    Attributes:
+        last_owner: The current or most recent owner.
+        unowned_since: The loop time since which the slots have had no owner, or None.
+    """
 
     first: int
     last: int
@@ -41,10 +45,13 @@ class _Span(NamedTuple):
 
 
 class Cluster:
-    """The nodes of all shards, by what they have told; before that those that the process was
-    started with. `addresses`: of all nodes, for clients. `shards`: what was told of each shard as
-    of the latest position in its log. `unowned`: whether some slots have no owner, as far as is
-    known, as while they are handed over."""
+    """The nodes of all shards, from their announcements and initially from the configuration.
+
+    Attributes:
+        addresses: The client address of each node.
+        shards: The announcement with the highest log position for each shard.
+        unowned: Whether some slots have no known owner, as happens during a migration.
+    """
 
     def __init__(self, context: NodeContext, own: str) -> None:
         """`own`: the name of this node."""
@@ -52,15 +59,15 @@ class Cluster:
         self.shards: dict[str, NodeInfo] = {}
         self._own = own
         self._shard_of = dict.fromkeys(context.nodes, context.shard)
-        self._connected: Collection[str] | None = None  # to the log; None: nothing was told
+        # Nodes connected to the log; None if unknown.
+        self._connected: Collection[str] | None = None
         self.unowned = True
         self._spans = [_Span(0, SLOTS - 1, None, asyncio.get_running_loop().time())]  # in order
         self._owners: list[str | None] = [None] * SLOTS  # shards, by slot
         self._moves = [NEVER] * SLOTS  # how often each slot has moved
 
     def hear(self, nodes: Sequence[NodeInfo], connected: Collection[str] | None = None) -> None:
-        """Note what nodes have told, and which other ones are connected to the log, if that is
-        known."""
+        """Record announcements and, if given, the names of the nodes connected to the log."""
         self._connected = self._connected if connected is None else connected
         for node in nodes:
             self.addresses[node.name] = (node.host, node.port)
@@ -95,8 +102,7 @@ class Cluster:
                 del self.shards[shard]
 
     def _find_owners(self) -> None:
-        """Find the owner of each slot: of several shards that claim it, that to which it has moved
-        last."""
+        """Recompute each slot's owner. The claim with the highest migration count wins."""
         self._owners, self._moves = [None] * SLOTS, [NEVER] * SLOTS
         claims = [
             (moves, node.shard, first, last)
@@ -121,7 +127,7 @@ class Cluster:
         self.unowned = any(span.unowned_since is not None for span in self._spans)
 
     def given_up(self) -> list[int]:
-        """Return the slots that have been without an owner for longer than a hand-over takes."""
+        """Return the slots that have had no owner for longer than `HANDED_OVER_S`."""
         now = asyncio.get_running_loop().time()
         spans = [span for span in self._spans if span.is_given_up(now)]
         return [slot for span in spans for slot in range(span.first, span.last + 1)]
@@ -135,14 +141,17 @@ class Cluster:
         return self._shard_of[node]
 
     def ranges(self) -> Sequence[tuple[int, int, str]]:
-        """Return (first, last, shard) of all slots that a shard owns. While slots are handed over,
-        it is the last owner, where clients wait: most can't bear to find none."""
+        """Return (first, last, shard) for all owned slots.
+
+        A slot that is changing owner is listed under its last owner, where clients wait. Most
+        client libraries fail on an unassigned slot.
+        """
         now, spans = asyncio.get_running_loop().time(), self._spans
         owners = runs(None if span.is_given_up(now) else span.last_owner for span in spans)
         return [(spans[a].first, spans[b].last, shard) for a, b, shard in owners if shard]
 
     def have_moved(self, slots: Sequence[Range]) -> bool:
-        """Return whether all of some slots have owners since later moves than these tell."""
+        """Return whether all these slots have an owner with a higher migration count than given."""
         return all(min(self._moves[first : last + 1]) > moves for first, last, moves in slots)
 
     def owner_of(self, slot: int) -> NodeInfo | None:
@@ -159,8 +168,10 @@ class Cluster:
 
 
 def _with_primary_of(node: NodeInfo, before: NodeInfo) -> NodeInfo:
-    """Return what a node tells, with the last primary that was known if it knows none: clients can
-    wait at that one, and most can't bear slots without a node."""
+    """Return an announcement, keeping the previous primary if it names none.
+
+    Clients can wait at the previous primary, and most fail on slots without a node.
+    """
     return msgspec.structs.replace(
         node,
         leader=node.leader or before.leader,

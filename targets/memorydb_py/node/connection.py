@@ -13,10 +13,17 @@ from targets.servers.session import Server, Session
 
 @dataclass
 class Tracking:
-    """The options of CLIENT TRACKING. `redirect`: the client that is told instead, or 0; `broken`:
-    it has gone. `prefixes`: of BCAST. `mode`: `optin`, `optout` or nothing. `turned`: CLIENT
-    CACHING has made an exception of this command or transaction; `turns_next`: of the next.
-    `owed`: invalidations that wait for the reply to the present command; None between commands."""
+    """The CLIENT TRACKING state of a connection.
+
+    Attributes:
+        redirect: The client that receives the invalidations instead, or 0.
+        prefixes: The BCAST prefixes.
+        mode: "optin", "optout" or empty.
+        turned: Whether CLIENT CACHING applies to the current command or transaction.
+        turns_next: Whether CLIENT CACHING applies to the next one.
+        broken: Whether the redirect client has disconnected.
+        owed: Invalidations deferred until the current command's reply; None between commands.
+    """
 
     redirect: int = 0
     prefixes: tuple[bytes, ...] = ()
@@ -29,16 +36,18 @@ class Tracking:
 
     @property
     def caches(self) -> bool:
-        """Whether the keys that the client reads now have to be noted."""
+        """Whether the keys that the client is reading must be tracked."""
         return not self.prefixes and self.turned == (self.mode == "optin")
 
 
 class Connection(Session):
-    """A connection to a node.
+    """A client connection to a node.
 
-    `replies_wanted`: the mode of CLIENT REPLY: "on", "off" or "skip". `subscriptions`: pairs of
-    kind and name, see `channels`. `last_command`: its name. `active_ns`: when it came, by
-    `Host.spent_ns`.
+    Attributes:
+        replies_wanted: The CLIENT REPLY mode: "on", "off" or "skip".
+        subscriptions: (kind, name) pairs; see `channels`.
+        last_command: The name of the last command.
+        active_ns: When that command arrived, by `Host.spent_ns`.
     """
 
     __slots__ = (
@@ -58,7 +67,7 @@ class Connection(Session):
         self.subscriptions: dict[tuple[bytes, bytes], None] = {}
         self.since = asyncio.get_running_loop().time()
         self.last_command = "NULL"
-        self.has_waited = False  # until the log had taken more
+        self.has_waited = False  # whether the current command already waited for backpressure
 
     @property
     def trusted(self) -> bool:
@@ -71,7 +80,7 @@ class Connection(Session):
 
     @property
     def usual(self) -> bool:
-        """Whether it takes any command, executes it at once, and wants the reply as it is."""
+        """Whether the connection is in no special mode, so that it can use the fast paths."""
         return (
             self.queued is None
             and self._requests.trusted
@@ -87,14 +96,16 @@ class Connection(Session):
         return f"{host}:{port}"
 
     def last(self) -> tuple[int, str]:
-        """Return when its last command came, and which it was."""
+        """Return the arrival time and the name of the last command."""
         get_ns = 0 if self.front is None else self.front.last_get_ns()
         return max((self.active_ns, self.last_command), (get_ns, "GET"))
 
     def described(self, now_ns: int, flags: str = "", executing: int = 0) -> str:
-        """Return its line of CLIENT LIST. `flags`: besides those that it knows itself.
-        `executing`: bytes of its command that count as not executed.
-        A buffer of Redis that a node has not has the size 0."""
+        """Return this connection's line in CLIENT LIST.
+
+        `flags` adds flags that the connection cannot derive itself, and `executing` adds the bytes
+        of the running command to `qbuf`. Redis buffers that a node lacks are reported as 0.
+        """
         tracking, queued = self.tracking, self.queued or ()
         flags += "P" * bool(self.subscriptions) + "x" * (self.queued is not None)
         flags += "t" * (tracking is not None) + "B" * bool(tracking and tracking.prefixes)

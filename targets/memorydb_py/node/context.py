@@ -24,14 +24,21 @@ class Usage:
 
 @dataclass(frozen=True, kw_only=True)
 class NodeContext:
-    """What a process provides to its node. `nodes`: the addresses of the shard's nodes, as clients
-    reach them. `shard`: the name of the shard, and of its log. `slots`: those that the shard owns
-    when its log begins. `objects`: the store of snapshots, or None. `usage`: returns the resource
-    usage of the process, by default zeros. `checks_replies`: whether each reply is checked to wait
-    for what it shows, which takes time, see `execution`. `users`: a user file's text, see
-    `access`. `has_sockets`: its clients come by plain sockets of the system, which a native front
-    can take over. `read_users`: returns that text again for ACL LOAD, or raises OSError.
-    `is_exposed`: other machines reach the node, so its default user must need a password."""
+    """What a process provides to its node.
+
+    Attributes:
+        nodes: The client addresses of the shard's nodes.
+        shard: The name of the shard and of its log.
+        slots: The slots that the shard owns when its log is empty.
+        objects: The snapshot store, or None.
+        usage: Returns the process's resource usage; zeros by default.
+        checks_replies: Whether to run the slow invariant check `execution.check_shown`.
+        users: The text of the ACL file; see `access`.
+        has_sockets: Whether clients use plain OS sockets, which the native fast path requires.
+        read_users: Rereads the ACL file for ACL LOAD, or raises OSError.
+        is_exposed: Whether other machines can reach the node. If so, the default user must have a
+            password.
+    """
 
     nodes: Mapping[str, Address]
     shard: str = FIRST

@@ -1,8 +1,14 @@
-"""Elections: when a replica may try to become the primary, and how.
+"""Primary election: when and how a replica tries to become the primary.
 
-Nobody votes: the log takes one leadership entry of all that follow the same one. So a replica only
-has to be sure that no lease is left, and that it has all that was committed. It counts from what it
-has observed, as it can't read the clock of another machine.
+There are no votes: of all leadership entries that name the same predecessor, the log accepts one. A
+replica only has to ensure that no lease is still valid and that it has applied every committed
+entry. It cannot read another machine's clock, so it counts its backoff from the moment that it
+observes a renewal.
+
+Example, with a 600 ms lease and a 1000 ms backoff: primary n1 sends renewal 41 at time 0 and may
+serve until 600 ms. Replicas n2 and n3 observe it at 10 ms, and n1 crashes. After 1010 ms, plus
+jitter, both append a leadership entry after entry 41. The log commits n2's as entry 42 and refuses
+n3's. Any late append by n1 is refused too.
 """
 
 from __future__ import annotations
@@ -23,15 +29,19 @@ TAIL_S = 1.0  # how long a campaign waits for the log
 
 
 class Won(NamedTuple):
-    """An election. `entry`: by which this node is the primary. `asked`: when its lease began, by
-    `Host.lease_ns`."""
+    """A won election.
+
+    Attributes:
+        entry: The committed leadership entry.
+        asked: When the entry was sent, by `Host.lease_ns`. The lease counts from then.
+    """
 
     entry: Batch
     asked: int
 
 
 class Election:
-    """`leader`: the primary, as far as this node knows."""
+    """A node's backoff timer and campaigns. `leader` is the last known primary."""
 
     def __init__(
         self, host: Host, log: TransactionLog, progress: Progress, settings: Settings
@@ -43,8 +53,8 @@ class Election:
         self._settings = settings
         self._observed = host.lease_ns()
         self._jitter = self._draw_jitter()
-        self._waived = False  # the backoff
-        self._promised_ms = settings.lease_ms  # by the last renewal observed
+        self._waived = False  # whether the backoff may be skipped
+        self._promised_ms = settings.lease_ms  # duration of the last observed lease
 
     def _draw_jitter(self) -> int:
         return self._host.rng.randrange(JITTER_MS) * MS
@@ -52,15 +62,15 @@ class Election:
     # --- what was observed
 
     def begin(self) -> None:
-        """The node begins anew: somebody may have got a lease just now."""
+        """Restart the backoff after a rebuild, because another node may have just got a lease."""
         self._observed, self._waived = self._host.lease_ns(), False
 
     def expect_the_longest(self) -> None:
-        """The last renewal may be older than what the node begins with."""
+        """Assume the longest lease, because the last renewal may precede the restored snapshot."""
         self._promised_ms = WORK_MS_MAX + SPARE_MS
 
     def observe(self, entry: entries.Leadership) -> None:
-        """Note an entry about leadership."""
+        """Restart the backoff on observing a leadership entry."""
         self._observed, self._waived = self._host.lease_ns(), False
         self._jitter = self._draw_jitter()
         self._promised_ms = self._settings.lease_ms
@@ -75,7 +85,7 @@ class Election:
                 self._waived = successor == self._host.name
 
     def waive_backoff(self) -> None:
-        """Nobody can have a lease."""
+        """Skip the backoff. The caller guarantees that no node holds a lease."""
         self._waived = True
 
     @property
@@ -88,17 +98,18 @@ class Election:
     # --- a campaign
 
     def may_campaign(self) -> bool:
-        """Return whether the last lease that was observed has ended, by any clock."""
+        """Return whether the last observed lease has ended, allowing for clock drift."""
         if self._waived:
             return True
         waited = self._host.lease_ns() - self._observed
         return waited > self._settings.backoff_of(self._promised_ms) * MS + self._jitter
 
     async def campaign(self, first_slots: str | None) -> Won | None:
-        """Append a leadership entry after the last entry, if that has been applied. Return what was
-        won if the entry was committed, and no other node has followed yet.
+        """Try to append a leadership entry at the tail, if this node has applied the whole log.
 
-        `first_slots`: those of the shard, if its log does not tell them yet."""
+        Return None unless the entry committed and no other node has taken over since. `first_slots`
+        gives the shard's slots if the log does not record them yet.
+        """
         progress = self._progress
         generation, applied = progress.generation, progress.id
         self._waived = False

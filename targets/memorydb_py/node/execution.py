@@ -39,8 +39,7 @@ from targets.servers.transactions import Transactions
 
 
 def check_shown(outcome: Outcome, position: int, tracker: Tracker) -> None:
-    """Raise `Broken` if the reply of an outcome would leave at a position before an entry that it
-    shows is committed."""
+    """Raise `Broken` if a reply released at `position` would reveal an uncommitted write."""
     keys = {**outcome.reads, **outcome.writes}
     for n, changed in tracker._pending:
         if n <= position:
@@ -55,7 +54,7 @@ def check_shown(outcome: Outcome, position: int, tracker: Tracker) -> None:
 
 
 class Executing(Protocol):
-    """A node, as `Execution` uses it; see there."""
+    """The part of a node that `Execution` uses."""
 
     host: Host
     engine: Engine
@@ -88,14 +87,13 @@ class Execution:
         self._admission = node.admission
         self._routing, self._exports = node.routing, node.mover.exports
         self._appends, self._tracker = node.shard.appends, node.shard.tracker
-        # Read for every command, so without attribute look-ups on their owners.
+        # Cached, because every command reads them.
         self._watchers = node.transactions.watchers
         self._blockers, self._ready = node.blocking.by_key, node.blocking.ready
         self._cached, self._monitors = node.caches.clients, node.activity.monitors
         self._spent_ns, self._ran = node.host.spent_ns, node.activity.ran
         self._statistics = node.statistics
-        # A replica refuses writes, and shows keys that have expired until a DEL of the primary
-        # arrives.
+        # A replica refuses writes, and shows expired keys until the primary's DEL arrives.
         self._circumstances = Context(
             0, node.host.rng, READONLY, mask=False, audience=node.channels.audience
         )
@@ -104,8 +102,10 @@ class Execution:
     def now(
         self, *, may_block: bool = False, resumed: bool = False, room: int | None = None
     ) -> Context:
-        """Return the context in which a command is executed now. `room`: bytes that a transaction
-        or a script may write."""
+        """Return the engine context for a command that executes now.
+
+        `room` limits the bytes that a transaction or a script may write.
+        """
         return self._at(may_block, resumed, room)
 
     def _at(self, may_block: bool, resumed: bool, room: int | None) -> Context:
@@ -144,7 +144,7 @@ class Execution:
     def start(
         self, session: Connection, command: Command, spec: CommandSpec[Any], context: Context
     ) -> Outcome | Awaitable[Outcome]:
-        """Give a client's command to the engine."""
+        """Pass a client's command to the engine."""
         if self._monitors:
             self._node.activity.show(session.address(), spec, command)
         if spec.nested:
@@ -159,7 +159,7 @@ class Execution:
         began: int,
         outcome: Outcome,
     ) -> None:
-        """Note what a client's command has taken since `began`, and what it has read."""
+        """Record a command's duration since `began`, and its reads for client-side caching."""
         self._ran(session, spec, command, began, outcome.reply)
         if session.tracking is not None and "readonly" in spec.flags and not spec.nested:
             self._node.caches.read(session, (*spec.keys_of(command), *outcome.reads))
@@ -176,7 +176,7 @@ class Execution:
             self.count_hits(outcome)
 
     def count_hits(self, outcome: Outcome) -> None:
-        """Count the keys that a read has found, and those that it has not."""
+        """Count a read's keyspace hits and misses."""
         found = sum(key in self._engine.keys for key in outcome.reads)
         self._statistics.hits += found
         self._statistics.misses += len(outcome.reads) - found
@@ -194,7 +194,7 @@ class Execution:
         generation = progress.generation
         outcome = yield coming
         if progress.generation != generation:
-            session.abort()  # its effects are lost: the data are rebuilt
+            session.abort()  # the data is being rebuilt, so its effects are lost
             return
         self.note(session, command, spec, began, outcome)
         self._answer(session, spec, outcome)
@@ -203,7 +203,7 @@ class Execution:
         yield from self._node.blocking.serve_all()
 
     def answer(self, session: Connection, reply: Any, outcome: Outcome, after: int = 0) -> None:
-        """Send a reply when what its outcome shows is committed, and the entry `after`."""
+        """Send a reply once the data that it reveals, and entry `after`, are committed."""
         position = max(self.settle(session, outcome), after)
         if outcome.functions:
             position = max(position, self._tracker.functions)
@@ -239,7 +239,7 @@ class Execution:
                 self.touch(outcome.writes)
             return position
         position = self._tracker.position(outcome.reads)
-        if outcome.events:  # of keys that were not found
+        if outcome.events:  # keymiss events
             self._notify(outcome, position)
         if outcome.whole:
             if self._tracker.waiting:

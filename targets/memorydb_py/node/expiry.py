@@ -1,9 +1,9 @@
-"""Expiry: a primary deletes the keys whose time to live has passed, and says so in the log.
+"""Active expiry: the primary deletes expired keys and logs the deletions.
 
-Only the primary looks at the clock. If every node hid by its own clock what has expired, a key that
-was absent could be back after a failover to a node whose clock is behind. Many keys may expire at
-once: an entry for each would fill the log, one for all would hold up clients and the lease. So they
-go in entries of bounded size, for a part of each round.
+Only the primary consults its clock. If each node hid expired keys by its own clock, a key could
+reappear after a failover to a node whose clock is behind. Many keys can expire at once: one entry
+per key would flood the log, and one entry for all would stall clients and lease renewals. Keys are
+therefore deleted in entries of bounded size, within a time budget per cycle.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ from targets.servers.later import Lane, Steps
 from targets.servers.statistics import Statistics
 
 EVERY_S = 0.02
-CHECK_EVERY = 5  # rounds
+CHECK_EVERY = 5  # expiry cycles between checks of the clients
 EXPIRED_IN_AN_ENTRY = 64
-EXPIRED_BYTES = 1 << 20  # of names of keys in an entry
-EXPIRED_ELEMENTS = 10_000  # in an entry: to free them takes time
-EXPIRE_NS = 3_500_000  # of each round, at most
+EXPIRED_BYTES = 1 << 20  # maximum bytes of key names per entry
+EXPIRED_ELEMENTS = 10_000  # maximum elements per entry, because freeing them takes time
+EXPIRE_NS = 3_500_000  # time budget per cycle
 
 
 def _retry_later() -> None:
-    """Do nothing when the lease is renewed: the next round finds it so."""
+    """Do nothing: the next expiry cycle finds the renewed lease."""
 
 
 class Expiring(Protocol):
-    """A node, as `Expiry` uses it; see there."""
+    """The part of a node that `Expiry` uses."""
 
     host: Host
     engine: Engine
@@ -61,8 +61,11 @@ class Expiring(Protocol):
 
 
 class Expiry:
-    """Also disconnects clients that have been idle, or beyond the soft limit of their replies, for
-    too long, and has their caches checked."""
+    """The node's periodic task, like Redis's serverCron.
+
+    Besides expiring keys, it checks the tracking table and disconnects clients that have been idle
+    or over their soft output limit for too long.
+    """
 
     def __init__(self, node: Expiring, lane: Lane) -> None:
         self._node = node
@@ -94,7 +97,7 @@ class Expiry:
                 session.abort()
 
     async def _delete_all(self) -> None:
-        """Delete what has expired, for EXPIRE_NS at most; others are served between two entries."""
+        """Delete expired keys for at most `EXPIRE_NS`, yielding to clients between entries."""
         node, spent, more = self._node, 0, True
         while more and spent < EXPIRE_NS and not self._lane.busy:
             if node.pauses.timer or not node.admission.check_lease() or node.admission.overloaded():
@@ -108,7 +111,7 @@ class Expiry:
             await asyncio.sleep(0)
 
     def _due(self) -> list[bytes]:
-        """Return the keys of the next entry; none while the lease is renewed for a big one."""
+        """Return the keys for the next entry, or none if a big key needs a longer lease first."""
         node = self._node
         keys: list[bytes] = []
         size = work = 0
@@ -123,7 +126,7 @@ class Expiry:
         return keys
 
     def _delete(self) -> Steps:
-        """Delete keys that have expired, by a command that reads them: one entry for all."""
+        """Trigger lazy expiry with one EXISTS on the due keys, which produces one log entry."""
         node = self._node
         generation = node.shard.progress.generation
         keys = self._due()
@@ -138,7 +141,7 @@ class Expiry:
             sometimes("more keys expired at once than an entry takes")
         if any(key in node.blocking.by_key for key in keys):
             sometimes("a key expired on which a client was blocked")
-        node.statistics.expired = before + len(outcome.writes)  # another engine may not tell
+        node.statistics.expired = before + len(outcome.writes)  # other engines may not count them
         outcome.events = [event for event in outcome.events if event.name != b"keymiss"]
         node.execution.settle(None, outcome)
         yield from node.blocking.serve_all()  # a group's stream may have expired
