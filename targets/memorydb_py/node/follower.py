@@ -1,7 +1,7 @@
-"""A replica: it begins with a snapshot, and applies the entries of the log that follow.
+"""The replica role: restore a snapshot, then apply the log entries that follow it.
 
-A snapshot is trusted only when a checksum in the log has confirmed it. The log's checksum covers
-all that the primary wrote, so it also tells whether this node has applied the same.
+A snapshot is trusted only after a running checksum in the log confirms it. That checksum covers
+everything that the primary wrote, so it also verifies that this node applied the same entries.
 """
 
 from __future__ import annotations
@@ -32,28 +32,28 @@ class Follows(Protocol):
     """What a node implements to be notified by its `Follower`."""
 
     def applied(self, outcome: Outcome) -> None:
-        """An entry of the log has had this outcome."""
+        """Handle the outcome of an applied log entry."""
         ...
 
     def publish(self, outcome: Outcome) -> None:
-        """An entry of the log has messages or events, which clients did not get yet."""
+        """Deliver an entry's pub/sub messages and keyspace events, which clients have not seen."""
         ...
 
     def skipped(self) -> None:
-        """The data now have entries whose messages clients did not get, and will not get."""
+        """Handle a jump past entries whose messages subscribers will never receive."""
         ...
 
     def learned(self) -> None:
-        """The primary or the slots of the shard may have changed."""
+        """Handle a possible change of the shard's primary or slots."""
         ...
 
     def demoted(self) -> None:
-        """The data will be deleted. The outcome of uncommitted writes is unknown."""
+        """Prepare for the data to be discarded. The outcome of uncommitted writes is unknown."""
         ...
 
 
 class Follower:
-    """`ready`: the replica has caught up."""
+    """Rebuilds a node's data and applies the log. `ready` is true once it has caught up."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class Follower:
         self._restored: str | None = None  # a snapshot's name, until the log's checksum confirms it
         self._distrusted: dict[str, None] = {}
         self._catch_up = 0  # the position at which it becomes ready; 0: not known yet
-        # The last entry whose messages clients got, or were too late for; None: not known yet.
+        # The last entry whose messages were delivered or skipped; None if not known yet.
         self._delivered: int | None = None
         self._loop = asyncio.get_running_loop()
         self._tasks: list[asyncio.Task[None]] = []
@@ -93,7 +93,7 @@ class Follower:
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks = [t for t in self._tasks if not t.done()] + [self._loop.create_task(work)]
 
-    # --- the beginning
+    # --- rebuilding
 
     def begin(self, after_s: float = 0.0) -> None:
         """Delete the data, restore the newest snapshot, and follow the log from there."""
@@ -134,12 +134,12 @@ class Follower:
         self._catch_up = tail.n
         if self._delivered is None:
             self._delivered = max(tail.n, progress.n)
-            if self._delivered:  # who has subscribed by now may have done so before some of these
+            if self._delivered:  # current subscribers may have missed some of these messages
                 self._owner.skipped()
         self._check_ready(tail_known=True)
 
     def _on_trimmed(self, upto: int) -> None:
-        """Start anew: the entries that this node needs next were trimmed from the log."""
+        """Restart from a snapshot, because the next entries were trimmed from the log."""
         if self._restored is not None:
             self._reject_snapshot(f"the log begins after {upto}")
             return
@@ -250,22 +250,21 @@ class Follower:
             self._owner.learned()
 
     def _refuse(self, batch: Batch, error: Inapplicable) -> None:
-        """Handle an entry that can't be applied: the snapshot is wrong, or the process ends."""
+        """Handle an inapplicable entry: reject the unconfirmed snapshot, or else exit."""
         if self._restored is None:
             raise SystemExit(f"log: at {batch.id} {error}") from error
         self._reject_snapshot(f"at {batch.id} {error}")
 
     @staticmethod
     def _decoded(batch: Batch) -> list[entries.Entry]:
-        """Return the entries of a batch. End the process if they can't be decoded, as to go on
-        without them would lose writes."""
+        """Decode a batch. Exit if that fails, because skipping entries would lose writes."""
         try:
             return entries.decode(batch.payload)
         except entries.Undecodable as e:
             raise SystemExit(f"log: at {batch.id} {e}") from e
 
     def _observe(self, batch: Batch, entry: entries.Leadership) -> bool:
-        """Apply an entry about leadership; return whether this node may continue."""
+        """Apply a leadership entry; return whether this node may continue."""
         self._election.observe(entry)
         match entry:
             case entries.Leader(version=version, slots=slots):
@@ -273,7 +272,7 @@ class Follower:
                     self._stop_before(batch, version)
                     return False
                 owned = self._moves.slots
-                if slots is not None or not owned.known:  # release 0.1 knew no other shards
+                if slots is not None or not owned.known:  # release 0.1 had a single shard
                     owned.set(EVERY_SLOT if slots is None else from_text(slots))
             case entries.Renew(wanted):
                 return self._confirm(batch, wanted)
@@ -291,9 +290,10 @@ class Follower:
         self._catch_up = 0
 
     def _confirm(self, batch: Batch, wanted: int) -> bool:
-        """Compare the running checksum with the primary's before a batch; return whether it is the
-        same. If it differs, and this node started from a snapshot that no checksum has confirmed,
-        the snapshot is rejected; otherwise the process ends."""
+        """Return whether this node's running checksum equals the primary's, `wanted`.
+
+        On a mismatch, reject the snapshot if it is still unconfirmed; otherwise exit.
+        """
         checksum = self._progress.checksum
         if wanted == checksum:
             self._restored = None
@@ -309,7 +309,7 @@ class Follower:
         return False
 
     def _reject_snapshot(self, why: str) -> None:
-        """Start anew, without the snapshot that this node started from."""
+        """Rebuild again, avoiding the snapshot that this node started from."""
         assert self._restored is not None
         sometimes("a replica rejected the snapshot that it had begun with")
         self._host.log(f"snapshots: {self._restored} is wrong: {why}")

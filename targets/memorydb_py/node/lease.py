@@ -1,12 +1,12 @@
-"""The lease of a primary: until when it serves.
+"""The primary's lease: the time until which it may serve clients.
 
-A lease begins before its renewal is sent, as nobody knows when the log will have it. Renewals are
-entries of the log, so whoever wants to be the next primary has seen the last one, and waits longer
-than it says (`election`). docs/memorydb-rules.md has why two leases never overlap.
+A lease counts from before its renewal is sent, because the primary cannot know when the log commits
+it. Renewals are log entries, so any candidate has seen the last one, and waits longer than its
+duration (`election`). docs/memorydb-rules.md shows why two leases never overlap.
 
-While one command holds the event loop nothing can renew the lease. A thread could, but then a
-primary that hangs for ever would keep its lease for ever. So before work that may take long, the
-primary asks for a lease that outlasts it.
+The lease cannot be renewed while a command blocks the event loop. A renewal thread would let a hung
+primary keep its lease forever. Instead, the primary requests a long lease before it starts work
+that may be slow.
 """
 
 from __future__ import annotations
@@ -21,40 +21,45 @@ from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.node.settings import Settings
 
 MS = 1_000_000
-LONG_WORK = 10_000  # elements: the lease must outlast work on so many
-WORK_MS = 5000  # what such work may take
-ELEMENTS_A_MS = 100  # at least, on a busy machine: more work may take longer
-WORK_MS_MAX = 30_000  # what any work may take: so long a shard may lack a primary that hangs in it
-SPARE_MS = 1000  # that a lease is longer than the work
-KNOWS_LONG_LEASES = 2  # the first engine version that does
-LONG_FOR_MS = 300  # how long renewals stay long after it
+LONG_WORK = 10_000  # work on at least this many elements needs a long lease
+WORK_MS = 5000  # minimum time allowed for such work
+ELEMENTS_A_MS = 100  # assumed worst-case speed on a busy machine
+WORK_MS_MAX = 30_000  # maximum time allowed; also bounds the outage if the primary hangs
+SPARE_MS = 1000  # margin by which a long lease exceeds the work
+KNOWS_LONG_LEASES = 2  # the first engine version that supports long leases
+LONG_FOR_MS = 300  # how long renewals stay long after slow work is expected
 
 
 class Lease:
-    """`until`: when it ends, by `Host.lease_ns`; 0 if there is none. `long_until`: until then
-    renewals are long; 0 if none was since this node became the primary."""
+    """Renews the lease and tracks its end.
+
+    Attributes:
+        until: When the lease ends, by `Host.lease_ns`; 0 if there is none.
+        long_until: The time until which renewals request a long lease; 0 if none was needed since
+            this node became the primary.
+    """
 
     def __init__(
         self, host: Host, settings: Settings, renew: Callable[[int], Awaitable[bool]]
     ) -> None:
-        """`renew`: appends a renewal for so many ms; returns whether it was committed."""
+        """`renew`: appends a renewal for a duration in ms; returns whether it committed."""
         self.until = self.long_until = 0
         self._host = host
         self._settings = settings
         self._renew = renew
         self._loop = asyncio.get_running_loop()
-        self._asked = 0  # when a renewal was last asked for
-        self._latest = 0  # the latest end that one has asked for
-        self._ends: deque[int] = deque()  # of the leases whose renewals are not acknowledged
-        self._term = 0  # grows with each beginning and end
-        self._work_ms = 0  # that a long lease has to outlast
-        self._work_until = 0  # as long as no shorter work takes its place
-        self._waiting: list[Callable[[], None]] = []  # for a long lease
-        self._undecided: list[Callable[[], None]] = []  # whether it is renewed
+        self._asked = 0  # when the last renewal was requested
+        self._latest = 0  # the latest end that any renewal has requested
+        self._ends: deque[int] = deque()  # the ends requested by unacknowledged renewals
+        self._term = 0  # incremented by `begin` and `end`, to detect stale renewals
+        self._work_ms = 0  # the work that a long lease must outlast
+        self._work_until = 0  # until then, shorter work does not lower `_work_ms`
+        self._waiting: list[Callable[[], None]] = []  # callbacks waiting for a long lease
+        self._undecided: list[Callable[[], None]] = []  # callbacks of `when_decided`
         self._task: asyncio.Task[None] | None = None
 
     def begin(self, asked: int) -> None:
-        """This node has become the primary, by an entry that it asked for then."""
+        """Start the lease of a new primary, counted from when it sent its leadership entry."""
         self._term += 1
         self._asked = asked
         self._work_ms = self._work_until = self.long_until = 0
@@ -70,18 +75,18 @@ class Lease:
 
     @property
     def is_over(self) -> bool:
-        """Whether it ended so long ago that another node may have one."""
+        """Whether the lease expired so long ago that another node may hold one."""
         return self._host.lease_ns() - self.until > self._settings.backoff_ms * MS
 
     @property
     def is_in_doubt(self) -> bool:
-        """Whether it has ended, and may still be renewed before another node can have one."""
+        """Whether the lease has expired but can be renewed before another node may campaign."""
         late_ns = self._host.lease_ns() - self.until
         spare_ms = self._settings.backoff_ms - self._settings.lease_ms
         return self.until > 0 and 0 <= late_ns < spare_ms * MS
 
     def when_decided(self, then: Callable[[], None]) -> None:
-        """Call `then` when a lease in doubt was renewed, or is in doubt no more."""
+        """Call `then` once the lease is no longer in doubt, whether renewed or lost."""
         sometimes("a command waited, as the lease had ended and might be renewed")
         self._undecided.append(then)
 
@@ -91,7 +96,7 @@ class Lease:
             then()
 
     def keep(self, *, long: bool) -> None:
-        """Renew it if that is due; `long`: for longer, as renewals take long."""
+        """Renew the lease if that is due. Set `long` when renewals are slow to commit."""
         now = self._host.lease_ns()
         if self._undecided and not self.is_in_doubt:
             self._decide()
@@ -101,8 +106,10 @@ class Lease:
             self._start(now)
 
     def outlasts(self, work: int, then: Callable[[], None]) -> bool:
-        """Return whether the lease outlasts work on so many elements that begins now. If not, renew
-        it for that long, and call `then` when that is committed or the lease has ended."""
+        """Return whether the lease outlasts processing `work` elements, starting now.
+
+        If not, request a long lease, and call `then` when it is committed or the lease has ended.
+        """
         if self._settings.engine_version < KNOWS_LONG_LEASES:
             return True  # replicas of that version would not wait for the end of a long lease
         now = self._host.lease_ns()
@@ -117,7 +124,7 @@ class Lease:
         return False
 
     def _expect(self, now: int, work_ms: int) -> None:
-        """Let renewals be long for a while."""
+        """Make renewals request a long lease for the next `LONG_FOR_MS`."""
         self.long_until = now + LONG_FOR_MS * MS
         if work_ms >= self._work_ms or (now >= self._work_until and not self._waiting):
             self._work_ms, self._work_until = work_ms, self.long_until
@@ -127,15 +134,17 @@ class Lease:
         self._task = self._loop.create_task(self._extend(now))
 
     async def _extend(self, asked: int) -> None:
-        """Renew the lease. The renewal tells for how long, so that a replica waits accordingly. A
-        lease may become shorter: the primary keeps to the shorter one before it sends it, as from
-        then on a replica may observe it, and wait for no longer one."""
+        """Append a renewal, which records its duration so that replicas wait long enough.
+
+        A renewal can shorten the lease. The primary adopts the shorter end before sending it,
+        because a replica that observes it no longer waits for the longer lease.
+        """
         term = self._term
         if not self.until:  # it has ended meanwhile
             sometimes("a renewal was due after the lease had ended")
             self._wake()
             return
-        # A short one would shorten the long one that is asked for, before it is acknowledged.
+        # A short renewal would cut short a long one that is still unacknowledged.
         long = asked < self.long_until or len(self._waiting) > 0
         long = long and self._settings.engine_version >= KNOWS_LONG_LEASES
         lease_ms = max(self._settings.lease_ms, self._work_ms + SPARE_MS if long else 0)
@@ -163,7 +172,7 @@ class Lease:
         self.until = end
 
     def _wake(self) -> None:
-        """Call those that wait for a long lease, and keep it until they have begun."""
+        """Wake the commands that wait for a long lease, and keep it long until they start."""
         waiting, self._waiting = self._waiting, []
         if waiting:
             self.long_until = self._work_until = self._host.lease_ns() + LONG_FOR_MS * MS

@@ -1,7 +1,8 @@
-"""A node: what it consists of, and what it does with requests and with news of its shard.
+"""The `Node` class: connects a node's components and dispatches requests and shard events.
 
-A request passes `admission`, which refuses what may not be executed here and now, and `execution`,
-whose reply waits until what it shows is committed. The package says why.
+A request passes through `admission`, which rejects commands that this node may not execute now, and
+`execution`, which holds the reply until the data that it reveals is committed. The package
+docstring explains why.
 """
 
 from __future__ import annotations
@@ -49,8 +50,8 @@ UNBLOCKED = Error(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 )
 
-AT_ONCE = 16  # brief commands between two looks at the clock
-BRIEF_NS = 100_000  # that such a command never takes
+AT_ONCE = 16  # fast commands executed between two clock reads
+BRIEF_NS = 100_000  # assumed upper bound on the duration of a fast command
 _NOT_QUEUED = ("EXEC", "DISCARD", "QUIT", "RESET", "MULTI", "WATCH")
 
 # The function of one of the node's own commands: it replies, or blocks the session.
@@ -73,8 +74,12 @@ class Node:
         context: NodeContext,
         logs: Callable[[str, str], TransactionLog] | None = None,
     ) -> None:
-        """`commands`: the node's own, in addition to the engine's. `logs`: opens the log of another
-        shard, under a name."""
+        """Create a node.
+
+        Args:
+            commands: The commands that the node implements in addition to the engine's.
+            logs: Opens another shard's log under a client name.
+        """
         self.host = host
         self.engine = engine
         self.settings = settings
@@ -87,7 +92,7 @@ class Node:
             engine.answer_as(settings.version)
         self.own = without_restricted(commands) if settings.restricted_commands else commands
         self.encodings = DEFAULT
-        self.unheeded: dict[str, str] = {}  # parameters without effect, as CONFIG SET got them
+        self.unheeded: dict[str, str] = {}  # CONFIG SET parameters that are accepted but ignored
         self.first_memory = context.usage().memory
         self.table: Mapping[bytes, CommandSpec[Any]] = merged([engine.commands, self.own])
         plain = {name: spec for name, spec in engine.commands.items() if not spec.compound}
@@ -135,7 +140,7 @@ class Node:
         await asyncio.gather(self.shard.run(), Expiry(self, self._lane).run(), self.mover.run())
 
     def adjust(self, settings: Settings) -> None:
-        """Follow new settings, and `encodings`."""
+        """Apply new settings and the current `encodings`."""
         self.settings = settings
         self.activity.follow(settings)
         letters = settings.notify_keyspace_events
@@ -145,7 +150,7 @@ class Node:
 
     @property
     def ordinary(self) -> bool:
-        """Whether nothing has to be done about a command but to execute it."""
+        """Whether fast paths are allowed: no monitor, pause or limit needs to see each command."""
         watched = self.activity.monitors_all or self.pauses.timer or self._notes_reads
         return not (watched or self.settings.maxmemory)
 
@@ -169,7 +174,7 @@ class Node:
 
     @staticmethod
     def _engine_failed(error: BaseException) -> None:
-        """End the process: an engine whose answer is missing may have executed the command."""
+        """Exit, because it is unknown whether the failed engine executed the command."""
         raise SystemExit(f"engine: {type(error).__name__}: {error}") from error
 
     # --- connections
@@ -327,7 +332,7 @@ class Node:
         if error is CLUSTERDOWN:
             session.close()
 
-    # --- news of the shard
+    # --- events from the shard
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None:
         self._waiters.setdefault(position, []).append(then)
@@ -345,7 +350,7 @@ class Node:
             self.front.core.release(position)
 
     def recall(self) -> None:
-        """Take back the replies that the front holds."""
+        """Move the replies held by the native fast path back to their sessions."""
         for session in list(self.sessions.values()):
             if session.front is not None:
                 session.front.recall()
@@ -377,8 +382,11 @@ class Node:
         self.caches.check()
 
     def demoted(self) -> None:
-        """Disconnect clients in WAIT, and those whose replies wait for a commit: their outcome is
-        unknown. Clients blocked on a key get an error, as their commands were not executed."""
+        """End the commands that were waiting on this node as the primary.
+
+        Clients in WAIT or with uncommitted replies are disconnected, because their outcome is
+        unknown. Clients blocked on a key receive an error, because their commands did not execute.
+        """
         self.admission.serving = False
         self.mover.demoted()
         self.waits.positions = {}
@@ -395,10 +403,10 @@ class Node:
                 session.unblock()
         self.caches.check()
 
-    # --- the end
+    # --- planned failover and shutdown
 
     def hand_over(self, successor: str | None) -> None:
-        """Stop serving, and hand the lease over; `successor`: None for any node."""
+        """Stop serving and release the lease to `successor`, or to any node if that is None."""
         self.admission.serving = False
         was_primary = self.shard.stop_serving()
         self.mover.demoted()
@@ -407,8 +415,7 @@ class Node:
             self._ending = asyncio.get_running_loop().create_task(self.shard.hand_over(successor))
 
     def shut_down(self) -> None:
-        """End the process gracefully: send the replies that wait for the log, then hand the lease
-        over to the replica that has applied most."""
+        """Exit gracefully: commit pending writes and hand over to the most up-to-date replica."""
         sometimes("a node shut down gracefully")
         positions, self._ending = self.waits.positions, None
         self.hand_over(max(positions, key=lambda name: positions[name], default=None))

@@ -1,16 +1,16 @@
-"""Scripts and functions on a node: what they may call, and what happens while one takes long.
+"""Lua scripts and functions on a node: permissions, and handling of long-running scripts.
 
-Redis answers BUSY by running its event loop within a hook of Lua. That of asyncio can't be entered
-twice, and Lua 5.1 can't yield from a hook. So a script runs in a greenlet, from which the hook
-switches back: to the node it is then an engine that answers later. Meanwhile the lease is renewed,
-and other commands wait for the engine, or get BUSY. (A thread would do, but not in a simulation.)
+Redis replies BUSY by running its event loop inside a Lua hook. The asyncio loop is not reentrant,
+Lua 5.1 cannot yield from a hook, and a thread would not work in a simulation. A script therefore
+runs in a greenlet, from which the hook switches back; to the node, this looks like an asynchronous
+engine. While the script is paused, the lease is renewed and other commands wait or receive BUSY.
 
-A script that has written can't be killed, as half of it would stay. When it has taken
-`script-limit-ms` the primary gives up instead, and rebuilds its data from the log, which has
-nothing of the script.
+A script that has written cannot be killed, because its partial writes would remain. After
+`script-limit-ms` the primary steps down instead and rebuilds its data from the log, which contains
+none of the script's writes.
 
-While slots move a script does not pause, and has the limits of the engine: a move copies keys
-between two commands, and would copy what is half done.
+During a slot migration a script does not pause and is subject to the engine's own limits. The
+migration copies keys between commands and would otherwise copy partial writes.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import slot_of
 from targets.servers.statistics import Statistics
 
-COMMANDS_A_PAUSE = 200  # that take as long as a script does between two pauses
+COMMANDS_A_PAUSE = 200  # simulated cost, in commands, of a script's work between two pauses
 KILLED = Error("ERR Script killed by user with SCRIPT KILL...")
 TOO_LONG = Error("ERR script ran for too long")
 UNKILLABLE = Error(
@@ -56,7 +56,7 @@ _DENIED = {
 
 
 class Scripting(Protocol):
-    """A node, as `Scripts` uses it; see there."""
+    """The part of a node that `Scripts` uses."""
 
     host: Host
     engine: Engine
@@ -72,8 +72,12 @@ class Scripting(Protocol):
 
 
 class Running:
-    """A script that a client has called; its `Caller`. `ended`: why it must end. `position`: that
-    the replies of the node's own commands in it wait for."""
+    """A running script; implements the engine's `Caller`.
+
+    Attributes:
+        ended: The error with which the script must abort, or None.
+        position: The log position that the node commands called by the script must wait for.
+    """
 
     def __init__(
         self, node: Scripting, session: Connection, command: Command, spec: CommandSpec[Any]
@@ -149,8 +153,12 @@ class Running:
 
 
 class Scripts:
-    """`running`: the script that has paused, or None. `busy`: it has taken so long that clients do
-    not wait for it."""
+    """Runs scripts.
+
+    Attributes:
+        running: The paused script, or None.
+        busy: Whether it has run so long that other clients receive BUSY instead of waiting.
+    """
 
     def __init__(self, node: Scripting) -> None:
         self.running: Running | None = None
@@ -161,7 +169,7 @@ class Scripts:
     def execute(
         self, session: Connection, command: Command, spec: CommandSpec[Any], context: Context
     ) -> Outcome | Awaitable[Outcome]:
-        """Execute a command that runs a script, like an engine."""
+        """Execute a script command, with the same contract as `Engine.execute`."""
         own = copy(context)
         own.caller = running = Running(self._node, session, command, spec)
         script = greenlet(self._run)
@@ -174,7 +182,7 @@ class Scripts:
 
     def _run(self, running: Running, own: Context, shared: Context) -> Outcome | Awaitable[Outcome]:
         outcome = self._node.engine.execute(running.command, own)
-        shared.room = own.room  # of a transaction
+        shared.room = own.room  # the remaining size budget of an enclosing transaction
         if isinstance(outcome, Outcome) and running.position > self._node.shard.tracker.committed:
             outcome.whole = True
         return outcome
@@ -207,7 +215,7 @@ class Scripts:
                 node.host.log(f"role: gives up, to undo a script that has taken {ms} ms")
                 node.shard.demote()
         if node.shard.progress.generation != generation:
-            running.ended = TOO_LONG  # nobody gets its reply, and its data are rebuilt
+            running.ended = TOO_LONG  # the reply is discarded and the data is being rebuilt
 
     def duration_ms(self) -> int:
         assert self.running is not None
@@ -216,7 +224,7 @@ class Scripts:
     # --- other clients
 
     def hold(self, session: Connection) -> None:
-        """Let a client wait until the script has ended, or has taken long."""
+        """Block a client until the script ends or exceeds the BUSY threshold."""
         session.block()
         self._waiting.append(session)
 

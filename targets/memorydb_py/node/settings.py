@@ -120,8 +120,10 @@ class Settings:
         return settings
 
     def check(self) -> None:
-        """Raise ValueError if a limit can't be read, or two leases could overlap: one that a slow
-        clock measures, and the backoff that a fast clock measures."""
+        """Raise ValueError if a setting is invalid or two leases could overlap.
+
+        The backoff measured by a fast clock must exceed the lease measured by a slow clock.
+        """
         try:
             output_limits(self.client_output_buffer_limit)
         except ValueError as e:

@@ -1,9 +1,9 @@
-"""A node's role in its shard, and how it changes.
+"""A node's role in its shard, and the transitions between roles.
 
-A node becomes the primary by a conditional append, and stays it by appending (section 4.1 of the
-MemoryDB paper, SIGMOD 2024): of two that try, the log takes one. `election` has when a replica may
-try, `lease` until when a primary serves, `follower` what a replica does, and `appends` what a
-primary does. docs/memorydb-rules.md has the rules, and why two leases never overlap.
+A node becomes the primary by a conditional append, which only one contender can win, and remains
+the primary by appending lease renewals (section 4.1 of the MemoryDB paper, SIGMOD 2024). `election`
+decides when a replica campaigns and `lease` how long a primary serves. `follower` implements the
+replica's side of the log and `appends` the primary's. docs/memorydb-rules.md lists the rules.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from targets.servers.later import Lane
 
 WATCH_S = 0.02
 HAND_OVER_S = 5.0
-LONG_BYTES = 8 << 20  # under way, behind which a renewal takes long
+LONG_BYTES = 8 << 20  # with more bytes in flight, renewals are slow and request a long lease
 
 Role = Literal["replica", "primary", "releasing"]
 
@@ -43,12 +43,12 @@ class Owner(Follows, Protocol):
         ...
 
     def moved(self, positions: Mapping[str, int]) -> None:
-        """Replicas have applied the log up to these positions."""
+        """Handle new applied positions of the replicas."""
         ...
 
 
 class Shard:
-    """`moves`: of slots. `progress`: of the node's data in the log."""
+    """The role state machine. `moves` has the slot migrations, `progress` the log position."""
 
     def __init__(
         self,
@@ -62,8 +62,12 @@ class Shard:
         objects: ObjectStore | None = None,
         slots: Sequence[Range] = EVERY_SLOT,
     ) -> None:
-        """`lane`: serializes the work with the engine; the node uses the same one. `slots`: those
-        of the shard when its log begins."""
+        """Create the shard state of a node, initially a replica.
+
+        Args:
+            lane: Serializes access to the engine; shared with the node.
+            slots: The slots that the shard owns when its log is empty.
+        """
         self.role: Role = "replica"
         self.log = log
         self.tracker = tracker
@@ -98,7 +102,7 @@ class Shard:
             elif self.role == "replica" and self.follower.ready and self.election.may_campaign():
                 await self._campaign()
 
-    # --- to the primary
+    # --- promotion
 
     async def _campaign(self) -> None:
         slots = None if self.slots.known else to_text(self._first_slots)
@@ -136,11 +140,10 @@ class Shard:
         """Append a renewal of the lease; return whether it was committed."""
         return await self.appends.control(lambda checksum: entries.Renew(checksum, lease_ms))
 
-    # --- to a replica
+    # --- demotion
 
     def demote(self) -> None:
-        """Stop being the primary, and rebuild the data from the log: they may contain writes that
-        will never be committed."""
+        """Step down and rebuild the data, which may contain writes that will never commit."""
         if self.role == "replica":
             return
         if self.tracker.waiting:

@@ -33,7 +33,7 @@ from targets.servers.later import Lane
 from targets.servers.session import UNCOUNTED_BYTES, WRITE_BYTES, Native
 from targets.servers.statistics import Statistics
 
-AT_ONCE = 64  # GETs between two looks at the clock
+AT_ONCE = 64  # GETs served between two clock reads
 
 
 class FastReads:
@@ -48,8 +48,10 @@ class FastReads:
         self._statistics = statistics
 
     def answer(self, session: Connection, todo: deque[Command]) -> int:
-        """Answer the GETs at the head of `todo` that read committed strings without a time to live,
-        or absent keys. Return their number."""
+        """Serve the leading GETs in `todo`; return how many were served.
+
+        Only absent keys and committed strings without a TTL qualify.
+        """
         if self._strings is None or session.parked:
             return 0
         values, expiring = self._strings
@@ -84,7 +86,7 @@ Request = tuple[Connection, Command, CommandSpec[Any], bool]  # whether it is a 
 
 
 class Serving(Protocol):
-    """A node, as `Shortcut` uses it; see there."""
+    """The part of a node that `Shortcut` uses."""
 
     host: Host
     engine: Engine
@@ -164,7 +166,7 @@ class Shortcut:
             if not spec.write:
                 node.execution.count_hits(outcome)
             position = node.execution.settle(session, outcome)
-            if not session.closing:  # as it may be by an invalidation that it does not read
+            if not session.closing:  # an invalidation may have exceeded its output limit
                 _answer(session, encode(reply, session.protocol), position, replies)
             if node.blocking.ready:
                 node.blocking.serve()
@@ -187,7 +189,7 @@ class Shortcut:
 
 
 def _answer(session: Connection, reply: bytes, position: int, replies: Replies) -> None:
-    """Let the front hold a small reply; a bigger one counts for the limits of its session."""
+    """Send a reply. The native fast path holds small ones; large ones count towards limits."""
     if len(reply) <= UNCOUNTED_BYTES:
         replies.hold(session.socket, reply, position)
     else:
@@ -201,7 +203,7 @@ def _front(session: Connection) -> Native:
 
 
 def front_of(node: Serving, lane: Lane) -> Front | None:
-    """Return a front for a node; None if this system or its engine allows none."""
+    """Create a node's native fast path; None if the platform or engine does not support it."""
     if not AVAILABLE or not isinstance(node.engine, PlainStrings):
         return None
     values, expiring = node.engine.strings()

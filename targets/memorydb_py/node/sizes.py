@@ -1,4 +1,4 @@
-"""How big keys are: what is done to a big one holds the event loop for long."""
+"""Estimates the size of a key, because work on a big key blocks the event loop."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from targets.engine.protocol import Engine, Estimating
 
 
 def elements(engine: Engine, key: bytes) -> int:
-    """Return roughly how many elements a key has; 1 if its engine does not tell."""
+    """Estimate a key's number of elements; 1 if the engine provides no estimates."""
     unlink = engine.commands.get(b"UNLINK")
     if unlink is None or not isinstance(engine, Estimating):
         return 1

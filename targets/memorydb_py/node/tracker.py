@@ -1,8 +1,18 @@
 """A node's position in the log, and the tracker of keys with uncommitted changes.
 
-Section 3.2 of the MemoryDB paper (SIGMOD 2024) calls such keys key-level hazards. The tracker
-stores the position of each key's last change. With a plain set of keys, the commit of a first
-change would release a key whose second change can still be lost.
+Section 3.2 of the MemoryDB paper (SIGMOD 2024) calls such keys key-level hazards. A reply that
+reveals one is held until the key's last change commits. Example, with the log committed up to 10:
+
+    event        dirty     reply
+    SET a 1      {a: 11}   held until entry 11 commits
+    GET b        {a: 11}   sent at once, because b is clean
+    SET a 2      {a: 12}   held until entry 12 commits
+    commit 11    {a: 12}   the reply to SET a 1 is sent
+    GET a        {a: 12}   held until entry 12 commits, because it reveals the value 2
+    commit 12    {}        the replies to SET a 2 and GET a are sent
+
+This is why the tracker stores a position per key. With a plain set of keys, commit 11 would mark
+`a` clean, and GET would return a value that a failover can still lose.
 """
 
 from __future__ import annotations
@@ -15,9 +25,14 @@ from targets.memorydb_py.log.interface import ZERO, Batch, Id
 
 
 class Progress:
-    """`epoch`, `n`: the last entry whose effects the engine has; on a primary also entries that are
-    not committed yet. `checksum`: of all batches so far. `generation`: grows with every change of
-    role and every rebuild of the data: what was asked before is void."""
+    """How far a node's data has advanced in the log.
+
+    Attributes:
+        epoch, n: The last entry whose effects the engine has. On a primary it may be uncommitted.
+        checksum: The running checksum of all batches so far.
+        generation: Incremented on every role change and rebuild. Asynchronous work compares it to
+            detect that its result is stale.
+    """
 
     def __init__(self) -> None:
         self.epoch, self.n = ZERO
@@ -29,26 +44,28 @@ class Progress:
         return Id(self.epoch, self.n)
 
     def begin(self, at: Id = ZERO, checksum: int = 0) -> None:
-        """Begin with the data of a snapshot, or with none."""
+        """Reset to the position of a snapshot, or to the start of the log."""
         self.epoch, self.n = at
         self.checksum = checksum
 
     def cover(self, batch: Batch) -> None:
-        """Add a batch to the checksum, whose effects are there already."""
+        """Add a batch to the checksum without changing the position."""
         self.checksum = checksum(batch, self.checksum)
 
     def add(self, batch: Batch) -> None:
-        """The effects of a batch are there now."""
+        """Advance past a batch whose effects have been applied."""
         self.cover(batch)
         self.epoch, self.n = batch.id
 
 
 class Tracker:
-    """Positions are those of log entries; 0 means that there is nothing to wait for.
+    """Tracks uncommitted writes by log position. Position 0 means nothing to wait for.
 
-    `committed`: the last committed position. `waiting`: the number of entries that are not
-    committed. `dirty`: for each key with uncommitted changes, the position of the last of them.
-    `functions`: that of the last change of a library of functions.
+    Attributes:
+        committed: The last committed position.
+        waiting: The number of uncommitted entries.
+        dirty: For each key with uncommitted changes, the position of its last change.
+        functions: The position of the last change to a function library.
     """
 
     def __init__(self) -> None:
@@ -70,7 +87,7 @@ class Tracker:
         self.waiting += 1
 
     def position(self, keys: Iterable[bytes]) -> int:
-        """Return the position that a reply which shows these keys has to wait for."""
+        """Return the position that a reply revealing these keys must wait for."""
         dirty = self.dirty
         if not dirty:
             return 0
@@ -78,7 +95,7 @@ class Tracker:
 
     @property
     def last(self) -> int:
-        """The position that a reply which shows the whole key space has to wait for."""
+        """The position that a reply revealing the whole keyspace must wait for."""
         return self._pending[-1][0] if self._pending else 0
 
     def commit(self, position: int) -> None:

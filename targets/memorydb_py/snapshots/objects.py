@@ -16,7 +16,7 @@ from harness.host import Address, Disk, Host
 from targets.memorydb_py.log.interface import FIRST
 from targets.memorydb_py.snapshots.snapshot import position_of
 
-PART = ".part"  # how names of objects end that are not stored yet
+PART = ".part"  # suffix of objects that are still being written
 ABANDONED_S = 3600
 
 
@@ -37,11 +37,11 @@ class ObjectStore(Protocol):
 
 
 class Directory:
-    """An object store in a folder that all processes of the shard can access.
+    """An object store in a directory that all processes of the shard can access.
 
-    An object is written under a name that ends in `.part`, which is never listed, and then renamed.
-    A process that is killed meanwhile leaves it behind; it is deleted once it is `ABANDONED_S`
-    older than what is written then, as another process may still write a younger one.
+    An object is written to an unlisted `.part` file and then renamed. A killed process leaves that
+    file behind. A later write deletes it once it is `ABANDONED_S` old; a younger file may still be
+    in use by another process.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -127,8 +127,10 @@ class ObjectsOf:
 
 
 class OnDisk:
-    """An object store on the disk of the one process that serves it. Like `Directory` it writes a
-    part and renames it; those that an earlier life has left are deleted when it begins."""
+    """An object store on the server process's own disk.
+
+    Like `Directory`, it writes a `.part` file and renames it. Leftovers are deleted at startup.
+    """
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -187,7 +189,7 @@ async def _send(writer: asyncio.StreamWriter, what: list[Any]) -> None:
 
 
 async def _receive(reader: asyncio.StreamReader, most: int = SIZE_MAX) -> list[Any]:
-    """Return the next message. Raises OSError for one that is none, and at the end."""
+    """Return the next message. Raises OSError on invalid data or end of stream."""
     try:
         size = int.from_bytes(await reader.readexactly(4), "big")
         if size > most:
@@ -232,7 +234,7 @@ async def _answer(store: ObjectStore, request: list[Any]) -> list[Any]:
 
 
 class RemoteStore:
-    """A store that is served elsewhere; each call opens a connection. `address`: of the server."""
+    """The client of an object store server. Each call opens a new connection."""
 
     def __init__(self, address: Callable[[], Address], secret: bytes) -> None:
         self._address = address

@@ -1,8 +1,8 @@
-"""Recovery: find the newest usable snapshot, from which a copy of a shard starts.
+"""Finds the newest usable snapshot, from which a node or the snapshotter starts.
 
-An older snapshot and more of the log make the same data, so a damaged one costs time only. But if
-the only ones were written by a later release, the process ends: to start empty beside data would
-look as if there had been none.
+An older snapshot plus more of the log yields the same data, so a corrupt snapshot only costs time.
+But if the only intact snapshots were written by a later release, the process exits: starting empty
+would look as if there had been no data.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class Speaker(Protocol):
 
 
 class Once:
-    """Writes each line to the log of a process once, however often what it says is tried again."""
+    """A logger that suppresses repeated lines, for use in retry loops."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -38,18 +38,21 @@ class Once:
             self._host.log(text)
 
     def forget(self) -> None:
-        """Write everything again, as it is news from now on."""
+        """Allow all lines to be logged again."""
         self._said.clear()
 
 
 async def recover(
     host: Speaker, objects: ObjectStore, version: int, distrusted: Container[str] = ()
 ) -> Snapshot | None:
-    """Return the newest usable snapshot, or None: then a copy starts empty.
+    """Return the newest usable snapshot, or None if the caller must start empty.
 
-    `version`: the engine version of the copy; snapshots of later versions are not usable.
-    `distrusted`: names of snapshots not to use. Waits until the object store is available. Ends the
-    process if none is usable and one was written by a later release.
+    Waits until the object store is available. Exits if no snapshot is usable and one was written by
+    a later release.
+
+    Args:
+        version: The caller's engine version. Snapshots of later versions are unusable.
+        distrusted: The names of snapshots to skip.
     """
     newer: str | None = None
     while True:
@@ -91,8 +94,10 @@ def fits(found: Snapshot, n: int, version: int) -> None:
 async def usable(
     host: Host, objects: ObjectStore, version: int, distrusted: Container[str]
 ) -> list[tuple[int, str]]:
-    """Return (n, name) of all snapshots that `recover` could use, the newest first; delete those
-    that are damaged. Raises OSError."""
+    """Return (position, name) of the snapshots that `recover` could use, newest first.
+
+    Deletes corrupt snapshots. Raises OSError.
+    """
     found = []
     for n, name in positions(await objects.names()):
         if name in distrusted:

@@ -1,10 +1,12 @@
-"""A snapshot: the data of a shard at a position of its log, with what is needed to verify it.
+"""The snapshot format: a shard's data at a log position, with checksums to verify it.
 
-It is an RDB file, which Redis loads too. Auxiliary fields hold the position, the log's running
-checksum up to there, a checksum of the data (as in section 4.2 of the MemoryDB paper, SIGMOD 2024),
-the primary, the engine version, and the number of this format: 3 if it has libraries of functions,
-else 2, which earlier releases read. A snapshot of format 1, first written by release 0.1, lacks the
-slots of the shard, as a shard then had all of them, and one of release 0.2 lacks the number.
+A snapshot is an RDB file that Redis can also load. Auxiliary fields hold the position, the log's
+running checksum at that position, a checksum of the data (as in section 4.2 of the MemoryDB paper,
+SIGMOD 2024), the primary, the engine version and the format number.
+
+The format is 3 if the snapshot contains function libraries, and otherwise 2, which earlier releases
+can read. Format 1 (release 0.1) lacks the shard's slots, because a shard then owned all of them.
+Snapshots of release 0.2 lack the format number.
 """
 
 from __future__ import annotations
@@ -34,9 +36,16 @@ class Newer(Malformed):
 
 @dataclass(frozen=True, kw_only=True)
 class Snapshot:
-    """`id`: the last entry that it contains. `checksum`: the log's, up to `id`. `leader`: the
-    primary at `id`. `version`: the engine version of its writer. `moves`: the slots of
-    the shard, see `Moves.encode`. `file`: the RDB file."""
+    """A snapshot file and its metadata.
+
+    Attributes:
+        id: The last entry that it contains.
+        checksum: The log's running checksum at `id`.
+        leader: The primary at `id`.
+        version: The engine version of its writer.
+        moves: The shard's slots and migrations; see `Moves.encode`.
+        file: The RDB file.
+    """
 
     id: Id
     checksum: int
@@ -71,7 +80,7 @@ def assemble(
     version: int,
     moves: bytes,
 ) -> Snapshot:
-    """Return a snapshot of data; `body`: an RDB file without its head and checksum."""
+    """Build a snapshot from `body`, an RDB file without its header and checksum."""
     file = rdb_file.assemble(body, {
         b"redis-ver": b"7.0.15",
         FORMAT: b"3" if rdb_file.has_functions(body) else b"2",
@@ -88,8 +97,7 @@ def assemble(
 
 
 def read(file: bytes) -> Snapshot:
-    """Return the snapshot in a file. Raises `Malformed` if it is not an intact snapshot, and
-    `Newer` if a later release wrote it."""
+    """Parse a snapshot. Raises `Malformed` if it is corrupt, `Newer` for a later format."""
     loader = rdb_file.Loader(file)
     fields = loader.auxiliary
     its = fields.get(FORMAT, b"1").decode(errors="replace")
@@ -117,8 +125,10 @@ def read(file: bytes) -> Snapshot:
 async def restore(
     engine: Restorable, snapshot: Snapshot, go_on: Callable[[], bool] = lambda: True
 ) -> None:
-    """Load a snapshot into an empty engine, as long as `go_on` returns true; other tasks run
-    meanwhile. Raises `Malformed`."""
+    """Load a snapshot into an empty engine in steps, stopping early if `go_on` returns false.
+
+    Other tasks run between steps. Raises `Malformed`.
+    """
     for _ in engine.load(snapshot.file, KEYS_AT_ONCE):
         await asyncio.sleep(0)
         if not go_on():
