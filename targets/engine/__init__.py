@@ -1,7 +1,8 @@
-"""The command engine: executes Redis' commands on data in memory.
+"""The command engine: executes Redis commands on in-memory data.
 
-`protocol` is the interface that a server needs, and `python` implements it. `commands` is the table
-of the commands in `datatypes` and `lua`, which reach `state` and `values` through `execution`.
+`protocol` defines the interface that a server needs, and `python` implements it. `commands` is the
+table of the commands in `datatypes` and `lua`, which access `state` and `values` through
+`execution`.
 
 Two servers use the engine: `replicated.redis_model` streams the effects of commands to replicas,
 and `memorydb_py` appends them to a log. Checkers use it through `models`.

@@ -1,4 +1,4 @@
-"""The commands of the Python engine, by the version of the server whose answers it gives."""
+"""The command table of the Python engine, for each server version that it emulates."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ _NEWER_MODULES = (field_expiry, newer_strings, stream_references)
 COMMANDS: Final[Commands] = merged(module.COMMANDS for module in _MODULES)
 _NEWER: Final[Commands] = merged(module.COMMANDS for module in _NEWER_MODULES)
 
-# Since which Redis and which Valkey there are commands that the reference lacks; None: in none.
+# The first (Redis, Valkey) versions of commands that Redis 7.0 lacks; None for never.
 _FIELDS: Final = ((7, 4), (9, 0))
 SINCE: Final[dict[str, tuple[Number | None, Number | None]]] = {
     "HEXPIRE": _FIELDS,
@@ -85,18 +85,18 @@ SINCE: Final[dict[str, tuple[Number | None, Number | None]]] = {
     "INCREX": ((8, 8), None),
     "XNACK": ((8, 8), None),
 }
-# Commands that Redis 6.2 lacks, and those that have no options there yet.
+# Commands that Redis 6.2 lacks, and commands that take no options there.
 _NOT_IN_6_2: Final = (
     "BLMPOP", "BZMPOP", "EVALSHA_RO", "EVAL_RO", "EXPIRETIME", "PEXPIRETIME", "LCS", "LMPOP",
     "SINTERCARD", "SORT_RO", "SPUBLISH", "ZINTERCARD", "ZMPOP",
 )  # fmt: skip
 _ARITY_3_IN_6_2: Final = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "XSETID")
-_WITH_SCORE: Final = ("ZRANK", "ZREVRANK")  # from 7.2 on
+_WITH_SCORE: Final = ("ZRANK", "ZREVRANK")  # accept WITHSCORE since 7.2
 
 
 @lru_cache
 def commands_of(version: Version) -> Commands:
-    """Return the commands of a version."""
+    """Return the command table of a server version."""
     if version == REFERENCE:
         return COMMANDS
     table: Commands = Commands(COMMANDS)
@@ -112,6 +112,6 @@ def commands_of(version: Version) -> Commands:
         for name in _WITH_SCORE:
             table[name.encode()] = replace(table[name.encode()], arity=-3)
         for name_, spec in table.items():
-            if "blocking" in spec.flags:  # a script may call them, and they do not wait there
+            if "blocking" in spec.flags:  # scripts may call them, but they do not block there
                 table[name_] = replace(spec, noscript=False)
     return table

@@ -1,4 +1,4 @@
-"""What keys hold, for those who choose the arguments of commands from it."""
+"""Summarizes the values of keys, for generating command arguments and describing states."""
 
 from __future__ import annotations
 
@@ -14,13 +14,18 @@ from targets.engine.values import Hash, Set, SortedSet
 from targets.engine.words import Word, word_of
 
 HYPERLOGLOG = b"HYLL"
-TOLD_MAX = 40  # characters
-TOLD_KEYS = 3  # of a state, and states of several
+MAX_DESCRIPTION_CHARS = 40
+MAX_DESCRIBED = 3  # keys shown per state, and alternative states shown
 
 
-class Consuming(NamedTuple):
-    """A group of consumers. `last_id`: of what it got; `pending`: the ids that nobody acknowledged.
-    `waiting`: whether there are entries that it has not got."""
+class GroupSummary(NamedTuple):
+    """A summary of a consumer group.
+
+    Attributes:
+        last_id: The last delivered id.
+        pending: The unacknowledged ids.
+        waiting: Whether the stream has undelivered entries.
+    """
 
     name: str
     last_id: str
@@ -29,32 +34,45 @@ class Consuming(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """What a key holds. `kind`: its type, as COMMAND DOCS calls groups of commands. `length`: in
-    elements, or the bytes of a string. `items`: the string, or the elements, fields, members or ids
-    for which there are words. `scores`: of a sorted set, in order. `last_id`, `groups`: of a
-    stream. `expires`: whether the key has a time to live."""
+    """A summary of a key's value.
+
+    Attributes:
+        kind: The type, named like the command groups of COMMAND DOCS.
+        length: The number of elements, or the bytes of a string.
+        items: The string, or the elements, fields, members or ids that are short enough for a
+            history.
+        scores: The scores of a sorted set, in order.
+        last_id, groups: For a stream.
+        expires: Whether the key has a TTL.
+    """
 
     kind: str
     length: int
     items: tuple[Word, ...]
     scores: tuple[str, ...] = ()
     last_id: tuple[int, int] = (0, 0)
-    groups: tuple[Consuming, ...] = ()
+    groups: tuple[GroupSummary, ...] = ()
     expires: bool = False
 
-    def told(self) -> str:
-        """Return it in a few words."""
-        texts = [item for item in self.items if isinstance(item, str) and len(item) <= TOLD_MAX]
+    def describe(self) -> str:
+        """Return a short description."""
+        texts = [
+            item
+            for item in self.items
+            if isinstance(item, str) and len(item) <= MAX_DESCRIPTION_CHARS
+        ]
         if self.kind == "string":
             return texts[0] if texts and texts[0] else f"a string of {self.length} bytes"
-        whole = len(texts) == self.length and sum(map(len, texts)) + len(texts) <= TOLD_MAX
+        whole = (
+            len(texts) == self.length and sum(map(len, texts)) + len(texts) <= MAX_DESCRIPTION_CHARS
+        )
         kind = self.kind.replace("-", " ")
         return f"the {kind} [{', '.join(texts)}]" if whole else f"a {kind} of size {self.length}"
 
 
 @lru_cache(10_000)
 def contents_of(frozen: Frozen) -> Contents:
-    """Return what a value of a state contains."""
+    """Summarize a frozen value."""
     value = frozen.value
     if isinstance(value, bytes):
         kind = "hyperloglog" if value.startswith(HYPERLOGLOG) else "string"
@@ -69,7 +87,7 @@ def contents_of(frozen: Frozen) -> Contents:
         scores = tuple(number_text(score).decode() for score, _ in value.order)
         return Contents("sorted-set", len(value), _words(m for _, m in value.order), scores)
     groups = tuple(
-        Consuming(
+        GroupSummary(
             name.decode(errors="replace"),
             id_text(group.last_id).decode(),
             tuple(id_text(i).decode() for i in group.pending),
@@ -81,17 +99,17 @@ def contents_of(frozen: Frozen) -> Contents:
     return Contents("stream", len(value), ids, (), value.last_id, groups)
 
 
-def told_states(states: Iterable[Sequence[Item]]) -> str:
-    """Return states in words, of which one is the right one."""
-    return " or ".join(sorted(map(_told, states))[:TOLD_KEYS])
+def describe_states(states: Iterable[Sequence[Item]]) -> str:
+    """Describe a set of alternative states."""
+    return " or ".join(sorted(map(_describe_state, states))[:MAX_DESCRIBED])
 
 
-def _told(state: Sequence[Item]) -> str:
+def _describe_state(state: Sequence[Item]) -> str:
     keys = [
-        f"{item.key.decode(errors='backslashreplace')}: {contents_of(item.value).told()}"
-        for item in state[:TOLD_KEYS]
+        f"{item.key.decode(errors='backslashreplace')}: {contents_of(item.value).describe()}"
+        for item in state[:MAX_DESCRIBED]
     ]
-    more = [f"{len(state) - TOLD_KEYS} more keys"] * (len(state) > TOLD_KEYS)
+    more = [f"{len(state) - MAX_DESCRIBED} more keys"] * (len(state) > MAX_DESCRIBED)
     return "; ".join([*keys, *more]) or "nothing"
 
 

@@ -1,7 +1,7 @@
-"""How Redis would keep a value in memory, by the limits of its configuration.
+"""Computes the encoding that Redis would use for a value, given its configured limits.
 
-This engine has one form for each type. So the encoding is worked out when it is asked for, as that
-of a value that is built anew: Redis does not go back to a packed form when a value shrinks.
+This engine has one representation per type, so the encoding is computed on demand, as if the value
+were newly built. Redis differs in that it does not return to a packed form when a value shrinks.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from targets.engine.serialization import listpack
 from targets.engine.values import Hash, Set, Stream, Value
 from targets.engine.version import Version
 
-EMBEDDED_BYTES_MAX: Final = 44
-LIST_BYTES_MAX: Final = 8192  # of a packed list whose limit is a number of elements
-PACKED_BYTES: Final = 7  # of an empty listpack
+MAX_EMBSTR_BYTES: Final = 44
+MAX_LISTPACK_BYTES: Final = 8192  # of a listpack whose limit is an element count
+EMPTY_LISTPACK_BYTES: Final = 7
 
 
-def is_integer(word: bytes) -> bool:
-    return len(word) <= 20 and listpack.as_integer(word) is not None
+def is_integer(item: bytes) -> bool:
+    return len(item) <= 20 and listpack.as_integer(item) is not None
 
 
-def _short(words: Iterable[bytes], most: int) -> bool:
-    return all(len(word) <= most for word in words)
+def _all_short(items: Iterable[bytes], max_bytes: int) -> bool:
+    return all(len(item) <= max_bytes for item in items)
 
 
 class Encodings(NamedTuple):
-    """The parameters of Redis with these names."""
+    """The Redis configuration parameters of the same names."""
 
     hash_max_listpack_entries: int = 512
     hash_max_listpack_value: int = 64
@@ -47,34 +47,40 @@ class Encodings(NamedTuple):
         if isinstance(value, bytes):
             if is_integer(value):
                 return b"int"
-            return b"embstr" if len(value) <= EMBEDDED_BYTES_MAX else b"raw"
+            return b"embstr" if len(value) <= MAX_EMBSTR_BYTES else b"raw"
         if isinstance(value, deque):
-            return b"listpack" if packs_more and self._packs(value) else b"quicklist"
+            return b"listpack" if packs_more and self._fits_listpack(value) else b"quicklist"
         if isinstance(value, Set):
             if len(value) <= self.set_max_intset_entries and all(map(is_integer, value)):
                 return b"intset"
             few = packs_more and len(value) <= self.set_max_listpack_entries
             return (
-                b"listpack" if few and _short(value, self.set_max_listpack_value) else b"hashtable"
+                b"listpack"
+                if few and _all_short(value, self.set_max_listpack_value)
+                else b"hashtable"
             )
         if isinstance(value, Hash):
             few = len(value) <= self.hash_max_listpack_entries
-            words = (word for pair in value.items() for word in pair)
+            items = (item for pair in value.items() for item in pair)
             return (
-                b"listpack" if few and _short(words, self.hash_max_listpack_value) else b"hashtable"
+                b"listpack"
+                if few and _all_short(items, self.hash_max_listpack_value)
+                else b"hashtable"
             )
         if isinstance(value, Stream):
             return b"stream"
         few = len(value) <= self.zset_max_listpack_entries
-        return b"listpack" if few and _short(value, self.zset_max_listpack_value) else b"skiplist"
+        return (
+            b"listpack" if few and _all_short(value, self.zset_max_listpack_value) else b"skiplist"
+        )
 
-    def _packs(self, elements: Collection[bytes]) -> bool:
-        """Return whether a list is one listpack. A negative limit is one of bytes."""
+    def _fits_listpack(self, elements: Collection[bytes]) -> bool:
+        """Return whether a list fits in one listpack. A negative limit selects a size in bytes."""
         limit = self.list_max_listpack_size
-        most = LIST_BYTES_MAX if limit >= 0 else 2048 << min(-limit, 5)
-        if len(elements) > (max(limit, 1) if limit >= 0 else most):
+        max_bytes = MAX_LISTPACK_BYTES if limit >= 0 else 2048 << min(-limit, 5)
+        if len(elements) > (max(limit, 1) if limit >= 0 else max_bytes):
             return False
-        return PACKED_BYTES + sum(len(word) + 2 for word in elements) <= most
+        return EMPTY_LISTPACK_BYTES + sum(len(item) + 2 for item in elements) <= max_bytes
 
 
 DEFAULT: Final = Encodings()

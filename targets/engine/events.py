@@ -1,9 +1,9 @@
-"""Keyspace notifications: which events a command causes, as
-https://redis.io/docs/latest/develop/use/keyspace-notifications/ lists them.
+"""Keyspace notifications, as listed at
+https://redis.io/docs/latest/develop/use/keyspace-notifications/.
 
-They are derived from the name of a command and the keys that it has changed, by a call of its own
-that an engine uses only while somebody wants them. So no command has to know of them, and none is
-slower without them.
+Events are derived from a command's name and the keys that it changed, by a subclass of `Call` that
+the engine uses only while notifications are enabled. Commands therefore need no code for them, and
+pay nothing when they are off.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from targets.engine.protocol import Context, Event
 from targets.engine.table import CommandSpec, find
 from targets.engine.values import Stream, Value
 
-# By the letter of their kind: each event, with the commands that cause it if not only its own.
+# By event class: `event:COMMANDS`, where COMMANDS cause it besides the command of the same name.
 _CAUSES: Final = {
     "$": "set:SETEX,PSETEX,SETNX,GETSET,MSET,MSETNX,BITOP append setrange incrbyfloat "
     "pfadd:PFMERGE incrby:INCR,DECR,DECRBY setbit:BITFIELD",
@@ -36,15 +36,15 @@ _EVENTS: Final = {
     for event, _, others in (each.partition(":") for each in text.split())
     for name in (event.upper().replace("-", "|"), *others.split(","))
 }
-# These have no event of their own if their key is gone afterwards.
+# These events are suppressed if the key no longer exists afterwards.
 _REPLACING: Final = ("set", "expire", "restore")
 _RENEWING: Final = ("COPY", "RENAME", "RENAMENX", "RESTORE")  # delete the key that they replace
 _EXPIRING: Final = ("SET", "SETEX", "PSETEX")
 
 
-def _named(name: str, command: Command, key: bytes) -> Iterator[tuple[str, bytes]]:
+def _events_for_key(name: str, command: Command, key: bytes) -> Iterator[tuple[str, bytes]]:
     """Yield (kind, name) of the events of a key that a command has changed, without `del`."""
-    words = [word.upper() for word in command[1:] if len(word) < 8]
+    args = [arg.upper() for arg in command[1:] if len(arg) < 8]
     if name in ("LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH"):
         ends = command[3:5] if name.endswith("MOVE") else (b"r", b"l")
         if key == command[2]:
@@ -52,7 +52,7 @@ def _named(name: str, command: Command, key: bytes) -> Iterator[tuple[str, bytes
         if key == command[1]:
             yield "l", ends[0][:1].lower() + b"pop"
     elif name.endswith("MPOP"):
-        end = next(w for w in reversed(words) if w in (b"LEFT", b"RIGHT", b"MIN", b"MAX")).lower()
+        end = next(w for w in reversed(args) if w in (b"LEFT", b"RIGHT", b"MIN", b"MAX")).lower()
         yield ("l", end[:1] + b"pop") if "LM" in name else ("z", b"zpop" + end)
     elif name == "SMOVE":
         yield "s", b"srem" if key == command[1] else b"sadd"
@@ -72,14 +72,15 @@ def _consumers(value: Value | None) -> int:
     return sum(len(group.consumers) for group in value.groups.values())
 
 
-class Notifying(Call):
-    """A call whose outcome has events."""
+class NotifyingCall(Call):
+    """A call that records keyspace notifications in its outcome."""
 
     __slots__ = ("_before",)
 
     def begin(self, context: Context) -> None:
         super().begin(context)
-        # Of each key that the command has looked up: its length, and its consumers; None: absent.
+        # The initial (length, consumer count) of each key that the command accessed; None if
+        # absent.
         self._before: dict[bytes, tuple[int, int] | None] = {}
         self.events = []
 
@@ -103,12 +104,12 @@ class Notifying(Call):
         else:
             earlier, self.writes, self._before = self.writes, {}, {}
             reply = super().run(command)
-            self.events += self._of(spec, command, self._before)
+            self.events += self._events_of(spec, command, self._before)
             earlier.update(self.writes)
             self.writes = earlier
         return reply
 
-    def _of(
+    def _events_of(
         self, spec: CommandSpec[Any], command: Command, before: Mapping[bytes, Any]
     ) -> Iterator[Event]:
         name, values = spec.name, self.state.values
@@ -128,7 +129,7 @@ class Notifying(Call):
                 yield Event("n", b"new", key)
             if _consumers(value) > (was[1] if was else 0) and name[0] == "X":
                 yield Event("t", b"xgroup-createconsumer", key)
-            for kind, event in _named(name, command, key):
+            for kind, event in _events_for_key(name, command, key):
                 replaces = event.decode() in _REPLACING or event.endswith(b"store")
                 if value is not None or not replaces:
                     yield Event(kind, event, key)

@@ -1,8 +1,8 @@
-"""Execution of commands by the Python engine: `Call`, which the functions of commands use.
+"""`Call`, the interface through which command implementations access the data.
 
-Replicas and logs get the effects of a command instead of the command itself: effects have absolute
-times and no random choices. Semantics and texts are those of Redis 7.0; tests compare them with a
-real server.
+Replicas and logs receive a command's effects instead of the command itself. Effects have absolute
+times and no random choices. Semantics and messages are those of Redis 7.0; tests compare them with
+a real server.
 """
 
 from __future__ import annotations
@@ -34,8 +34,10 @@ _PLAIN: Final[dict[int, tuple[Mapping[bytes, Any], dict[bytes, Any]]]] = {}
 
 
 def _plain_of(table: Mapping[bytes, CommandSpec[Run]]) -> dict[bytes, CommandSpec[Run]]:
-    """Return the commands whose names are one word. They are kept for each table, of which there is
-    one for each version: a node has one call for all requests, but a model one for each step."""
+    """Return the commands of a table that are neither containers nor subcommands.
+
+    The result is cached per table, because a model creates a new `Call` for every step.
+    """
     known = _PLAIN.get(id(table))
     if known is None or known[0] is not table:
         known = table, {name: spec for name, spec in table.items() if not spec.compound}
@@ -44,7 +46,7 @@ def _plain_of(table: Mapping[bytes, CommandSpec[Run]]) -> dict[bytes, CommandSpe
 
 
 class Call(Outcome):
-    """The execution of a command, and of those that it calls if it is a script; its outcome."""
+    """The execution of one command, including those that a script calls, and its outcome."""
 
     __slots__ = (
         "_changed", "_instead", "_plain", "context", "deny", "expiring", "in_script", "state",
@@ -69,7 +71,7 @@ class Call(Outcome):
         self.context = context
         self.time_ms = context.time_ms
         self.deny = deny = context.deny
-        self.expiring = deny is None  # expired keys are deleted, also by commands that only read
+        self.expiring = deny is None  # even read-only commands delete expired keys
         self.effects = []
         self.messages = NO_MESSAGES
         self.reads = {}
@@ -108,11 +110,10 @@ class Call(Outcome):
             self.effects.append(command)
         return reply
 
-    # --- for the functions of commands
+    # --- for command implementations
 
     def peek(self, key: bytes) -> Value | None:
-        """Return the value of a key, of any type, or None; deletes the key first if it has
-        expired."""
+        """Return a key's value of any type, or None. An expired key is deleted first."""
         self.reads[key] = None
         state = self.state
         if state.expires and state.is_expired(key, self.time_ms):
@@ -125,15 +126,14 @@ class Call(Outcome):
         return state.values.get(key)
 
     def look(self, key: bytes, kind: type) -> Any:
-        """Return the value of a key, of one type, or None; raises WRONGTYPE."""
+        """Return a key's value, or None. Raises WRONGTYPE unless it is of type `kind`."""
         value = self.peek(key)
         if value is not None and type(value) is not kind:
             raise Error(WRONG_TYPE)
         return value
 
     def awaited(self, key: bytes, kind: type) -> Any:
-        """Return a value like `look`, for a blocking command. A client that is blocked goes on
-        waiting while the key has a value of another type."""
+        """Like `look`, for blocking commands: a resumed client keeps waiting on a wrong type."""
         value = self.peek(key)
         if self.context.resumed and type(value) is not kind:
             return None
@@ -148,8 +148,10 @@ class Call(Outcome):
         self._changed = True
 
     def replace_all(self, keys: Sequence[bytes], values: Sequence[Value]) -> None:
-        """Store values without a time to live. Where nothing looks at single keys, and none has a
-        time to live, that takes no loop in Python."""
+        """Store values and clear their TTLs.
+
+        A fast path avoids a Python loop if no key has a TTL and nothing tracks individual keys.
+        """
         state, pairs = self.state, zip(keys, values, strict=True)
         if type(self) is Call and not state.scanned and state.expires.keys().isdisjoint(keys):
             state.values.update(pairs)
@@ -163,12 +165,12 @@ class Call(Outcome):
             self.put(key, value, keep_ttl=False)
 
     def touch(self, key: bytes) -> None:
-        """Note that the value of a key was changed in place."""
+        """Record that a key's value was modified in place."""
         self.writes[key] = None
         self._changed = True
 
     def settle(self, key: bytes, value: Any) -> None:
-        """Note that the value of a key was changed in place; delete the key if it is empty now."""
+        """Record that a key's value was modified in place, and delete the key if it is empty."""
         self.touch(key)
         if not value:
             self._drop(key)
@@ -186,11 +188,11 @@ class Call(Outcome):
         self.writes[key] = None
 
     def publish(self, message: Message) -> None:
-        """Note a published message."""
+        """Record a published message."""
         self.messages = [*self.messages, message]
 
     def instead(self, *effects: Command) -> None:
-        """Set the effects that replace the command itself."""
+        """Propagate `effects` instead of the command itself."""
         self._instead = list(effects)
 
 

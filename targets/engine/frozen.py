@@ -1,8 +1,8 @@
-"""States of an engine's data as values, which can be compared, hashed and kept.
+"""Immutable, hashable snapshots of an engine's data, for use as model states.
 
-A search for linearizations goes back to earlier states, so a command must not change the one that
-it is executed in. Copying all keys, and encoding them again after each command, took most of the
-time of a check: here a state shares with the next one every key that the command has not written.
+A linearizability search backtracks to earlier states, so a command must not modify the state in
+which it runs. Copying and re-encoding all keys after each command would dominate the time of a
+check, so a state shares every unwritten key with its successor.
 """
 
 from __future__ import annotations
@@ -17,25 +17,27 @@ from sortedcontainers import SortedDict
 from targets.engine.state import State
 from targets.engine.values import Block, Group, Hash, Pending, Set, SortedSet, Stream, Value
 
-ITEM_BYTES: Final = 400  # of a key with its value, without elements
+ITEM_BYTES: Final = 400  # per key and value, excluding elements
 ELEMENT_BYTES: Final = 100
 
 
 class Deadline(int):
-    """The latest deadline that a key may have in a state; `earliest` is the earliest one. Unlike by
-    its number, it is told by its type from one that a command has set."""
+    """An uncertain expiry time: the integer is the latest possible, `earliest` the earliest.
+
+    The type distinguishes it from an expiry time that the current command has set.
+    """
 
     earliest: int
 
     @classmethod
     def of(cls, earliest: int, latest: int) -> Deadline:
-        made = cls(latest)
-        made.earliest = earliest
-        return made
+        result = cls(latest)
+        result.earliest = earliest
+        return result
 
 
 class Frozen:
-    """A value of an engine that nobody changes any more; equal ones are equal."""
+    """A value that is no longer modified, and is compared and hashed by content."""
 
     __slots__ = ("_content", "_hash", "value")
 
@@ -56,8 +58,10 @@ class Frozen:
 
 
 class Item:
-    """A key in a state. `deadline`: the earliest and the latest that it may have. States are looked
-    up all the time, so each item keeps its hash."""
+    """A key in a state, with a cached hash because states are looked up constantly.
+
+    `deadline` is the earliest and the latest possible expiry time.
+    """
 
     __slots__ = ("_hash", "deadline", "key", "value")
 
@@ -85,11 +89,16 @@ _key: Final = attrgetter("key")
 def thaw(
     state: State, items: Iterable[Item], *, changing: bool, words: Container[bytes] | None = None
 ) -> None:
-    """Put items into an empty state. `changing`: a command may change their values. `words`: those
-    of the command, if it changes no groups of consumers but those that it names."""
+    """Load items into an empty engine state.
+
+    Args:
+        changing: Whether the command may modify values, which must then be copied.
+        words: The command's arguments, if it modifies only the consumer groups that it names. Other
+            groups are then shared rather than copied.
+    """
     for item in items:
         key, value, deadline = item.key, item.value.value, item.deadline
-        # Also a command that only reads a hash removes the fields that have expired.
+        # Even a read-only command removes the expired fields of a hash.
         shared = not changing and not (type(value) is Hash and value.ends)
         state.values[key] = value if shared else copied(value, words)
         if deadline is not None:
@@ -99,8 +108,11 @@ def thaw(
 def frozen(
     state: State, before: Items, written: Container[bytes], lasted_ms: int, slack_ms: int
 ) -> Items:
-    """Return the items after a command that has written some keys. A deadline that it has set is
-    that many milliseconds later at most as the operation lasted."""
+    """Return the items after a command that wrote the keys in `written`.
+
+    An expiry time that the command set becomes an interval: it may be up to `lasted_ms` later, the
+    duration of the operation, and is widened by `slack_ms` on both sides.
+    """
     items = [item for item in before if item.key not in written]
     for key, value in state.values.items():
         if key in written:
@@ -111,7 +123,7 @@ def frozen(
 
 
 def size_of(value: Value | None) -> int:
-    """Return about how many bytes a value takes."""
+    """Return the approximate size of a value in bytes."""
     if value is None:
         return 0
     return ITEM_BYTES + len(value) * (1 if isinstance(value, bytes) else ELEMENT_BYTES)
@@ -129,7 +141,7 @@ def _deadline(
 
 
 def _content(value: Value) -> Hashable:
-    """Return what equal values have in common, and others have not."""
+    """Return a hashable representation that is equal exactly for equal values."""
     if isinstance(value, bytes):
         return value
     if isinstance(value, deque):
@@ -155,7 +167,7 @@ def _of_group(group: Group) -> Hashable:
 
 
 def copied(value: Value, words: Container[bytes] | None = None) -> Value:
-    """Return a copy of a value, which a command may change. `words`: see `thaw`."""
+    """Return a mutable copy of a value. For `words`, see `thaw`."""
     if isinstance(value, bytes):
         return value
     if isinstance(value, deque):
@@ -163,34 +175,38 @@ def copied(value: Value, words: Container[bytes] | None = None) -> Value:
     if isinstance(value, Set):
         return Set(value)
     if isinstance(value, Hash):
-        made_hash = type(value)(value)
+        hash_copy = type(value)(value)
         if value.ends:
-            made_hash.ends.update(value.ends)
+            hash_copy.ends.update(value.ends)
         if value.lapsed:
-            made_hash.lapsed = True
-        return made_hash
+            hash_copy.lapsed = True
+        return hash_copy
     if isinstance(value, SortedSet):
-        made = SortedSet()
-        made.scores = value.scores.copy()
-        return made
+        result = SortedSet()
+        result.scores = value.scores.copy()
+        return result
     return _copied_stream(value, words)
 
 
 def _copied_stream(stream: Stream, words: Container[bytes] | None) -> Stream:
-    made = Stream()
-    made.entries = stream.entries.copy()
+    result = Stream()
+    result.entries = stream.entries.copy()
     for block in stream.blocks:
         copied = Block(block.first, block.fields, block.size)
         copied.last, copied.live = block.last, block.live
-        made.blocks.append(copied)
-    made.last_id, made.max_deleted, made.added = stream.last_id, stream.max_deleted, stream.added
-    made.unseen, made.trimmable = stream.unseen.copy(), stream.trimmable
-    made.settings = stream.settings
+        result.blocks.append(copied)
+    result.last_id, result.max_deleted, result.added = (
+        stream.last_id,
+        stream.max_deleted,
+        stream.added,
+    )
+    result.unseen, result.trimmable = stream.unseen.copy(), stream.trimmable
+    result.settings = stream.settings
     for name, group in stream.groups.items():
         if words is not None and name not in words:
-            made.groups[name] = group
+            result.groups[name] = group
             continue
-        copied_group = made.groups[name] = Group(group.last_id, group.read)
+        copied_group = result.groups[name] = Group(group.last_id, group.read)
         copied_group.consumers = group.consumers.copy()
         copied_group.pending = SortedDict(
             {
@@ -198,4 +214,4 @@ def _copied_stream(stream: Stream, words: Container[bytes] | None) -> Stream:
                 for i, p in group.pending.items()
             }
         )
-    return made
+    return result

@@ -1,7 +1,7 @@
-"""The interface of an engine: it executes commands, and its server does everything else.
+"""The interface between a server and its engine, which only executes commands.
 
-An engine does not use connections, replication, logs or disks. `python` is the one in the server's
-process; an engine may also be another process, as `execute` may return an awaitable of its outcome.
+An engine has no connections, replication, logs or disks. `python` implements one inside the
+server's process. An engine can also be a separate process, since `execute` may return an awaitable.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from targets.engine.encodings import Encodings
 from targets.engine.table import CommandSpec
 from targets.engine.version import Version
 
-# The time at which the effects of a log or a stream are applied: they contain absolute times, and
-# expired keys are deleted by a DEL of the primary, so at this time no key is expired.
+# The time at which replicated effects are applied. No key is expired at this time: effects have
+# absolute times, and the primary propagates each expiry as a DEL.
 NEVER_MS = -(2**63)
 
 
@@ -37,10 +37,12 @@ class Event(NamedTuple):
 
 
 class Blocked(NamedTuple):
-    """The reply of a blocking command that has to wait for a write to one of its keys.
+    """The reply of a blocking command that must wait for a write to one of its keys.
 
-    `timeout_ms`: 0 for no limit. `nil`: the reply after that time. `again`: for each key, the
-    command to execute when it was written, in a context that is `resumed`.
+    Attributes:
+        timeout_ms: 0 for no timeout.
+        nil: The reply after the timeout.
+        again: For each key, the command to execute in a `resumed` context once it is written.
     """
 
     keys: tuple[bytes, ...]
@@ -49,8 +51,8 @@ class Blocked(NamedTuple):
     again: Mapping[bytes, Command]
 
 
-NO_MESSAGES: list[Message] = []  # never changed
-NO_EVENTS: list[Event] = []  # nor this
+NO_MESSAGES: list[Message] = []  # shared; never modified
+NO_EVENTS: list[Event] = []  # shared; never modified
 
 
 def no_audience(sharded: bool, channel: bytes) -> int:
@@ -59,42 +61,51 @@ def no_audience(sharded: bool, channel: bytes) -> int:
 
 
 class Caller(Protocol):
-    """A server, as a script uses it that a client of it has called."""
+    """The server's services to a script that one of its clients has called."""
 
     def call(
         self, command: Command, run: Callable[[Command], Any], *, one_slot: bool, may_grow: bool
     ) -> Any:
-        """Return the reply to a command of the script: what `run` returns for it, unless the server
-        refuses it, or executes it itself. `one_slot`: all keys of the script must be of one.
-        `may_grow`: a lack of memory does not stop it."""
+        """Execute a script's command through `run`, unless the server rejects or handles it.
+
+        Args:
+            one_slot: Whether all of the script's keys must be in one slot.
+            may_grow: Whether the command may run even when the server is out of memory.
+        """
         ...
 
     def may(self, command: Command) -> bool:
-        """Return whether the client may send a command; raises `Error` if there is no such."""
+        """Return whether the client is allowed a command. Raises `Error` if it is unknown."""
         ...
 
     @property
     def pauses(self) -> bool:
-        """Whether the script has no limits of work and time, and calls `pause` instead."""
+        """Whether the script calls `pause` periodically instead of having work and time limits."""
         ...
 
     def pause(self, *, wrote: bool) -> None:
-        """Let the server do other things for a moment; raises `Error` to end the script."""
+        """Let the server do other work briefly. Raises `Error` to abort the script."""
         ...
 
 
 class Context:
-    """The circumstances in which commands are executed.
+    """The conditions under which a command is executed.
 
-    `time_ms`: the time of day in milliseconds since 1970. `rng`: the source of random replies.
-    `deny`: the reply to commands that may write, also if a script calls them; expired keys are then
-    not deleted, but hidden if `mask` is true, else shown. `may_block`: whether a blocking command
-    may reply `Blocked`; `resumed`: whether it has done so before. `room`: bytes of arguments that a
-    script or a transaction may still write, None for no limit; the engine subtracts from it.
-    `audience`: returns the number of subscribers of (sharded, channel). `local`: returns whether a
-    script may access a key, which may be stored elsewhere; None: it may access all.
-    `caller`: of a script; None: it may use all commands of the engine. `expired`: is called for
-    each key that is deleted as it has expired.
+    Attributes:
+        time_ms: The current time, in Unix milliseconds.
+        rng: The source of random replies.
+        deny: If set, the error reply to every write, including a script's. Expired keys are then
+            not deleted.
+        mask: With `deny`, whether expired keys are hidden rather than returned.
+        may_block: Whether a blocking command may reply `Blocked`.
+        resumed: Whether the command has blocked before.
+        room: The bytes of arguments that a script or transaction may still write, which the engine
+            decrements; None for no limit.
+        audience: Returns the number of subscribers of (sharded, channel).
+        local: Returns whether a key is on this node, so that a script may access it; None allows
+            all keys.
+        caller: The server behind a script; None allows all of the engine's commands.
+        expired: Called for each key that is deleted on expiry.
     """
 
     __slots__ = (
@@ -135,24 +146,28 @@ class Context:
         self.expired: Callable[[], None] | None = None
 
     def __copy__(self) -> Context:
-        """Return a copy, without the detour of `copy` through pickle's protocol."""
-        made = Context.__new__(Context)
+        """Return a shallow copy, faster than `copy`'s default, which uses the pickle protocol."""
+        copy = Context.__new__(Context)
         for name in Context.__slots__:
-            setattr(made, name, getattr(self, name))
-        return made
+            setattr(copy, name, getattr(self, name))
+        return copy
 
 
 class Outcome:
-    """The outcome of a command; valid until the engine executes the next one, but its lists and
-    dicts stay valid.
+    """The result of a command.
 
-    `reply`: to the client; may be an `Error` or `Blocked`. `effects`: commands that have the same
-    effect on every replica, with absolute times and no random choices. `reads`: every key that was
-    looked up, also if it was absent or of the wrong type. `writes`: every key that changed; both
-    are ordered sets, as keys of a dict. `whole`: the command accessed the whole key space (DBSIZE,
-    KEYS, FLUSHALL). `messages`: those that it published. `events`: its keyspace notifications, if
-    the engine was asked for them. `functions`: it has looked at the libraries of functions, or
-    changed them.
+    The engine may reuse this object for the next command, but not its lists and dicts.
+
+    Attributes:
+        reply: The reply to the client; may be an `Error` or `Blocked`.
+        effects: Deterministic commands that reproduce the change on any replica, with absolute
+            times and no random choices.
+        reads: Every key that was looked up, even if absent or of the wrong type, as an ordered set.
+        writes: Every key that changed, as an ordered set.
+        whole: Whether the command accessed the whole keyspace (DBSIZE, KEYS, FLUSHALL).
+        messages: The messages that it published.
+        events: Its keyspace notifications, if they are enabled.
+        functions: Whether it read or changed the function libraries.
     """
 
     __slots__ = ("effects", "events", "functions", "messages", "reads", "reply", "whole", "writes")
@@ -199,23 +214,27 @@ class KeySpace(Protocol):
 
     @property
     def expiring(self) -> int:
-        """The number of keys with a time to live."""
+        """The number of keys with a TTL."""
         ...
 
     def is_expired(self, key: bytes, time_ms: int) -> bool:
-        """Return whether a key is still stored although its time to live has passed."""
+        """Return whether a key is still stored although it has expired."""
         ...
 
     def due(self, time_ms: int, most: int) -> list[bytes]:
-        """Return up to `most` keys whose time to live has passed, the earliest first."""
+        """Return up to `most` expired keys, the earliest first."""
         ...
 
 
 class Engine(Protocol):
-    """Executes commands. An asynchronous engine answers in the order of the calls; its server makes
-    one call at a time, so that the order of a log is the order of execution.
+    """Executes commands.
 
-    `commands`: those that it can execute. `keys`: those that are stored.
+    An asynchronous engine replies in call order. Its server makes one call at a time, so the order
+    of the log is the order of execution.
+
+    Attributes:
+        commands: The commands that it supports.
+        keys: The keys that it stores.
     """
 
     commands: Mapping[bytes, CommandSpec[Any]]
@@ -226,8 +245,10 @@ class Engine(Protocol):
         ...
 
     def apply(self, effects: Sequence[Sequence[bytes]]) -> Outcome | Awaitable[Outcome]:
-        """Apply the effects of another engine of this kind, at `NEVER_MS`. The reply is None, or
-        the `Error` of the first one that could not be applied."""
+        """Apply the effects of another engine of this kind, at `NEVER_MS`.
+
+        The reply is None, or the `Error` of the first effect that failed.
+        """
         ...
 
     def clear(self) -> Awaitable[None] | None:
@@ -240,13 +261,15 @@ class Restorable(Protocol):
     """An engine whose data can be replaced by that of an RDB file."""
 
     def load(self, file: bytes, at_once: int) -> Iterator[None]:
-        """Load a file into an empty engine; yields after every `at_once` keys, so that other work
-        can be done. Raises `Malformed` of `rdb`."""
+        """Load an RDB file into an empty engine, yielding after every `at_once` keys.
+
+        Raises `rdb.Malformed`.
+        """
         ...
 
 
 class PlainEngine(Restorable, Protocol):
-    """An engine that answers at once."""
+    """A synchronous engine."""
 
     keys: KeySpace
 
@@ -259,58 +282,62 @@ class PlainEngine(Restorable, Protocol):
 
 @runtime_checkable
 class PlainStrings(Protocol):
-    """An engine whose strings can be looked up without a call, for the most frequent read."""
+    """An engine that exposes its strings directly, as a fast path for GET."""
 
     def strings(self) -> tuple[Mapping[bytes, Any], Container[bytes]]:
-        """Return the values by key, of which strings are `bytes`, and the keys with a time to live.
-        Both change with the data."""
+        """Return live views of the values by key (strings are `bytes`) and the keys with a TTL."""
         ...
 
 
 @runtime_checkable
 class Estimating(Protocol):
-    """An engine that executes commands at once, and tells beforehand which may take long. `brief`:
-    the names of commands that never do, unless their arguments are many."""
+    """A synchronous engine that can predict which commands may take long.
+
+    Attributes:
+        brief: The names of the commands that are always short, unless they have many arguments.
+    """
 
     brief: frozenset[str]
 
     def work(self, command: Command, spec: CommandSpec[Any]) -> int:
-        """Return roughly how many elements a command of matching arity may look at."""
+        """Return roughly how many elements a command may visit. The arity must be valid."""
         ...
 
 
 @runtime_checkable
 class Movable(Protocol):
-    """An engine at once, whose keys can be moved to another one of its kind."""
+    """A synchronous engine whose keys can be migrated to another engine of its kind."""
 
     def recreated(self, key: bytes) -> Command:
-        """Return the effect that makes a key what it is now, absent or not, on any engine."""
+        """Return an effect that recreates a key's current state, or absence, on any engine."""
         ...
 
     def staging(self) -> PlainEngine:
-        """Return a new, empty engine, for keys that nobody may see yet."""
+        """Return a new, empty engine for imported keys that must not be visible yet."""
         ...
 
     def forget(self, keys: Iterable[bytes]) -> None:
-        """Delete keys that have moved elsewhere, where they are stored."""
+        """Delete keys that have been migrated away, if they are present."""
         ...
 
     def absorb(self, staged: Any) -> None:
-        """Take over all keys of an engine that `staging` has returned."""
+        """Import all keys of an engine that `staging` returned."""
         ...
 
 
 @runtime_checkable
 class Adjustable(Protocol):
-    """An engine that follows the settings of its server."""
+    """An engine that its server can configure."""
 
     def answer_as(self, version: Version) -> None:
-        """Have the commands and replies of a version, before the first command. Effects are applied
-        alike in all versions."""
+        """Emulate a server version's commands and replies. Call this before the first command.
+
+        Effects are applied identically in all versions.
+        """
         ...
 
     def adjust(self, encodings: Encodings, *, events: bool) -> None:
-        """`events`: whether outcomes have keyspace notifications."""
+        """Set the encoding limits, and whether outcomes include keyspace notifications."""
         ...
 
 

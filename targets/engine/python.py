@@ -1,4 +1,4 @@
-"""The engine in Python, in the process of its server."""
+"""The Python implementation of the engine, which runs in its server's process."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from harness.redis.resp import Command, Error
 from targets.engine.commands import commands_of
 from targets.engine.encodings import Encodings
 from targets.engine.estimate import brief, work_of
-from targets.engine.events import Notifying
+from targets.engine.events import NotifyingCall
 from targets.engine.execution import Call
 from targets.engine.lua.eval_commands import flags_of
 from targets.engine.lua.functions import library_of
@@ -26,9 +26,14 @@ from targets.engine.version import REFERENCE, Version
 
 
 class PythonEngine:
-    """Executes commands at once, on data of its own. `sharded`: keys that a command does not name
-    may be stored elsewhere, so commands must not access them. `version`: of the server whose
-    answers it gives. `clock`: by which scripts are ended, in nanoseconds."""
+    """A synchronous, in-process engine.
+
+    Args:
+        sharded: Whether other keys may be on other nodes, so that commands must access only the
+            keys that they name.
+        version: The server version to emulate.
+        clock: The clock for script timeouts, in nanoseconds.
+    """
 
     def __init__(
         self,
@@ -41,28 +46,28 @@ class PythonEngine:
         self._state = State(sharded=sharded, version=version, clock=clock)
         self.keys: KeySpace = self._state
         self._values, self._expires = self._state.values, self._state.expires
-        self._always = Context(NEVER_MS, random.Random(0))  # effects have no random choices
+        self._replay_context = Context(NEVER_MS, random.Random(0))  # effects have no random choices
         self._use(commands_of(version) if commands is None else commands, Call)
         self._applying = self._call
 
     def _use(self, commands: Mapping[bytes, CommandSpec[Any]], kind: type[Call]) -> None:
         self.commands = commands
         self.brief = brief(commands)
-        self._call = kind(self._state, commands, self._always)
+        self._call = kind(self._state, commands, self._replay_context)
 
     def answer_as(self, version: Version) -> None:
-        """Have the commands and replies of a version, before the first command."""
+        """Emulate a server version's commands and replies. Call this before the first command."""
         if version != self._state.version:
             self._state.version = version
             self._use(served_by(version), Call)
 
     def adjust(self, encodings: Encodings, *, events: bool) -> None:
-        """`events`: whether outcomes have keyspace notifications."""
+        """Set the encoding limits, and whether outcomes include keyspace notifications."""
         self._state.encodings = encodings
-        kind, before = Notifying if events else Call, self._applying
+        kind, before = NotifyingCall if events else Call, self._applying
         if type(before) is not kind:
             self._use(self.commands, kind)
-            self._applying = kind(self._state, before.table, self._always)
+            self._applying = kind(self._state, before.table, self._replay_context)
             self._applying.version = before.version
 
     def may_write(self, command: Command) -> bool:
@@ -84,7 +89,7 @@ class PythonEngine:
         return (
             len(self._state.scripts),
             len(libraries),
-            sum(len(its.functions) for its in libraries),
+            sum(len(library.functions) for library in libraries),
         )
 
     def execute(self, command: Command, context: Context) -> Outcome:
@@ -97,7 +102,7 @@ class PythonEngine:
     def apply(self, effects: Sequence[Sequence[bytes]]) -> Outcome:
         """Apply effects; the reply is None, or the `Error` of the first that can't be applied."""
         call = self._applying
-        call.begin(self._always)
+        call.begin(self._replay_context)
         call.reply = None
         for effect in effects:
             reply = call.run(tuple(effect))
@@ -117,17 +122,15 @@ class PythonEngine:
         return value
 
     def strings(self) -> tuple[Mapping[bytes, Any], Container[bytes]]:
-        """Return the values by key, of which strings are `bytes`, and the keys with a time to live.
-        Both change with the data."""
+        """Return live views of the values by key (strings are `bytes`) and the keys with a TTL."""
         return self._values, self._expires
 
     def work(self, command: Command, spec: CommandSpec[Any]) -> int:
-        """Return roughly how many elements a command may look at."""
+        """Return roughly how many elements a command may visit."""
         return work_of(self._state, command, spec)
 
     def clear(self) -> None:
-        """Delete all keys and functions. Cached scripts stay, as in a resynchronization of
-        Redis."""
+        """Delete all keys and functions. Cached scripts remain, as in a Redis full resync."""
         self._state.clear()
         self._state.libraries.clear()
 
@@ -136,7 +139,7 @@ class PythonEngine:
         return digest.digest(self._state)
 
     def rewritten(self) -> list[Command]:
-        """Return commands that make an empty engine equal to this one."""
+        """Return the commands that rebuild this engine's data from an empty one."""
         return rewritten(self._state)
 
     def rdb(self) -> bytes:
@@ -144,7 +147,7 @@ class PythonEngine:
         return b"".join(rdb_file.body(self._state))
 
     def recreated(self, key: bytes) -> Command:
-        """Return the effect that makes a key what it is now, absent or not, on any engine."""
+        """Return an effect that recreates a key's current state, or absence, on any engine."""
         value = self._values.get(key)
         if value is None:
             return b"DEL", key
@@ -152,24 +155,26 @@ class PythonEngine:
         return b"RESTORE", key, end, rdb.dump(value), b"REPLACE", b"ABSTTL"
 
     def staging(self) -> PythonEngine:
-        """Return a new, empty engine, for keys that nobody may see yet."""
+        """Return a new, empty engine for imported keys that must not be visible yet."""
         call = self._applying
         return PythonEngine(sharded=self._state.sharded, commands=call.table, version=call.version)
 
     def forget(self, keys: Iterable[bytes]) -> None:
-        """Delete keys that have moved elsewhere, where they are stored."""
+        """Delete keys that have been migrated away, if they are present."""
         for key in keys:
             if key in self._values:
                 self._state.drop(key)
 
     def absorb(self, staged: PythonEngine) -> None:
-        """Take over all keys of an engine that `staging` has returned."""
+        """Import all keys of an engine that `staging` returned."""
         for key, value in staged._values.items():
             self._state.put(key, value)
         for key, end_ms in staged._expires.items():
             self._state.expire(key, end_ms)
 
     def load(self, file: bytes, at_once: int) -> Iterator[None]:
-        """Load an RDB file into an empty engine; yields after every `at_once` keys, so that other
-        work can be done. Raises `Malformed`."""
+        """Load an RDB file into an empty engine, yielding after every `at_once` keys.
+
+        Raises `Malformed`.
+        """
         return rdb_file.Loader(file).steps(self._state, at_once)

@@ -1,7 +1,7 @@
-"""The commands of an engine that serves clients: those that the models know, and the others.
+"""The full command table of an engine that serves clients.
 
-A model judges what a command does to keys. It knows neither functions nor the commands that show
-how a value is kept, so these are in no table of `commands`.
+It extends `commands`, which the models use, with functions and with the commands that expose
+internal representations. The models check only what commands do to keys.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from targets.engine.lua.eval_commands import NO_SCRIPT
 from targets.engine.table import merged
 from targets.engine.version import Version
 
-_OF_VALKEY_8: Commands = Commands()
+_VALKEY_8_COMMANDS: Commands = Commands()
 
 
-@_OF_VALKEY_8.command("SCRIPT|SHOW", 3, "noscript")
+@_VALKEY_8_COMMANDS.command("SCRIPT|SHOW", 3, "noscript")
 def _script_show(call: Call, cmd: Command) -> Any:
     return call.state.scripts.get(cmd[2].lower()) or Error(NO_SCRIPT)
 
 
 @lru_cache
 def served_by(version: Version) -> Commands:
-    """Return the commands of a version."""
-    table = merged([commands_of(version), functions.COMMANDS, hyperloglog.DEBUGGING])
+    """Return the commands that a server of this version offers to clients."""
+    table = merged([commands_of(version), functions.COMMANDS, hyperloglog.DEBUG_COMMANDS])
     if version.since(valkey=(8, 0)):
-        table.update(_OF_VALKEY_8)
+        table.update(_VALKEY_8_COMMANDS)
     if version.since((7, 2), (7, 2)):
         for name, spec in table.items():
             if spec.nested or synopses().get(spec.name, ("", ""))[0] == "sorted-set":
@@ -46,7 +46,7 @@ def _with_short_doubles(run: Run) -> Run:
 
 
 def _shortened(reply: Any) -> Any:
-    """Return a reply whose doubles have as few digits as identify them."""
+    """Reformat the doubles in a reply with the shortest round-trip representation."""
     if type(reply) is Double:
         return Formatted(number_text(reply, shortest=True))
     if isinstance(reply, list) or type(reply) is tuple:

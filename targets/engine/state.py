@@ -1,4 +1,4 @@
-"""The data of the Python engine: keys, their values and their times to live."""
+"""The data of the Python engine: keys, values and expiry times."""
 
 from __future__ import annotations
 
@@ -14,18 +14,22 @@ from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.values import Library, Value
 from targets.engine.version import REFERENCE, Version
 
-STALE_ENDS_MAX = 1000
+MAX_STALE_HEAP_ENTRIES = 1000
 
 
 @dataclass
 class State:
-    """Everything an engine stores; also the `KeySpace` that a server sees of it.
+    """Everything that an engine stores. It also implements `KeySpace`.
 
-    `expires`: when keys expire, in milliseconds since 1970. `scripts`: sources by SHA-1. `sharded`:
-    other keys may be stored elsewhere, so commands must not access keys they do not name.
-    `version`: of the server whose answers commands give. `clock`: by which scripts are ended, in
-    nanoseconds; None: they are ended by the work that they do alone. `libraries`: of functions, by
-    name. `interpreters`: that of these functions, once one was called.
+    Attributes:
+        expires: The expiry time of each key that has one, in Unix milliseconds.
+        scripts: Script sources by SHA-1.
+        sharded: Whether other keys may be on other nodes, so that commands must access only the
+            keys that they name.
+        version: The server version to emulate.
+        clock: The clock for script timeouts, in nanoseconds; None limits scripts only by work.
+        libraries: Function libraries by name.
+        interpreters: The interpreter for these functions, once one has been called.
     """
 
     values: dict[bytes, Value] = field(default_factory=dict)
@@ -53,22 +57,22 @@ class State:
 
     @property
     def expiring(self) -> int:
-        """The number of keys with a time to live."""
+        """The number of keys with a TTL."""
         return len(self.expires)
 
     def is_expired(self, key: bytes, time_ms: int) -> bool:
-        """Return whether a key is still stored although its time to live has passed."""
+        """Return whether a key is still stored although it has expired."""
         end = self.expires.get(key)
         return end is not None and end <= time_ms
 
     def due(self, time_ms: int, most: int) -> list[bytes]:
-        """Return up to `most` keys whose time to live has passed, the earliest first."""
+        """Return up to `most` expired keys, the earliest first."""
         keys: list[bytes] = []
         while self._ends and self._ends[0][0] <= time_ms and len(keys) < most:
             end, key = heapq.heappop(self._ends)
             if self.expires.get(key) == end:
                 keys.append(key)
-        for key in keys:  # they are due until they are deleted
+        for key in keys:  # they stay in the heap until they are deleted
             heapq.heappush(self._ends, (self.expires[key], key))
         return keys
 
@@ -78,12 +82,12 @@ class State:
         """Set when a key expires."""
         self.expires[key] = end_ms
         heapq.heappush(self._ends, (end_ms, key))
-        if len(self._ends) > 2 * len(self.expires) + STALE_ENDS_MAX:
+        if len(self._ends) > 2 * len(self.expires) + MAX_STALE_HEAP_ENTRIES:
             self._ends = [(end, key) for key, end in self.expires.items()]
             heapq.heapify(self._ends)
 
     def put(self, key: bytes, value: Value) -> None:
-        """Store a value; a time to live is kept."""
+        """Store a value, preserving the key's TTL."""
         if self._hashed is not None and key not in self.values:
             self._hashed.add(key)
         self.values[key] = value
@@ -97,12 +101,11 @@ class State:
 
     @property
     def scanned(self) -> bool:
-        """Whether the order by hash is built."""
+        """Whether the index for SCAN has been built."""
         return self._hashed is not None
 
     def by_hash(self) -> SortedKeyList[bytes]:
-        """Return the keys ordered by their CRC-32. The order is built by the first call and then
-        maintained."""
+        """Return the keys ordered by CRC-32. The index is built on first use, then maintained."""
         if self._hashed is None:
             self._hashed = SortedKeyList(self.values, key=crc32)
         return self._hashed

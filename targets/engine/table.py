@@ -1,8 +1,8 @@
-"""Tables of commands: a command's name, arity, flags and keys, and the function that runs it.
+"""Command tables: each command's name, arity, flags, key positions and implementation.
 
-Each module that defines commands fills a table of its own; `commands` merges those of the engine, a
-server merges its own. `R` is the type of the functions: an engine's take a call and a command, a
-server's take the server, a session and a command.
+Each module that defines commands fills its own table. `commands` merges those of the engine, and a
+server merges its own. `R` is the type of the implementations: an engine's take a call and a
+command, and a server's take the server, a session and a command.
 """
 
 from __future__ import annotations
@@ -30,11 +30,15 @@ WRONG_NUMBER_IN_SCRIPT = Error("ERR Wrong number of args calling Redis command f
 
 @dataclass(frozen=True, slots=True)
 class CommandSpec(Generic[R]):
-    """A command. `arity`, `flags` and `keys` (first, last, step) are those of COMMAND INFO.
+    """The definition of a command.
 
-    `movable`: finds the keys of a command whose keys are not at fixed places. `write`: it may
-    change keys. `noscript`: scripts must not call it. `nested`: it runs other commands.
-    `container`: it has subcommands, each with a spec of its own (`OBJECT|ENCODING`).
+    Attributes:
+        arity, flags, keys: As in COMMAND INFO; `keys` is (first, last, step).
+        movable: Finds the keys if they are not at fixed positions.
+        write: Whether it may modify keys.
+        noscript: Whether scripts are forbidden to call it.
+        nested: Whether it runs other commands.
+        container: Whether it has subcommands, each with its own spec, such as `OBJECT|ENCODING`.
     """
 
     name: str
@@ -50,7 +54,7 @@ class CommandSpec(Generic[R]):
 
     @property
     def compound(self) -> bool:
-        """Whether its name has two words: it is a container or a subcommand."""
+        """Whether it is a container or a subcommand."""
         return self.container or "|" in self.name
 
     def fits(self, command: Command) -> bool:
@@ -59,8 +63,10 @@ class CommandSpec(Generic[R]):
         return len(command) == arity or (arity < 0 and len(command) >= -arity)
 
     def keys_of(self, command: Command) -> Sequence[bytes]:
-        """Return the keys that a command of matching arity names; raises `Error` if the command
-        does not determine them."""
+        """Return a command's keys. The arity must be valid.
+
+        Raises `Error` if the arguments do not determine the keys.
+        """
         if self.movable is not None:
             return self.movable(command)
         first, last, step = self.keys
@@ -72,7 +78,7 @@ class CommandSpec(Generic[R]):
 
 
 class Table(dict[bytes, CommandSpec[R]], Generic[R]):
-    """Commands by name in capital letters, subcommands by `NAME|SUBCOMMAND`."""
+    """Commands by upper-case name, and subcommands by `NAME|SUBCOMMAND`."""
 
     def command(
         self,
@@ -82,7 +88,7 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
         keys: KeyPositions = NO_KEYS,
         movable: FindKeys | None = None,
     ) -> Callable[[R], R]:
-        """Add the decorated function. `flags`: those of COMMAND INFO, separated by spaces."""
+        """Register the decorated function. `flags` are those of COMMAND INFO, space-separated."""
 
         def add(run: R) -> R:
             self._add(name, run, arity, flags, keys, movable)
@@ -91,8 +97,10 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
         return add
 
     def container(self, name: str, run: R, help: R) -> None:
-        """Add a command that has subcommands, and its subcommand HELP. A call without a
-        subcommand is an error of arity, unless `command` adds the name as well."""
+        """Register a container command and its HELP subcommand.
+
+        Calling it without a subcommand is an arity error, unless `command` also registers the name.
+        """
         self._add(name, run, -2, container=True)
         self._add(f"{name}|HELP", help, 2, "loading stale")
 
@@ -107,18 +115,19 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
         *,
         container: bool = False,
     ) -> None:
-        words = tuple(flags.split())
+        flag_names = tuple(flags.split())
         if movable is not None:
-            words = (*words, "movablekeys")
+            flag_names = (*flag_names, "movablekeys")
         before = self.get(name.encode())
         self[name.encode()] = CommandSpec(
-            name, run, arity, words, keys, movable, "write" in words, "noscript" in words,
-            name in SCRIPTS + FUNCTIONS, container or (before is not None and before.container),
+            name, run, arity, flag_names, keys, movable, "write" in flag_names,
+            "noscript" in flag_names, name in SCRIPTS + FUNCTIONS,
+            container or (before is not None and before.container),
         )  # fmt: skip
 
 
 def merged(tables: Iterable[Mapping[bytes, CommandSpec[R]]]) -> Table[R]:
-    """Return one table of several; raises ValueError for a command in two of them."""
+    """Merge tables. Raises ValueError if a command is defined twice."""
     whole: Table[R] = Table()
     for table in tables:
         duplicates = whole.keys() & table.keys()
@@ -129,8 +138,7 @@ def merged(tables: Iterable[Mapping[bytes, CommandSpec[R]]]) -> Table[R]:
 
 
 def find(table: Mapping[bytes, CommandSpec[R]], command: Command) -> CommandSpec[R] | None:
-    """Return the spec of a command, or of its subcommand if it is a container; None if it is
-    not in the table."""
+    """Return the spec of a command or subcommand; None if it is not in the table."""
     name = command[0]
     found = None if b"|" in name else table.get(name) or table.get(name.upper())
     if found is not None and found.container and len(command) > 1:
@@ -146,10 +154,10 @@ def unknown(table: Mapping[bytes, CommandSpec[R]], command: Command) -> Error:
             f"ERR unknown subcommand '{printable(command[1])}'. Try {found.name.upper()} HELP."
         )
     args = ""
-    for word in command[1:]:
+    for arg in command[1:]:
         if len(args) >= 128:
             break
-        args += f"'{printable(word)[: 128 - len(args)]}' "
+        args += f"'{printable(arg)[: 128 - len(args)]}' "
     return Error(f"ERR unknown command '{printable(command[0])}', with args beginning with: {args}")
 
 
@@ -158,9 +166,9 @@ def wrong_number(name: str) -> Error:
     return Error(f"ERR wrong number of arguments for '{name.lower()}' command")
 
 
-def wrong_words(command: Command) -> Error:
+def wrong_subcommand_args(command: Command) -> Error:
     """Return the error for arguments that a subcommand does not take."""
-    name, part = (printable(word) for word in command[:2])
+    name, part = (printable(arg) for arg in command[:2])
     return Error(
         f"ERR unknown subcommand or wrong number of arguments for '{part}'. "
         f"Try {name.upper()} HELP."
@@ -168,8 +176,7 @@ def wrong_words(command: Command) -> Error:
 
 
 def counted_keys(index: int) -> FindKeys:
-    """Return a function that finds the keys of a command whose argument at an index is their
-    number, and which follow it."""
+    """Return a key finder for commands with `numkeys` at `index`, followed by the keys."""
 
     def find_keys(command: Command) -> Sequence[bytes]:
         try:

@@ -1,4 +1,4 @@
-"""The types of values."""
+"""The in-memory representations of Redis's data types."""
 
 from __future__ import annotations
 
@@ -13,9 +13,14 @@ List = deque[bytes]
 
 
 class Hash(dict[bytes, bytes]):
-    """Fields and values in insertion order. `scanned`: the names of a scan, see `scanning`. `ends`:
-    when fields with a time to live expire, in milliseconds since 1970. `lapsed` (models only):
-    fields have expired, which a server may count until it reclaims them."""
+    """A hash, with fields in insertion order.
+
+    Attributes:
+        scanned: The field order of a scan in progress; see `scanning`.
+        ends: The expiry time of each field that has one, in Unix milliseconds.
+        lapsed: Set only by models: fields have expired, which a server may still count until it
+            reclaims them.
+    """
 
     scanned: list[bytes] | None = None
     lapsed = False
@@ -23,17 +28,17 @@ class Hash(dict[bytes, bytes]):
     @property
     def ends(self) -> dict[bytes, int]:
         found = self.__dict__.get("_ends")
-        if found is None:  # most hashes have no such fields, and need no dict for them
+        if found is None:  # created lazily, since most hashes have no field TTLs
             found = self.__dict__["_ends"] = {}
         return found
 
 
 class Array(Hash):
-    """An array of Redis 8.8, encoded as fields. Only models store it, see `model_arrays`."""
+    """An array of Redis 8.8, encoded as fields. Only models store it; see `models.arrays`."""
 
 
 class VectorSet(Hash):
-    """A vector set of Redis 8, encoded as fields. Only models store it, see `model_vectors`."""
+    """A vector set of Redis 8, encoded as fields. Only models store it; see `models.vectors`."""
 
 
 class Set(dict[bytes, None]):
@@ -43,8 +48,10 @@ class Set(dict[bytes, None]):
 
 
 class SortedSet:
-    """Members with scores, ordered by score, then member. The order is made when it is first asked
-    for: models copy a set for each command, and most commands need none."""
+    """Members with scores, ordered by score and then by member.
+
+    The order is built lazily: models copy a set for each command, and most commands do not need it.
+    """
 
     scanned: list[bytes] | None = None
 
@@ -90,12 +97,17 @@ StreamId = tuple[int, int]  # (milliseconds since 1970, sequence number)
 FIRST_ID: Final[StreamId] = (0, 0)
 LAST_ID: Final[StreamId] = (2**64 - 1, 2**64 - 1)
 COUNT_MAX: Final = 2**63 - 1  # of all counters: effects carry signed 64-bit integers
-ENTRIES_READ_UNKNOWN: Final = -1  # the number of entries that a group has read is not known
+ENTRIES_READ_UNKNOWN: Final = -1  # a group's entries-read counter is unknown
 
 
 class Pending:
-    """A delivered entry that is not acknowledged. `count`: how often it was delivered.
-    `count_varies`: nodes may disagree on the count, as Redis does not replicate redeliveries."""
+    """An entry that was delivered but not acknowledged.
+
+    Attributes:
+        count: The number of deliveries.
+        count_varies: Whether nodes may disagree on `count`, as Redis does not replicate
+            redeliveries.
+    """
 
     __slots__ = ("consumer", "count", "count_varies", "time_ms")
 
@@ -107,8 +119,13 @@ class Pending:
 
 
 class Group:
-    """A consumer group. `last_id`: the last delivered entry; `read`: how many entries it has read,
-    or UNKNOWN; `consumers`: when each was last seen, in milliseconds since 1970."""
+    """A consumer group.
+
+    Attributes:
+        last_id: The last delivered entry.
+        read: The number of entries read, or ENTRIES_READ_UNKNOWN.
+        consumers: When each consumer was last seen, in Unix milliseconds.
+    """
 
     def __init__(self, last_id: StreamId, read: int) -> None:
         self.last_id = last_id
@@ -121,8 +138,12 @@ class Group:
 
 
 class Block:
-    """The entries in one node of Redis' radix tree: trimming with ~ removes whole blocks. `live`:
-    number of entries that are not deleted; `size`: bytes of its listpack."""
+    """The entries in one node of Redis's radix tree. Trimming with `~` removes whole blocks.
+
+    Attributes:
+        live: The number of entries that are not deleted.
+        size: The size of the node's listpack in bytes.
+    """
 
     __slots__ = ("fields", "first", "last", "live", "size")
 
@@ -134,10 +155,13 @@ class Block:
 
 
 class Stream:
-    """Entries by id, each a flat tuple of fields and values. `added`: how many were ever added.
+    """A stream.
 
-    Only models set `unseen` and `trimmable` (see `model_uncertain_streams`), and `settings`, which
-    are the options of XCFGSET with their values.
+    Attributes:
+        entries: Flat tuples of fields and values, by id.
+        added: The number of entries ever added.
+        unseen, trimmable: Set only by models; see `models.uncertain_streams`.
+        settings: Set only by models: the options of XCFGSET, with their values.
     """
 
     def __init__(self) -> None:
@@ -174,7 +198,7 @@ class Function(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Library:
-    """`code`: as FUNCTION LOAD got it. `functions`: by name in lower case."""
+    """A function library: its `code` as loaded, and its `functions` by lower-case name."""
 
     name: bytes
     code: bytes

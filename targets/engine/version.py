@@ -1,4 +1,4 @@
-"""The server version whose answers an engine gives."""
+"""The Redis or Valkey version that an engine emulates."""
 
 from __future__ import annotations
 
@@ -9,25 +9,26 @@ Number = tuple[int, int]
 
 
 class Version(NamedTuple):
-    """A version of Redis or of Valkey, which has its own numbers. `kind`: `redis` or `valkey`."""
+    """A server version. `kind` is `redis` or `valkey`, which are numbered separately."""
 
     kind: str
     number: Number
 
     def since(self, redis: Number | None = None, valkey: Number | None = None) -> bool:
-        """Return whether it is Redis from `redis` on, or Valkey from `valkey` on; None: never."""
+        """Return whether this is at least the given version of its kind. None means never."""
         first = redis if self.kind == "redis" else valkey
         return first is not None and self.number >= first
 
 
-OLDEST: Final = (6, 2)  # what differs in older versions is not known here
-NEWEST: Final = {"redis": (8, 2), "valkey": (9, 1)}  # that answers were compared with
+OLDEST: Final = (6, 2)  # older versions are not modelled
+# The newest that replies were compared with.
+NEWEST: Final = {"redis": (8, 2), "valkey": (9, 1)}
 REFERENCE: Final = Version("redis", (7, 0))
 _NAMED: Final = re.compile(r"(redis|valkey)\D*(\d+)\.(\d+)", re.IGNORECASE)
 
 
 def version_named(text: str) -> Version:
-    """Return the version in a text such as `Valkey 9.1.2`; the reference's if it names none."""
+    """Parse the version in a text such as `Valkey 9.1.2`; REFERENCE if there is none."""
     found = _NAMED.search(text)
     if found is None:
         return REFERENCE
@@ -41,7 +42,7 @@ def names_version(text: str) -> bool:
 
 
 def unjudged(version: Version) -> list[str]:
-    """Return what the engine does not know of a server, in words."""
+    """Return warnings about the features of a server that the model does not cover."""
     newest, name = NEWEST[version.kind], version.kind.capitalize()
     found = []
     if version.number > newest:
@@ -57,7 +58,7 @@ def unjudged(version: Version) -> list[str]:
 
 
 def compatible_with(version: Version) -> tuple[int, int, int]:
-    """Return the `redis_version` that a server tells."""
+    """Return the `redis_version` that a server of this version reports."""
     if version.kind == "valkey":
         return 7, 2, 4
     return *version.number, 15 if version == REFERENCE else 0

@@ -1,9 +1,12 @@
-"""The words of commands, and replies, as histories have them.
+"""The compact encoding of command arguments and replies in histories.
 
-A line of a history is short, and holds text. So a word is text, encoded as UTF-8; or a list: of one
-text, whose characters are the bytes; or of a text and a size, for as many bytes of that text with
-numbers between its copies, so that no part can be missing or moved without being noticed. A long
-text in a reply is its beginning, its size and its digest.
+History lines are text, and should be short. An argument (`Word`) has one of three forms:
+    "text": The text, encoded as UTF-8.
+    ["text"]: Binary data, with one character per byte.
+    ["text", size]: `size` bytes of numbered repetitions of the text. The numbers reveal any missing
+        or moved part.
+
+A long string in a reply is replaced by its prefix, size and digest.
 """
 
 from __future__ import annotations
@@ -15,19 +18,19 @@ from functools import lru_cache
 from typing import Any, Final
 
 Word = str | Sequence[Any]
-LONG: Final = 100  # characters of a text in a reply that is shown as a whole
-SHOWN: Final = 16  # of those of a longer one
+MAX_INLINE_CHARS: Final = 100  # longer strings in replies are shortened
+PREFIX_CHARS: Final = 16  # the prefix of a shortened string
 _SHORTENED: Final = re.compile(r"… \([0-9]+ bytes, sha256 [0-9a-f]{16}\)$")
 _STORED: Final = re.compile(_SHORTENED.pattern.replace("…", "…".encode().decode("latin-1")))
 
 
 def encoded(words: Iterable[Word]) -> tuple[bytes, ...]:
-    """Return a command as a server receives it."""
+    """Convert a command from its history form to the bytes that a server receives."""
     return tuple([w.encode() if type(w) is str else bytes_of(w) for w in words])
 
 
 def bytes_of(word: Word) -> bytes:
-    """Return the bytes that a word stands for."""
+    """Convert an argument from its history form to bytes."""
     if isinstance(word, str):
         return word.encode()
     if len(word) == 1:
@@ -43,8 +46,8 @@ def _numbered(text: str, size: int) -> bytes:
 
 
 def word_of(content: bytes) -> Word | None:
-    """Return the word for some bytes, None if a line of a history has no room for it."""
-    if len(content) > LONG:
+    """Convert bytes to their history form; None if they are too long."""
+    if len(content) > MAX_INLINE_CHARS:
         return None
     try:
         return content.decode()
@@ -53,13 +56,13 @@ def word_of(content: bytes) -> Word | None:
 
 
 def shortened(text: str) -> str:
-    """Return a text of a reply, a character for each byte, as histories have it.
+    """Convert a reply string, with one character per byte, to its history form.
 
-    A history may have a long value in this form also in the command that stored it. Then it is the
-    value for the model, and shown as it is.
+    A history may also have a long value in shortened form in the command that stored it. The model
+    then treats that form as the value, and it is returned unchanged.
     """
-    if len(text) <= LONG:
-        kept = text[-1:] == ")" and _STORED.search(text)
-        return text.encode("latin-1").decode("utf-8", "replace") if kept else text
+    if len(text) <= MAX_INLINE_CHARS:
+        already_shortened = text[-1:] == ")" and _STORED.search(text)
+        return text.encode("latin-1").decode("utf-8", "replace") if already_shortened else text
     digest = hashlib.sha256(text.encode("latin-1")).hexdigest()[:16]
-    return f"{text[:SHOWN]}… ({len(text)} bytes, sha256 {digest})"
+    return f"{text[:PREFIX_CHARS]}… ({len(text)} bytes, sha256 {digest})"

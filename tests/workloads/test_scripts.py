@@ -26,4 +26,4 @@ def test_no_script_lets_a_primary_renew_for_long(
     results = simulate(tmp_path, workload=workload, time_limit_s=0.5).results
     assert results.claims["replies"].valid is True
     assert len(sizes) > 5
-    assert max(sizes) < estimate.ANY / 10
+    assert max(sizes) < estimate.UNBOUNDED / 10

@@ -43,7 +43,7 @@ declare namespace data {
     events: Array<EventRow>;
     nodes: Array<string>;
     terms: Array<Term>;
-    ladder: Array<Place>;
+    ladder: Array<SourceResult>;
     next: Array<Advice>;
   }
 
@@ -719,6 +719,22 @@ declare namespace data {
     first: string;
     effect: "came-back" | "missing" | "group-reverted" | "pending-again" | "reverted" | "ttl-reverted" | null;
     ttl_s: number | null;
+  }
+
+  /**
+   * The result of checking the reads of one source against each consistency model.
+   *
+   * Attributes:
+   *     where: The source: a node, or one of `NOT_NODES`.
+   *     held: The models that held, without those that they imply.
+   *     broke: The models that were violated, each with the reason.
+   *     unknown: The models that could not be decided; all of them if no read returned a value.
+   */
+  interface SourceResult {
+    where: string;
+    held: Array<string>;
+    broke: Record<string, string>;
+    unknown: Array<string>;
   }
 
   /**

@@ -1,1 +1,1 @@
-"""The implementations of Redis' commands, by data type."""
+"""Implementations of the Redis commands, by data type."""

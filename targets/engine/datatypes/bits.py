@@ -1,12 +1,14 @@
-"""Commands on the bits of strings.
+"""Bitmap commands: SETBIT, BITCOUNT, BITPOS, BITOP, BITFIELD and their relatives.
 
-A string is one big integer here, whose highest bit is bit 0, so that counting, searching and BITOP
-are single operations of Python. BITFIELD first extends the string to the end of its farthest write,
-as in Redis, also if OVERFLOW FAIL then refuses every write. That is an effect here; Redis does not
-propagate it, and its replicas lack the zeros.
+A string is treated as one big-endian integer, so counting, searching and BITOP are single Python
+operations.
 
-From Redis 7.4 and Valkey 8.1 on, BITCOUNT and BITPOS check their arguments before they look for the
-key, hence the checks that seem to be made twice.
+As in Redis, BITFIELD first pads the string to the end of its farthest write, even if OVERFLOW FAIL
+then rejects every write. This engine propagates that padding. Redis does not, so its replicas lack
+the zeros.
+
+Since Redis 7.4 and Valkey 8.0, BITCOUNT and BITPOS validate their arguments before they look up the
+key, which is why some checks appear twice.
 """
 
 from __future__ import annotations
@@ -15,16 +17,16 @@ from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import BadSyntax, Command, Error
-from targets.engine.datatypes.strings import STRING_BYTES_MAX
+from targets.engine.datatypes.strings import MAX_STRING_BYTES
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
 from targets.engine.table import ONE
 
 COMMANDS: Commands = Commands()
 
-OFFSET = "ERR bit offset is not an integer or out of range"
-BIT = "ERR bit is not an integer or out of range"
-TYPE = (
+BAD_OFFSET = "ERR bit offset is not an integer or out of range"
+BAD_BIT = "ERR bit is not an integer or out of range"
+BAD_TYPE = (
     "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 "
     "is."
 )
@@ -35,12 +37,12 @@ def _string(call: Call, key: bytes) -> bytes:
     return b"" if value is None else value
 
 
-def _offset(word: bytes, width: int = 0) -> int:
+def _offset(arg: bytes, width: int = 0) -> int:
     """Parse a bit offset; with `width`, `#n` means n times the width."""
-    scale = width if width and word[:1] == b"#" else 1
-    offset = scale * integer(word.removeprefix(b"#") if width else word, OFFSET)
-    if offset < 0 or offset >> 3 >= STRING_BYTES_MAX:
-        raise Error(OFFSET)
+    scale = width if width and arg[:1] == b"#" else 1
+    offset = scale * integer(arg.removeprefix(b"#") if width else arg, BAD_OFFSET)
+    if offset < 0 or offset >> 3 >= MAX_STRING_BYTES:
+        raise Error(BAD_OFFSET)
     return offset
 
 
@@ -57,37 +59,37 @@ def _getbit(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("SETBIT", 4, "write denyoom", ONE)
 def _setbit(call: Call, cmd: Command) -> Any:
-    offset, bit = _offset(cmd[2]), integer(cmd[3], BIT)
+    offset, bit = _offset(cmd[2]), integer(cmd[3], BAD_BIT)
     if bit not in (0, 1):
-        raise Error(BIT)
+        raise Error(BAD_BIT)
     before = _string(call, cmd[1])
     value = bytearray(before.ljust((offset >> 3) + 1, b"\0"))
-    was, mask = _bit(value, offset), 0x80 >> (offset & 7)
-    if len(value) == len(before) and was == bit:
-        return was
+    previous, mask = _bit(value, offset), 0x80 >> (offset & 7)
+    if len(value) == len(before) and previous == bit:
+        return previous
     value[offset >> 3] = value[offset >> 3] & ~mask | (mask if bit else 0)
     call.put(cmd[1], bytes(value))
-    return was
+    return previous
 
 
 class _Span(NamedTuple):
-    """A range of bits; `last` is included."""
+    """An inclusive range of bits."""
 
     first: int
     last: int
 
 
-def _span(words: Command, size: int, *, unit_first: bool = False) -> _Span:
+def _span(args: Command, size: int, *, unit_first: bool = False) -> _Span:
     """Parse [start [end [BYTE | BIT]]] for a string of `size` bytes. `unit_first`: check the unit
     before the end, as BITPOS does."""
-    first, *given = map(integer, words[: 1 if unit_first and len(words) == 3 else 2])
+    first, *rest = map(integer, args[: 1 if unit_first and len(args) == 3 else 2])
     unit = 8
-    if len(words) == 3:
-        if words[2].upper() not in (b"BIT", b"BYTE"):
+    if len(args) == 3:
+        if args[2].upper() not in (b"BIT", b"BYTE"):
             raise BadSyntax
-        unit = 1 if words[2].upper() == b"BIT" else 8
+        unit = 1 if args[2].upper() == b"BIT" else 8
     total = size * 8 // unit
-    last = (given[0] if given else integer(words[1])) if len(words) > 1 else total - 1
+    last = (rest[0] if rest else integer(args[1])) if len(args) > 1 else total - 1
     first = max(0, first + total if first < 0 else first)
     last = min(max(0, last + total if last < 0 else last), total - 1)
     return _Span(first * unit, last * unit + unit - 1)
@@ -101,17 +103,20 @@ def _bits_of(value: bytes, span: _Span) -> int:
     return number & ((1 << (span.last - span.first + 1)) - 1)
 
 
-def _check_span(call: Call, words: Command) -> None:
-    """Check the arguments of BITCOUNT after the key, which newer servers do before they look for
-    the key. Older ones check the unit last, and not at all for a reversed negative range."""
-    fewest = 1 if call.version.since(valkey=(8, 0)) else 2
-    most = 3 if call.version.since((7, 0), (0, 0)) else 2
-    if words and not fewest <= len(words) <= most:
+def _check_span(call: Call, args: Command) -> None:
+    """Validate BITCOUNT's arguments after the key.
+
+    Newer servers do this before they look up the key. Older ones check the unit last, and not at
+    all for a reversed negative range.
+    """
+    min_args = 1 if call.version.since(valkey=(8, 0)) else 2
+    max_args = 3 if call.version.since((7, 0), (0, 0)) else 2
+    if args and not min_args <= len(args) <= max_args:
         raise BadSyntax
-    for word in words[:2]:
-        integer(word)
-    checks_unit = len(words) == 3 and call.version.since((7, 4), (8, 0))
-    if checks_unit and words[2].upper() not in (b"BIT", b"BYTE"):
+    for arg in args[:2]:
+        integer(arg)
+    checks_unit = len(args) == 3 and call.version.since((7, 4), (8, 0))
+    if checks_unit and args[2].upper() not in (b"BIT", b"BYTE"):
         raise BadSyntax
 
 
@@ -163,7 +168,8 @@ def _bitpos(call: Call, cmd: Command) -> Any:
         number ^= (1 << width) - 1
     if number:
         return span.first + width - number.bit_length()
-    return -1 if bit or len(cmd) > 4 else span.last + 1  # without an end, zeros follow the string
+    # Without an end, the string is padded with zeros.
+    return -1 if bit or len(cmd) > 4 else span.last + 1
 
 
 @COMMANDS.command("BITOP", -4, "write denyoom", (2, -1, 1))
@@ -184,8 +190,8 @@ def _bitop(call: Call, cmd: Command) -> Any:
     numbers = [int.from_bytes(value.ljust(size, b"\0")) for value in values]
     if size:
         call.peek(cmd[2])
-        made = _combined(operation, numbers, (1 << 8 * size) - 1)
-        call.put(cmd[2], made.to_bytes(size), keep_ttl=False)
+        result = _combined(operation, numbers, (1 << 8 * size) - 1)
+        call.put(cmd[2], result.to_bytes(size), keep_ttl=False)
     else:
         call.remove(cmd[2])
     return size
@@ -195,10 +201,10 @@ _TWO_OR_MORE: Final = (b"DIFF", b"DIFF1", b"ANDOR")
 
 
 def _combined(operation: bytes, numbers: list[int], ones: int) -> int:
-    """Return the result of BITOP on numbers that have as many bits as `ones`."""
-    made, others = numbers[0], 0
+    """Apply a BITOP operation. `ones` is an all-ones mask as long as the operands."""
+    result, others = numbers[0], 0
     if operation == b"NOT":
-        return made ^ ones
+        return result ^ ones
     if operation == b"ONE":
         seen = twice = 0
         for number in numbers:
@@ -208,16 +214,16 @@ def _combined(operation: bytes, numbers: list[int], ones: int) -> int:
     for number in numbers[1:]:
         others |= number
         if operation == b"AND":
-            made &= number
+            result &= number
         elif operation == b"OR":
-            made |= number
+            result |= number
         elif operation == b"XOR":
-            made ^= number
+            result ^= number
     if operation == b"DIFF":
-        return made & ~others
+        return result & ~others
     if operation == b"DIFF1":
-        return others & ~made
-    return made & others if operation == b"ANDOR" else made
+        return others & ~result
+    return result & others if operation == b"ANDOR" else result
 
 
 # --- BITFIELD: integers of any width
@@ -232,35 +238,35 @@ class _Operation(NamedTuple):
     overflow: bytes
 
 
-_KINDS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
+_ARG_COUNTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
 
 
-def _operations(words: list[bytes]) -> Iterable[_Operation]:
+def _operations(args: list[bytes]) -> Iterable[_Operation]:
     overflow = b"WRAP"
-    while words:
-        kind = words.pop(0).upper()
-        if kind == b"OVERFLOW" and words:
-            overflow = words.pop(0).upper()
+    while args:
+        kind = args.pop(0).upper()
+        if kind == b"OVERFLOW" and args:
+            overflow = args.pop(0).upper()
             if overflow not in (b"WRAP", b"SAT", b"FAIL"):
                 raise Error("ERR Invalid OVERFLOW type specified")
             continue
-        if len(words) < _KINDS.get(kind, 1 << 30):
+        if len(args) < _ARG_COUNTS.get(kind, 1 << 30):
             raise BadSyntax
-        signed, width = _width(words.pop(0))
-        offset = _offset(words.pop(0), width)
-        value = integer(words.pop(0)) if kind != b"GET" else 0
+        signed, width = _width(args.pop(0))
+        offset = _offset(args.pop(0), width)
+        value = integer(args.pop(0)) if kind != b"GET" else 0
         yield _Operation(kind, signed, width, offset, value, overflow)
 
 
-def _width(word: bytes) -> tuple[bool, int]:
-    signed = word[:1] == b"i"
-    width = integer(word[1:], TYPE) if word[:1] in (b"i", b"u") else 0
+def _width(arg: bytes) -> tuple[bool, int]:
+    signed = arg[:1] == b"i"
+    width = integer(arg[1:], BAD_TYPE) if arg[:1] in (b"i", b"u") else 0
     if not 1 <= width <= (64 if signed else 63):
-        raise Error(TYPE)
+        raise Error(BAD_TYPE)
     return signed, width
 
 
-def _field(value: bytes | bytearray, o: _Operation) -> int:
+def _read_field(value: bytes | bytearray, o: _Operation) -> int:
     end = o.offset + o.width
     part = bytes(value[o.offset >> 3 : (end + 7) >> 3]).ljust(((end + 7) >> 3) - (o.offset >> 3),
                                                              b"\0")  # fmt: skip
@@ -268,7 +274,7 @@ def _field(value: bytes | bytearray, o: _Operation) -> int:
     return number - (1 << o.width) if o.signed and number >> (o.width - 1) else number
 
 
-def _put_field(value: bytearray, o: _Operation, number: int) -> None:
+def _write_field(value: bytearray, o: _Operation, number: int) -> None:
     end = o.offset + o.width
     first, last = o.offset >> 3, (end + 7) >> 3
     mask = ((1 << o.width) - 1) << (-end & 7)
@@ -277,7 +283,7 @@ def _put_field(value: bytearray, o: _Operation, number: int) -> None:
     value[first:last] = after.to_bytes(last - first)
 
 
-def _fitting(o: _Operation, number: int) -> int | None:
+def _apply_overflow(o: _Operation, number: int) -> int | None:
     """Apply the operation's OVERFLOW mode to a number; None if FAIL rejects it."""
     high = (1 << (o.width - 1 if o.signed else o.width)) - 1
     low = -high - 1 if o.signed else 0
@@ -300,20 +306,20 @@ def _bitfield(call: Call, cmd: Command) -> Any:
     changed = len(value) > len(before)
     replies: list[int | None] = []
     for o in operations:
-        was = _field(value, o)
+        previous = _read_field(value, o)
         if o.kind == b"GET":
-            replies.append(was)
+            replies.append(previous)
             continue
-        wanted = was + o.value
+        wanted = previous + o.value
         if o.kind == b"SET":
             wanted = o.value if o.signed else o.value % (1 << 64)
-        number = _fitting(o, wanted)
+        number = _apply_overflow(o, wanted)
         if number is None:
             replies.append(None)
             continue
-        _put_field(value, o, number)
-        changed = changed or number != was
-        replies.append(was if o.kind == b"SET" else number)
+        _write_field(value, o, number)
+        changed = changed or number != previous
+        replies.append(previous if o.kind == b"SET" else number)
     if changed:
         call.put(cmd[1], bytes(value))
     return replies
@@ -325,4 +331,4 @@ def _bitfield_ro(call: Call, cmd: Command) -> Any:
     if any(o.kind != b"GET" for o in operations):
         raise Error("ERR BITFIELD_RO only supports the GET subcommand")
     value = _string(call, cmd[1])
-    return [_field(value, o) for o in operations]
+    return [_read_field(value, o) for o in operations]

@@ -1,11 +1,10 @@
-"""Hash fields with a time to live: HEXPIRE and its relatives, HGETEX, HSETEX, HGETDEL.
+"""Hash field expiration: the HEXPIRE family, HGETEX, HSETEX and HGETDEL.
 
-They are commands of Redis 7.4 and 8.0 and of Valkey 9.0 and 9.1, which check their arguments in
-different orders. Times and replies are those of the respective server. Which error comes first can
-be seen by clients, so each order is followed here, although it makes these functions long.
+These are commands of Redis 7.4 and 8.0 and of Valkey 9.0 and 9.1. The servers validate arguments in
+different orders, and clients can see which error comes first, so both orders are implemented.
 
-Only the model uses them, as servers of this engine answer like Redis 7.0. So their effects are the
-commands themselves; a log or a replica would need deadlines instead.
+The effects are the commands themselves. That is enough for the model; a log or a replica would need
+absolute expiry times instead.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import BadSyntax, Command, Error
-from targets.engine.datatypes.hashes import fields_of, forget, settled
+from targets.engine.datatypes.hashes import delete_field, fields_of, store_or_delete
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
 from targets.engine.table import ONE, wrong_number
@@ -22,56 +21,57 @@ from targets.engine.values import Hash
 
 COMMANDS: Commands = Commands()
 
-END_MS_MAX: Final = 2**46 - 1  # of a field's time to live in Redis
-MISSING, UNMET, DONE, DELETED = -2, 0, 1, 2  # replies of HEXPIRE; -1: no time to live
+MAX_EXPIRY_MS: Final = 2**46 - 1  # the latest expiry time that Redis accepts for a field
+MISSING, UNMET, DONE, DELETED = -2, 0, 1, 2  # per-field replies of HEXPIRE
 NO_TTL: Final = -1
 UNITS: Final = (b"EX", b"PX", b"EXAT", b"PXAT")
 NUMFIELDS = "ERR numfields should be greater than 0 and match the provided number of fields"
 FIELDS_MISSING = "ERR Mandatory argument FIELDS is missing or not at the right position"
 FIELDS_MATCH = "ERR The `numfields` parameter must match the number of arguments"
 FIELDS_POSITIVE = "ERR Number of fields must be a positive integer"
-TOO_LATE_UNIT = "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"
+CONFLICTING_EXPIRY = "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"
 
 
-def _of_valkey(call: Call) -> bool:
+def _is_valkey(call: Call) -> bool:
     return call.version.kind == "valkey"
 
 
-def _counted(call: Call, words: Command, positive: str, each: int = 1) -> Sequence[bytes]:
-    """Return what follows FIELDS and the number of fields, which it must match. `words`: from
-    FIELDS on."""
-    if not words or words[0].upper() != b"FIELDS":
+def _parse_fields(
+    call: Call, args: Command, positive: str, args_per_field: int = 1
+) -> Sequence[bytes]:
+    """Parse `FIELDS numfields …` and return the arguments after the count, which must match."""
+    if not args or args[0].upper() != b"FIELDS":
         raise Error(FIELDS_MISSING)
-    rest = words[2:]
-    if _of_valkey(call):
-        if len(words) < 2 or integer(words[1]) <= 0 or len(rest) != each * integer(words[1]):
+    rest = args[2:]
+    if _is_valkey(call):
+        if len(args) < 2 or integer(args[1]) <= 0 or len(rest) != args_per_field * integer(args[1]):
             raise Error(NUMFIELDS)
         return rest
     try:
-        count = integer(words[1]) if len(words) > 1 else 0
+        count = integer(args[1]) if len(args) > 1 else 0
     except Error:
         count = 0
     if count <= 0:
         raise Error(positive)
-    if len(rest) != each * count:
+    if len(rest) != args_per_field * count:
         raise Error(FIELDS_MATCH)
     return rest
 
 
-def _end_ms(call: Call, word: bytes, name: str, *, seconds: bool, absolute: bool) -> int:
-    """Return when a field expires, in milliseconds since 1970."""
-    given = integer(word)
-    redis = not _of_valkey(call)
-    if given < 0:
+def _expiry_ms(call: Call, arg: bytes, name: str, *, seconds: bool, absolute: bool) -> int:
+    """Parse a time argument into an expiry time, in Unix milliseconds."""
+    amount = integer(arg)
+    redis = not _is_valkey(call)
+    if amount < 0:
         raise Error("ERR invalid expire time, must be >= 0" if redis else _invalid(name))
-    end_ms = given * (1000 if seconds else 1)
-    most = END_MS_MAX if redis else INT64 - 1
-    if end_ms > most:
+    expiry_ms = amount * (1000 if seconds else 1)
+    max_ms = MAX_EXPIRY_MS if redis else INT64 - 1
+    if expiry_ms > max_ms:
         raise Error(_invalid(name))
-    end_ms += 0 if absolute else call.time_ms
-    if end_ms > most:
+    expiry_ms += 0 if absolute else call.time_ms
+    if expiry_ms > max_ms:
         raise Error(_invalid(name))
-    return end_ms
+    return expiry_ms
 
 
 def _invalid(name: str) -> str:
@@ -83,47 +83,47 @@ def _invalid(name: str) -> str:
 
 def _expire(name: str, *, seconds: bool, absolute: bool) -> Callable[[Call, Command], Any]:
     def run(call: Call, cmd: Command) -> Any:
-        if _of_valkey(call):
+        if _is_valkey(call):
             at = next((i for i in range(3, len(cmd)) if cmd[i].upper() == b"FIELDS"), len(cmd))
             condition = _conditions(cmd[3:at])
-            fields = _counted(call, cmd[at:], NUMFIELDS)
-            end_ms = _end_ms(call, cmd[2], name, seconds=seconds, absolute=absolute)
+            fields = _parse_fields(call, cmd[at:], NUMFIELDS)
+            expiry_ms = _expiry_ms(call, cmd[2], name, seconds=seconds, absolute=absolute)
             value = call.look(cmd[1], Hash)
         else:
             value = call.look(cmd[1], Hash)
-            end_ms = _end_ms(call, cmd[2], name, seconds=seconds, absolute=absolute)
-            word = cmd[3].upper()
-            condition = frozenset({word} & {b"NX", b"XX", b"GT", b"LT"})
-            fields = _counted(
+            expiry_ms = _expiry_ms(call, cmd[2], name, seconds=seconds, absolute=absolute)
+            arg = cmd[3].upper()
+            condition = frozenset({arg} & {b"NX", b"XX", b"GT", b"LT"})
+            fields = _parse_fields(
                 call, cmd[4 if condition else 3 :], "ERR Parameter `numFields` should be greater "
                 "than 0"
             )  # fmt: skip
         value = fields_of(call, cmd[1])
-        ignores = call.version == ("valkey", (9, 0)) and end_ms <= call.time_ms
+        ignores = call.version == ("valkey", (9, 0)) and expiry_ms <= call.time_ms
         replies = [
-            _expire_field(call, value, f, end_ms, frozenset() if ignores else condition)
+            _expire_field(call, value, f, expiry_ms, frozenset() if ignores else condition)
             for f in fields
         ]
         if any(reply in (DONE, DELETED) for reply in replies):
-            settled(call, cmd[1], value)
+            store_or_delete(call, cmd[1], value)
         return replies
 
     return run
 
 
-def _conditions(words: Sequence[bytes]) -> frozenset[bytes]:
-    given = frozenset(word.upper() for word in words)
-    if not given <= {b"NX", b"XX", b"GT", b"LT"}:
-        raise Error(f"ERR Unsupported option {words[0].decode('utf-8', 'replace')}")
-    if b"NX" in given and len(given) > 1:
+def _conditions(args: Sequence[bytes]) -> frozenset[bytes]:
+    flags = frozenset(arg.upper() for arg in args)
+    if not flags <= {b"NX", b"XX", b"GT", b"LT"}:
+        raise Error(f"ERR Unsupported option {args[0].decode('utf-8', 'replace')}")
+    if b"NX" in flags and len(flags) > 1:
         raise Error("ERR NX and XX, GT or LT options at the same time are not compatible")
-    if given >= {b"GT", b"LT"}:
+    if flags >= {b"GT", b"LT"}:
         raise Error("ERR GT and LT options at the same time are not compatible")
-    return given
+    return flags
 
 
 def _expire_field(
-    call: Call, value: Hash, field: bytes, end_ms: int, condition: frozenset[bytes]
+    call: Call, value: Hash, field: bytes, expiry_ms: int, condition: frozenset[bytes]
 ) -> int:
     if field not in value:
         return MISSING
@@ -131,15 +131,15 @@ def _expire_field(
     unmet = (
         (b"NX" in condition and before is not None)
         or (b"XX" in condition and before is None)
-        or (b"GT" in condition and (before is None or end_ms <= before))
-        or (b"LT" in condition and before is not None and end_ms >= before)
+        or (b"GT" in condition and (before is None or expiry_ms <= before))
+        or (b"LT" in condition and before is not None and expiry_ms >= before)
     )
     if unmet:
         return UNMET
-    if end_ms <= call.time_ms:
-        forget(value, field)
+    if expiry_ms <= call.time_ms:
+        delete_field(value, field)
         return DELETED
-    value.ends[field] = end_ms
+    value.ends[field] = expiry_ms
     return DONE
 
 
@@ -157,12 +157,14 @@ for _name, _seconds, _absolute in (
 # --- HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME, HPERSIST
 
 
-def _asked_fields(call: Call, cmd: Command, *, error: str | None = None) -> Sequence[bytes]:
-    """Return the fields of a command `NAME key FIELDS numfields field …`. `error`: that of Valkey
-    for a number of fields that does not match."""
-    if not _of_valkey(call):
+def _requested_fields(call: Call, cmd: Command, *, error: str | None = None) -> Sequence[bytes]:
+    """Return the fields of `NAME key FIELDS numfields field …`.
+
+    `error` is Valkey's message for a wrong number of fields.
+    """
+    if not _is_valkey(call):
         call.look(cmd[1], Hash)
-        return _counted(call, cmd[2:], FIELDS_POSITIVE)
+        return _parse_fields(call, cmd[2:], FIELDS_POSITIVE)
     if cmd[2].upper() != b"FIELDS" and call.version.number > (9, 0):
         raise BadSyntax
     count = integer(cmd[3])
@@ -174,21 +176,21 @@ def _asked_fields(call: Call, cmd: Command, *, error: str | None = None) -> Sequ
 
 def _time_to_live(*, seconds: bool, absolute: bool) -> Callable[[Call, Command], Any]:
     def run(call: Call, cmd: Command) -> Any:
-        fields = _asked_fields(call, cmd)
+        fields = _requested_fields(call, cmd)
         value = fields_of(call, cmd[1])
-        return [_shown(call, value, f, seconds=seconds, absolute=absolute) for f in fields]
+        return [_field_ttl(call, value, f, seconds=seconds, absolute=absolute) for f in fields]
 
     return run
 
 
-def _shown(call: Call, value: Hash, field: bytes, *, seconds: bool, absolute: bool) -> int:
+def _field_ttl(call: Call, value: Hash, field: bytes, *, seconds: bool, absolute: bool) -> int:
     if field not in value:
         return MISSING
-    end_ms = value.ends.get(field)
-    if end_ms is None:
+    expiry_ms = value.ends.get(field)
+    if expiry_ms is None:
         return NO_TTL
-    shown = end_ms if absolute else end_ms - call.time_ms
-    return (shown + (500 if _of_valkey(call) else 999)) // 1000 if seconds else shown
+    ttl = expiry_ms if absolute else expiry_ms - call.time_ms
+    return (ttl + (500 if _is_valkey(call) else 999)) // 1000 if seconds else ttl
 
 
 for _name, _seconds, _absolute in (
@@ -204,7 +206,7 @@ for _name, _seconds, _absolute in (
 
 @COMMANDS.command("HPERSIST", -5, "write fast", ONE)
 def _hpersist(call: Call, cmd: Command) -> Any:
-    fields = _asked_fields(call, cmd, error=NUMFIELDS)
+    fields = _requested_fields(call, cmd, error=NUMFIELDS)
     value = fields_of(call, cmd[1])
     replies = []
     for f in fields:
@@ -222,19 +224,24 @@ def _hpersist(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("HGETDEL", -5, "write fast", ONE)
 def _hgetdel(call: Call, cmd: Command) -> Any:
-    fields = _asked_fields(call, cmd, error=NUMFIELDS)
+    fields = _requested_fields(call, cmd, error=NUMFIELDS)
     value = fields_of(call, cmd[1])
     replies = []
     for f in fields:
         replies.append(value.get(f))
-        forget(value, f)
+        delete_field(value, f)
     if any(reply is not None for reply in replies):
-        settled(call, cmd[1], value)
+        store_or_delete(call, cmd[1], value)
     return replies
 
 
 class _Options(NamedTuple):
-    """The options before FIELDS. `unit`: EX … PXAT, PERSIST, KEEPTTL or None; `time`: its word."""
+    """The options before FIELDS.
+
+    Attributes:
+        unit: EX, PX, EXAT, PXAT, PERSIST, KEEPTTL or None.
+        time: The argument of `unit`.
+    """
 
     unit: bytes | None
     time: bytes
@@ -245,86 +252,88 @@ class _Options(NamedTuple):
 def _options(
     call: Call, cmd: Command, alone: frozenset[bytes], conditions: frozenset[bytes], unknown: str
 ) -> _Options:
-    """Parse the options of HGETEX or HSETEX. `alone`: PERSIST or KEEPTTL."""
-    valkey = _of_valkey(call)
-    unit, time, given, i = None, b"", frozenset[bytes](), 2
+    """Parse the options of HGETEX or HSETEX. `alone` holds PERSIST or KEEPTTL."""
+    valkey = _is_valkey(call)
+    unit, time, flags, i = None, b"", frozenset[bytes](), 2
     while i < len(cmd) and cmd[i].upper() != b"FIELDS":
-        word = cmd[i].upper()
-        if word in UNITS:
+        arg = cmd[i].upper()
+        if arg in UNITS:
             if i + 1 >= len(cmd) or (valkey and cmd[i + 1].upper() == b"FIELDS"):
                 raise BadSyntax
-            if unit is not None and (not valkey or unit != word):
-                raise Error(TOO_LATE_UNIT) if not valkey else BadSyntax
-            unit, time = word, cmd[i + 1]
+            if unit is not None and (not valkey or unit != arg):
+                raise Error(CONFLICTING_EXPIRY) if not valkey else BadSyntax
+            unit, time = arg, cmd[i + 1]
             if not valkey:
                 integer(time)
             i += 2
             continue
-        if word in alone:
-            if unit is not None and (not valkey or unit != word):
-                raise Error(TOO_LATE_UNIT) if not valkey else BadSyntax
-            unit = word
-        elif word in conditions:
-            if not valkey and given & {b"FNX", b"FXX"}:
+        if arg in alone:
+            if unit is not None and (not valkey or unit != arg):
+                raise Error(CONFLICTING_EXPIRY) if not valkey else BadSyntax
+            unit = arg
+        elif arg in conditions:
+            if not valkey and flags & {b"FNX", b"FXX"}:
                 raise Error("ERR Only one of FXX or FNX arguments can be specified")
-            given |= {word}
-            if given >= {b"FNX", b"FXX"} or given >= {b"NX", b"XX"}:
+            flags |= {arg}
+            if flags >= {b"FNX", b"FXX"} or flags >= {b"NX", b"XX"}:
                 raise BadSyntax
         else:
             raise BadSyntax if valkey else Error(unknown)
         i += 1
-    return _Options(unit, time, given, i)
+    return _Options(unit, time, flags, i)
 
 
-def _end_of(call: Call, o: _Options, name: str) -> int | None:
+def _expiry_from_options(call: Call, o: _Options, name: str) -> int | None:
     if o.unit not in UNITS:
         return None
-    return _end_ms(call, o.time, name, seconds=o.unit[:1] == b"E", absolute=o.unit.endswith(b"AT"))
+    return _expiry_ms(
+        call, o.time, name, seconds=o.unit[:1] == b"E", absolute=o.unit.endswith(b"AT")
+    )
 
 
 @COMMANDS.command("HGETEX", -5, "write fast", ONE)
 def _hgetex(call: Call, cmd: Command) -> Any:
-    valkey = _of_valkey(call)
+    valkey = _is_valkey(call)
     if not valkey:
         call.look(cmd[1], Hash)
     o = _options(call, cmd, frozenset({b"PERSIST"}), frozenset(), FIELDS_MISSING)
-    end_ms = None if valkey else _end_of(call, o, "hgetex")
-    fields = _counted(call, cmd[o.at :], FIELDS_POSITIVE)
+    expiry_ms = None if valkey else _expiry_from_options(call, o, "hgetex")
+    fields = _parse_fields(call, cmd[o.at :], FIELDS_POSITIVE)
     call.look(cmd[1], Hash)
     if valkey:
-        end_ms = _end_of(call, o, "hgetex")
+        expiry_ms = _expiry_from_options(call, o, "hgetex")
     value = fields_of(call, cmd[1])
     replies, changed = [], False
     for f in fields:
         replies.append(value.get(f))
         if f not in value:
             continue
-        if end_ms is not None:
+        if expiry_ms is not None:
             changed = True
-            if end_ms <= call.time_ms:
-                forget(value, f)
+            if expiry_ms <= call.time_ms:
+                delete_field(value, f)
             else:
-                value.ends[f] = end_ms
+                value.ends[f] = expiry_ms
         elif o.unit == b"PERSIST":
             changed = value.ends.pop(f, None) is not None or changed
     if changed:
-        settled(call, cmd[1], value)
+        store_or_delete(call, cmd[1], value)
     return replies
 
 
 @COMMANDS.command("HSETEX", -6, "write denyoom fast", ONE)
 def _hsetex(call: Call, cmd: Command) -> Any:
-    valkey = _of_valkey(call)
+    valkey = _is_valkey(call)
     conditions = {b"FNX", b"FXX"}
     if call.version.since(valkey=(9, 1)):
         conditions |= {b"NX", b"XX"}
     o = _options(call, cmd, frozenset({b"KEEPTTL"}), frozenset(conditions), "ERR unknown argument")
-    end_ms = None if valkey else _end_of(call, o, "hsetex")
-    counted = _counted(call, cmd[o.at :], NUMFIELDS, each=2) if valkey else None
-    pairs = _pairs_of_redis(cmd, o.at) if counted is None else counted
+    expiry_ms = None if valkey else _expiry_from_options(call, o, "hsetex")
+    counted = _parse_fields(call, cmd[o.at :], NUMFIELDS, args_per_field=2) if valkey else None
+    pairs = _redis_pairs(cmd, o.at) if counted is None else counted
     stored = call.look(cmd[1], Hash)
     if valkey:
-        end_ms = _end_of(call, o, "hsetex")
+        expiry_ms = _expiry_from_options(call, o, "hsetex")
     value = fields_of(call, cmd[1])
     exists = stored is not None and bool(value)
     names = pairs[::2]
@@ -334,29 +343,29 @@ def _hsetex(call: Call, cmd: Command) -> Any:
         return 0
     if b"FXX" in o.conditions and not all(f in value for f in names):
         return 0
-    for f, word in zip(names, pairs[1::2], strict=True):
-        value[f] = word
-        if end_ms is not None:
-            value.ends[f] = end_ms
+    for f, arg in zip(names, pairs[1::2], strict=True):
+        value[f] = arg
+        if expiry_ms is not None:
+            value.ends[f] = expiry_ms
         elif o.unit != b"KEEPTTL":
             value.ends.pop(f, None)
-    if end_ms is not None and end_ms <= call.time_ms:
+    if expiry_ms is not None and expiry_ms <= call.time_ms:
         for f in names:
-            forget(value, f)
+            delete_field(value, f)
         if not exists and not value:
             return 1
-    settled(call, cmd[1], value)
+    store_or_delete(call, cmd[1], value)
     return 1
 
 
-def _pairs_of_redis(cmd: Command, at: int) -> Sequence[bytes]:
-    words = cmd[at:]
+def _redis_pairs(cmd: Command, at: int) -> Sequence[bytes]:
+    args = cmd[at:]
     try:
-        count = integer(words[1]) if len(words) > 1 else 0
+        count = integer(args[1]) if len(args) > 1 else 0
     except Error:
         count = 0
     if count <= 0:
         raise Error("ERR invalid number of fields")
-    if len(words) - 2 != 2 * count:
+    if len(args) - 2 != 2 * count:
         raise wrong_number("hsetex")
-    return words[2:]
+    return args[2:]

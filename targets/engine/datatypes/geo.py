@@ -1,8 +1,8 @@
-"""Commands on positions: sorted sets whose scores are geohashes.
+"""Geospatial commands, on sorted sets whose scores are geohashes.
 
-Members within a shape are found by looking at all of them; Redis looks at the boxes around it. So
-without ASC or DESC they come by score here, and by box there, and a radius that is not much less
-than the earth's finds all here, and not all there.
+A search scans all members, whereas Redis scans the geohash boxes around the shape. This has two
+visible effects. Without ASC or DESC, results are in score order here and in box order in Redis. And
+a radius close to the earth's finds every member here, but not in Redis.
 """
 
 from __future__ import annotations
@@ -31,20 +31,20 @@ def _position(longitude: bytes, latitude: bytes) -> tuple[float, float]:
     return x, y
 
 
-def _unit(call: Call, word: bytes) -> float:
-    capitals = call.version.since((7, 0), (0, 0))  # 6.2 knows them in lower case only
-    metres = UNITS.get(word.upper())
-    if metres is None or (not capitals and not word.islower()):
+def _unit(call: Call, arg: bytes) -> float:
+    any_case = call.version.since((7, 0), (0, 0))  # 6.2 accepts only lower case
+    metres = UNITS.get(arg.upper())
+    if metres is None or (not any_case and not arg.islower()):
         raise Error("ERR unsupported unit provided. please use M, KM, FT, MI")
     return metres
 
 
-def _of(call: Call, key: bytes) -> SortedSet:
+def _sorted_set(call: Call, key: bytes) -> SortedSet:
     value = call.look(key, SortedSet)
     return SortedSet() if value is None else value
 
 
-def _place(value: SortedSet, member: bytes) -> tuple[float, float] | None:
+def _member_position(value: SortedSet, member: bytes) -> tuple[float, float] | None:
     score = value.scores.get(member)
     return None if score is None else geohash.decode(geohash.of_score(score))
 
@@ -65,7 +65,7 @@ def _geoadd(call: Call, cmd: Command) -> Any:
     i = 2
     while i < len(cmd) and cmd[i].upper() in (b"NX", b"XX", b"CH"):
         i += 1
-    options = {word.upper() for word in cmd[2:i]}
+    options = {arg.upper() for arg in cmd[2:i]}
     if (len(cmd) - i) % 3 or len(cmd) == i or options >= {b"NX", b"XX"}:
         raise BadSyntax
     triples = [cmd[k : k + 3] for k in range(i, len(cmd), 3)]
@@ -83,8 +83,8 @@ def _geoadd(call: Call, cmd: Command) -> Any:
         value.set(member, score)
     if added or changed:
         call.put(cmd[1], value)
-        words = [w for s, t in zip(scores, triples, strict=True) for w in (number_text(s), t[2])]
-        call.instead((b"ZADD", cmd[1], *cmd[2:i], *words))
+        args = [w for s, t in zip(scores, triples, strict=True) for w in (number_text(s), t[2])]
+        call.instead((b"ZADD", cmd[1], *cmd[2:i], *args))
     elif stored:
         call.instead()
     return added + changed if b"CH" in options else added
@@ -92,17 +92,17 @@ def _geoadd(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("GEOPOS", -2, "readonly", ONE)
 def _geopos(call: Call, cmd: Command) -> Any:
-    value = _of(call, cmd[1])
-    places = [_place(value, member) for member in cmd[2:]]
+    value = _sorted_set(call, cmd[1])
+    positions = [_member_position(value, member) for member in cmd[2:]]
     return [
-        NIL_ARRAY if place is None else [_coordinate(call, number) for number in place]
-        for place in places
+        NIL_ARRAY if position is None else [_coordinate(call, number) for number in position]
+        for position in positions
     ]
 
 
 @COMMANDS.command("GEOHASH", -2, "readonly", ONE)
 def _geohash(call: Call, cmd: Command) -> Any:
-    value = _of(call, cmd[1])
+    value = _sorted_set(call, cmd[1])
     return [
         geohash.text(geohash.of_score(value.scores[member])) if member in value.scores else None
         for member in cmd[2:]
@@ -114,8 +114,8 @@ def _geodist(call: Call, cmd: Command) -> Any:
     if len(cmd) > 5:
         raise BadSyntax
     metres = _unit(call, cmd[4]) if len(cmd) == 5 else 1.0
-    value = _of(call, cmd[1])
-    one, other = (_place(value, member) for member in cmd[2:4])
+    value = _sorted_set(call, cmd[1])
+    one, other = (_member_position(value, member) for member in cmd[2:4])
     if one is None or other is None:
         return None
     return _metres(geohash.distance(*one, *other) / metres)
@@ -126,8 +126,13 @@ def _geodist(call: Call, cmd: Command) -> Any:
 
 @dataclass(slots=True)
 class _Search:
-    """The arguments of a search in `source`. `width`, `height`: of a box in metres; a radius
-    otherwise. `member`: the one whose place is the centre."""
+    """The arguments of a search in `source`. Lengths are in metres.
+
+    Attributes:
+        member: The member at the centre, for FROMMEMBER.
+        width, height: The size of a box. A search has either a box or a `radius`.
+        metres: The length of the unit that the client chose.
+    """
 
     source: SortedSet | None
     center: tuple[float, float] | None = None
@@ -146,12 +151,12 @@ class _Search:
     store_dist: bool = False
 
 
-def _number(word: bytes, what: str) -> float:
-    return floating(word, f"ERR need numeric {what}")
+def _number(arg: bytes, what: str) -> float:
+    return floating(arg, f"ERR need numeric {what}")
 
 
-def _radius(call: Call, s: _Search, word: bytes, unit: bytes) -> None:
-    radius = _number(word, "radius")
+def _radius(call: Call, s: _Search, arg: bytes, unit: bytes) -> None:
+    radius = _number(arg, "radius")
     if radius < 0:
         raise Error("ERR radius cannot be negative")
     s.metres = _unit(call, unit)
@@ -159,78 +164,83 @@ def _radius(call: Call, s: _Search, word: bytes, unit: bytes) -> None:
 
 
 def _options(
-    call: Call, s: _Search, words: list[bytes], *, searching: bool, storing: bool, reading: bool
+    call: Call, s: _Search, args: list[bytes], *, searching: bool, storing: bool, reading: bool
 ) -> None:
-    """Parse what follows. `searching`: GEOSEARCH, which names the shape here, too. `storing`:
-    GEOSEARCHSTORE. `reading`: the variant that can't store."""
-    while words:
-        word = words.pop(0).upper()
-        if word in (b"WITHDIST", b"WITHHASH", b"WITHCOORD"):
-            s.with_dist |= word == b"WITHDIST"
-            s.with_hash |= word == b"WITHHASH"
-            s.with_coord |= word == b"WITHCOORD"
-        elif word in (b"ASC", b"DESC"):
-            s.order = word
-        elif word == b"ANY":
+    """Parse the trailing options into `s`.
+
+    Args:
+        searching: The command is GEOSEARCH, whose options include the shape.
+        storing: The command is GEOSEARCHSTORE.
+        reading: The command is a read-only variant, without STORE.
+    """
+    while args:
+        arg = args.pop(0).upper()
+        if arg in (b"WITHDIST", b"WITHHASH", b"WITHCOORD"):
+            s.with_dist |= arg == b"WITHDIST"
+            s.with_hash |= arg == b"WITHHASH"
+            s.with_coord |= arg == b"WITHCOORD"
+        elif arg in (b"ASC", b"DESC"):
+            s.order = arg
+        elif arg == b"ANY":
             s.any = True
-        elif word == b"COUNT" and words:
-            s.count = integer(words.pop(0))
+        elif arg == b"COUNT" and args:
+            s.count = integer(args.pop(0))
             if s.count <= 0:
                 raise Error("ERR COUNT must be > 0")
-        elif not searching and not reading and word in (b"STORE", b"STOREDIST") and words:
-            s.store, s.store_dist = words.pop(0), word == b"STOREDIST"
-        elif storing and word == b"STOREDIST":
+        elif not searching and not reading and arg in (b"STORE", b"STOREDIST") and args:
+            s.store, s.store_dist = args.pop(0), arg == b"STOREDIST"
+        elif storing and arg == b"STOREDIST":
             s.store_dist = True
         elif searching:
-            _shape(call, s, word, words)
+            _shape(call, s, arg, args)
         else:
             raise BadSyntax
 
 
-def _shape(call: Call, s: _Search, word: bytes, words: list[bytes]) -> None:
+def _shape(call: Call, s: _Search, arg: bytes, args: list[bytes]) -> None:
     center = s.center is not None or s.member is not None
     shape = s.radius is not None or s.width is not None
-    if word == b"FROMMEMBER" and words and not center:
-        _from_member(s, words.pop(0))
-    elif word == b"FROMLONLAT" and len(words) >= 2 and not center:
-        s.center = _position(words.pop(0), words.pop(0))
-    elif word == b"BYRADIUS" and len(words) >= 2 and not shape:
-        _radius(call, s, words.pop(0), words.pop(0))
-    elif word == b"BYBOX" and len(words) >= 3 and not shape:
-        width = _number(words.pop(0), "width")
-        height = _number(words.pop(0), "height")
+    if arg == b"FROMMEMBER" and args and not center:
+        _from_member(s, args.pop(0))
+    elif arg == b"FROMLONLAT" and len(args) >= 2 and not center:
+        s.center = _position(args.pop(0), args.pop(0))
+    elif arg == b"BYRADIUS" and len(args) >= 2 and not shape:
+        _radius(call, s, args.pop(0), args.pop(0))
+    elif arg == b"BYBOX" and len(args) >= 3 and not shape:
+        width = _number(args.pop(0), "width")
+        height = _number(args.pop(0), "height")
         if width < 0 or height < 0:
             raise Error("ERR height or width cannot be negative")
-        s.metres = _unit(call, words.pop(0))
+        s.metres = _unit(call, args.pop(0))
         s.width, s.height = width * s.metres, height * s.metres
     else:
         raise BadSyntax
 
 
-def _inside(s: _Search, x: float, y: float, place: tuple[float, float]) -> float | None:
-    """Return the distance of a place from the centre, None if it is outside the shape."""
+def _inside(s: _Search, x: float, y: float, position: tuple[float, float]) -> float | None:
+    """Return a position's distance from the centre; None if it is outside the shape."""
     if s.width is not None:
-        if geohash.latitude_distance(place[1], y) > s.height / 2:
+        if geohash.latitude_distance(position[1], y) > s.height / 2:
             return None
-        if geohash.distance(place[0], place[1], x, place[1]) > s.width / 2:
+        if geohash.distance(position[0], position[1], x, position[1]) > s.width / 2:
             return None
-        return geohash.distance(x, y, *place)
-    distance = geohash.distance(x, y, *place)
+        return geohash.distance(x, y, *position)
+    distance = geohash.distance(x, y, *position)
     return distance if s.radius is not None and distance <= s.radius else None
 
 
-def _found(s: _Search, value: SortedSet) -> list[tuple[float, float, bytes]]:
-    """Return (distance in metres, score, member) of what is inside, in the order asked for."""
+def _matches(s: _Search, value: SortedSet) -> list[tuple[float, float, bytes]]:
+    """Return (distance in metres, score, member) for each match, in the requested order."""
     assert s.center is not None
     x, y = s.center
     found = []
     for score, member in value.order:
         if not 0 <= score < 1 << 2 * geohash.STEPS:
-            continue  # Redis looks in ranges of scores, all of them of positions
-        place = geohash.decode(geohash.of_score(score))
-        if x == geohash.LONGITUDE_MAX and place[0] < 0:
-            continue  # Redis takes a cell past the last one, and does not look into the first
-        distance = _inside(s, x, y, place)
+            continue  # Redis scans only score ranges that are valid geohashes
+        position = geohash.decode(geohash.of_score(score))
+        if x == geohash.LONGITUDE_MAX and position[0] < 0:
+            continue  # Redis does not wrap around from the last cell to the first
+        distance = _inside(s, x, y, position)
         if distance is not None:
             found.append((distance, score, member))
             if s.any and len(found) == s.count:
@@ -241,53 +251,53 @@ def _found(s: _Search, value: SortedSet) -> list[tuple[float, float, bytes]]:
 
 
 def _from_member(s: _Search, member: bytes) -> None:
-    """Search around a member; one of an existing key is looked for at once."""
+    """Centre the search on a member, which is looked up immediately if the key exists."""
     s.member = member
     if s.source is not None:
-        s.center = _place(s.source, member)
+        s.center = _member_position(s.source, member)
         if s.center is None:
             raise Error(NO_MEMBER)
 
 
-def _answer(call: Call, s: _Search) -> Any:
-    """Search, and return or store what was found."""
+def _run_search(call: Call, s: _Search) -> Any:
+    """Run the search, and return or store the results."""
     if s.any and not s.count:
         raise Error("ERR the ANY argument requires COUNT argument")
-    shows = s.with_dist or s.with_hash or s.with_coord
-    if s.store is not None and shows:
+    with_details = s.with_dist or s.with_hash or s.with_coord
+    if s.store is not None and with_details:
         raise Error("ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and "
                     "WITHCOORD options")  # fmt: skip
-    found = [] if s.source is None else _found(s, s.source)
+    found = [] if s.source is None else _matches(s, s.source)
     if s.store is not None:
-        return _stored(call, s, found)
-    return [_shown(call, s, *each) for each in found]
+        return _store_results(call, s, found)
+    return [_result_entry(call, s, *each) for each in found]
 
 
-def _shown(call: Call, s: _Search, distance: float, score: float, member: bytes) -> Any:
-    shown: list[Any] = [member]
+def _result_entry(call: Call, s: _Search, distance: float, score: float, member: bytes) -> Any:
+    entry: list[Any] = [member]
     if s.with_dist:
-        shown.append(_metres(distance / s.metres))
+        entry.append(_metres(distance / s.metres))
     if s.with_hash:
-        shown.append(geohash.of_score(score))
+        entry.append(geohash.of_score(score))
     if s.with_coord:
-        place = geohash.decode(geohash.of_score(score))
-        shown.append([_coordinate(call, number) for number in place])
-    return shown if len(shown) > 1 else member
+        position = geohash.decode(geohash.of_score(score))
+        entry.append([_coordinate(call, number) for number in position])
+    return entry if len(entry) > 1 else member
 
 
-def _stored(call: Call, s: _Search, found: list[tuple[float, float, bytes]]) -> int:
+def _store_results(call: Call, s: _Search, found: list[tuple[float, float, bytes]]) -> int:
     assert s.store is not None
     if not found:
         if call.remove(s.store):
             call.instead((b"DEL", s.store))
         return 0
-    made = SortedSet()
+    result = SortedSet()
     for distance, score, member in found:
-        made.set(member, distance / s.metres if s.store_dist else score)
+        result.set(member, distance / s.metres if s.store_dist else score)
     call.peek(s.store)
-    call.put(s.store, made, keep_ttl=False)
-    words = [word for score, member in made.order for word in (number_text(score), member)]
-    call.instead((b"DEL", s.store), (b"ZADD", s.store, *words))
+    call.put(s.store, result, keep_ttl=False)
+    args = [arg for score, member in result.order for arg in (number_text(score), member)]
+    call.instead((b"DEL", s.store), (b"ZADD", s.store, *args))
     return len(found)
 
 
@@ -300,26 +310,27 @@ def _georadius(*, reading: bool, by_member: bool) -> Callable[[Call, Command], A
             _from_member(s, cmd[2])
         if not by_member:
             s.center = _position(cmd[2], cmd[3])
-        if not by_member or value is not None:  # of a missing key not even the radius is looked at
+        # For a missing key, Redis does not parse the radius.
+        if not by_member or value is not None:
             _radius(call, s, cmd[rest], cmd[rest + 1])
         _options(call, s, list(cmd[rest + 2 :]), searching=False, storing=False, reading=reading)
-        return _answer(call, s)
+        return _run_search(call, s)
 
     return run
 
 
-def _target(words: Sequence[bytes], *, reading: bool) -> bytes | None:
-    """Return the key that GEORADIUS stores to, None without one."""
+def _destination(args: Sequence[bytes], *, reading: bool) -> bytes | None:
+    """Return the destination key of GEORADIUS, or None."""
     found = None
-    for i, word in enumerate(words[:-1]):
-        if not reading and word.upper() in (b"STORE", b"STOREDIST"):
-            found = words[i + 1]
+    for i, arg in enumerate(args[:-1]):
+        if not reading and arg.upper() in (b"STORE", b"STOREDIST"):
+            found = args[i + 1]
     return found
 
 
 def _keys_of(by_member: bool) -> Callable[[Command], Sequence[bytes]]:
     def keys(cmd: Command) -> Sequence[bytes]:
-        stored = _target(cmd[5 if by_member else 6 :], reading=False)
+        stored = _destination(cmd[5 if by_member else 6 :], reading=False)
         return [cmd[1]] if stored is None else [cmd[1], stored]
 
     return keys
@@ -337,9 +348,9 @@ COMMANDS.command("GEORADIUSBYMEMBER_RO", -5, "readonly", ONE)(
 )
 
 
-def _search(call: Call, key: bytes, words: list[bytes], store: bytes | None) -> Any:
+def _search(call: Call, key: bytes, args: list[bytes], store: bytes | None) -> Any:
     s = _Search(call.look(key, SortedSet))
-    _options(call, s, words, searching=True, storing=store is not None, reading=False)
+    _options(call, s, args, searching=True, storing=store is not None, reading=False)
     s.store = store
     if s.center is None and s.member is None:
         raise Error("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH")
@@ -348,7 +359,7 @@ def _search(call: Call, key: bytes, words: list[bytes], store: bytes | None) -> 
     if store is not None and (s.with_dist or s.with_hash or s.with_coord):
         raise Error("ERR GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD "
                     "options")  # fmt: skip
-    return _answer(call, s)
+    return _run_search(call, s)
 
 
 @COMMANDS.command("GEOSEARCH", -7, "readonly", ONE)

@@ -1,9 +1,9 @@
-"""Positions on the earth as 52-bit numbers, as Redis interleaves them, and distances.
+"""Redis's 52-bit geohashes, and distances on the earth.
 
-Bits of latitude and longitude alternate, so that places with a common prefix are near each other. A
-score is a double, which holds 52 bits exactly: hence 26 bits a coordinate, and positions that come
-back some decimetres from where they were put. `text` is the geohash of other programs, whose
-latitudes range to 90 degrees and not to the 85 of the Mercator projection.
+The bits of latitude and longitude are interleaved, so positions with a common prefix are close to
+each other. A score is a double, which holds 52 bits exactly. That leaves 26 bits per coordinate, so
+a decoded position can be off by some decimetres. Latitudes range to about 85 degrees, as in the
+Mercator projection; `text` returns the standard geohash, whose latitudes range to 90.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from typing import Final
 
 LONGITUDE_MAX: Final = 180.0
 LATITUDE_MAX: Final = 85.05112878  # of the Mercator projection
-EARTH_M: Final = 6372797.560856
+EARTH_RADIUS_M: Final = 6372797.560856
 STEPS: Final = 26  # bits of each coordinate
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 
 
 def _spread(bits: int) -> int:
-    """Return a 32-bit number with a zero after every bit."""
+    """Insert a zero after every bit of a 32-bit number."""
     bits = (bits | bits << 16) & 0x0000FFFF0000FFFF
     bits = (bits | bits << 8) & 0x00FF00FF00FF00FF
     bits = (bits | bits << 4) & 0x0F0F0F0F0F0F0F0F
@@ -28,7 +28,7 @@ def _spread(bits: int) -> int:
 
 
 def _gathered(bits: int) -> int:
-    """Return every second bit of a 64-bit number, from the lowest on."""
+    """Extract the even bits of a 64-bit number; the inverse of `_spread`."""
     bits &= 0x5555555555555555
     bits = (bits | bits >> 1) & 0x3333333333333333
     bits = (bits | bits >> 2) & 0x0F0F0F0F0F0F0F0F
@@ -38,8 +38,7 @@ def _gathered(bits: int) -> int:
 
 
 def encode(longitude: float, latitude: float, latitude_max: float = LATITUDE_MAX) -> int:
-    """Return the number of a position: bits of the latitude at even places, of the longitude at odd
-    ones."""
+    """Return the geohash of a position: latitude in the even bits, longitude in the odd bits."""
     across = (longitude + LONGITUDE_MAX) / (2 * LONGITUDE_MAX)
     up = (latitude + latitude_max) / (2 * latitude_max)
     scale = 1 << STEPS
@@ -47,7 +46,7 @@ def encode(longitude: float, latitude: float, latitude_max: float = LATITUDE_MAX
 
 
 def decode(number: int) -> tuple[float, float]:
-    """Return (longitude, latitude): the middle of the box that a number names."""
+    """Return the (longitude, latitude) of the centre of a geohash's box."""
     up, across = _gathered(number), _gathered(number >> 1)
     scale = float(1 << STEPS)
     low = -LATITUDE_MAX + up / scale * (2 * LATITUDE_MAX)
@@ -59,7 +58,7 @@ def decode(number: int) -> tuple[float, float]:
 
 
 def of_score(score: float) -> int:
-    """Return the number that a score of a sorted set holds, converted as C does: to 64 bits."""
+    """Convert a sorted set's score to a geohash, like a C cast to a 64-bit integer."""
     if not math.isfinite(score):
         return 0 if score > 0 else 1 << 63
     return int(score) & 0xFFFFFFFFFFFFFFFF
@@ -69,12 +68,12 @@ def text(number: int) -> bytes:
     """Return the standard geohash of 11 characters, whose latitudes range to 90 degrees."""
     longitude, latitude = decode(number)
     bits = encode(longitude, latitude, 90.0)
-    places = [bits >> (52 - 5 * (i + 1)) & 31 for i in range(10)]
-    return bytes(_ALPHABET[place] for place in [*places, 0])
+    digits = [bits >> (52 - 5 * (i + 1)) & 31 for i in range(10)]
+    return bytes(_ALPHABET[digit] for digit in [*digits, 0])
 
 
 def latitude_distance(one: float, other: float) -> float:
-    return EARTH_M * abs(math.radians(other) - math.radians(one))
+    return EARTH_RADIUS_M * abs(math.radians(other) - math.radians(one))
 
 
 def distance(
@@ -87,4 +86,6 @@ def distance(
         return latitude_distance(latitude, other_latitude)
     lat1, lat2 = math.radians(latitude), math.radians(other_latitude)
     u = math.sin((lat2 - lat1) / 2)
-    return 2.0 * EARTH_M * math.asin(math.sqrt(u * u + math.cos(lat1) * math.cos(lat2) * v * v))
+    return (
+        2.0 * EARTH_RADIUS_M * math.asin(math.sqrt(u * u + math.cos(lat1) * math.cos(lat2) * v * v))
+    )

@@ -16,34 +16,33 @@ COMMANDS: Commands = Commands()
 
 
 def fields_of(call: Call, key: bytes) -> Hash:
-    """Return the hash at a key without fields whose time to live has passed, or a new empty one
-    that is not stored."""
+    """Return the hash at a key after removing its expired fields, or a new, unstored hash."""
     value = call.look(key, Hash)
     if value is None:
         return Hash()
     found: Hash = value
     if found.ends:
         for field in [f for f, end in found.ends.items() if end <= call.time_ms]:
-            forget(found, field)
+            delete_field(found, field)
     return found
 
 
-def forget(value: Hash, field: bytes) -> bool:
-    """Delete a field and its time to live; return whether it existed."""
+def delete_field(value: Hash, field: bytes) -> bool:
+    """Delete a field and its TTL; return whether it existed."""
     value.ends.pop(field, None)
     return value.pop(field, None) is not None
 
 
-def settled(call: Call, key: bytes, value: Hash) -> None:
-    """Store a hash that was changed in place; delete its key if it is empty now."""
+def store_or_delete(call: Call, key: bytes, value: Hash) -> None:
+    """Store a modified hash, or delete its key if the hash is empty."""
     if value:
         call.put(key, value)
     elif call.peek(key) is not None:
         call.settle(key, value)
 
 
-def _fill(call: Call, cmd: Command) -> int:
-    """Set the fields of a command, without times to live; return how many are new."""
+def _set_fields(call: Call, cmd: Command) -> int:
+    """Set a command's fields and clear their TTLs; return the number of new fields."""
     value = fields_of(call, cmd[1])
     before = len(value)
     value.update(zip(cmd[2::2], cmd[3::2], strict=True))
@@ -58,14 +57,14 @@ def _fill(call: Call, cmd: Command) -> int:
 def _hset(call: Call, cmd: Command) -> Any:
     if len(cmd) % 2:
         raise Error("ERR wrong number of arguments for 'hset' command")
-    return _fill(call, cmd)
+    return _set_fields(call, cmd)
 
 
 @COMMANDS.command("HMSET", -4, "write denyoom fast", ONE)
 def _hmset(call: Call, cmd: Command) -> Any:
     if len(cmd) % 2:
         raise Error("ERR wrong number of arguments for 'hmset' command")
-    _fill(call, cmd)
+    _set_fields(call, cmd)
     return OK
 
 
@@ -73,7 +72,7 @@ def _hmset(call: Call, cmd: Command) -> Any:
 def _hsetnx(call: Call, cmd: Command) -> Any:
     if cmd[2] in fields_of(call, cmd[1]):
         return 0
-    return _fill(call, cmd)
+    return _set_fields(call, cmd)
 
 
 @COMMANDS.command("HGET", 3, "readonly fast", ONE)
@@ -122,7 +121,7 @@ def _hdel(call: Call, cmd: Command) -> Any:
     value = fields_of(call, cmd[1])
     fields = [f for f in dict.fromkeys(cmd[2:]) if f in value]
     for f in fields:
-        forget(value, f)
+        delete_field(value, f)
     if fields:
         call.settle(cmd[1], value)
     return len(fields)
@@ -167,7 +166,7 @@ def _hrandfield(call: Call, cmd: Command) -> Any:
 
 
 def random_count(cmd: Command, option: bytes) -> tuple[int | None, bool]:
-    """Return (count or None, whether `option` is given) of HRANDFIELD or ZRANDMEMBER."""
+    """Parse HRANDFIELD or ZRANDMEMBER into (count or None, whether `option` is present)."""
     if len(cmd) == 2:
         return None, False
     count = integer(cmd[2])
@@ -181,7 +180,7 @@ def random_count(cmd: Command, option: bytes) -> tuple[int | None, bool]:
 
 
 def random_members(call: Call, members: Sequence[bytes], count: int) -> list[bytes]:
-    """Return random members: up to `count` distinct ones, or if negative -count with repetition."""
+    """Return up to `count` distinct random members or, if it is negative, -count with repeats."""
     if not members:
         return []
     if count < 0:

@@ -1,12 +1,12 @@
-"""HyperLogLogs: PFADD, PFCOUNT and PFMERGE on strings, byte by byte those of Redis.
+"""HyperLogLog commands, with a string representation that is byte-identical to Redis's.
 
-A string begins with `HYLL`, its encoding and the cached count. The dense encoding has 16384
-registers of six bits. The sparse one has runs: `00xxxxxx` of x+1 zeros, `01xxxxxx yyyyyyyy` of
-x·256+y+1 zeros, `1vvvvvxx` of x+1 registers of value v+1. Algorithms: Flajolet et al. 2007, with
-the estimator of Ertl 2017.
+The string starts with `HYLL`, the encoding and the cached count. The dense encoding has 16384
+six-bit registers. The sparse encoding has runs: `00xxxxxx` is x+1 zeros, `01xxxxxx yyyyyyyy` is
+x·256+y+1 zeros, and `1vvvvvxx` is x+1 registers of value v+1. The algorithm is from Flajolet et al.
+2007, with the estimator of Ertl 2017.
 
-Registers alone would give the same counts. But GET, STRLEN and DUMP show the string, so it is also
-divided into the same runs, by the same steps, and becomes dense at the same element.
+Plain registers would give the same counts, but GET, STRLEN and DUMP expose the string. So runs are
+split and merged exactly as in Redis, and the encoding becomes dense at the same element.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ COMMANDS: Commands = Commands()
 
 BITS: Final = 14
 REGISTERS: Final = 1 << BITS
-HEADER: Final = 16
+HEADER_BYTES: Final = 16
 DENSE, SPARSE = 0, 1
-SPARSE_BYTES_MAX: Final = 3000  # hll-sparse-max-bytes, without the header
-SPARSE_VALUE_MAX: Final = 32
+MAX_SPARSE_BYTES: Final = 3000  # hll-sparse-max-bytes, without the header
+MAX_SPARSE_VALUE: Final = 32
 INVALID = "INVALIDOBJ Corrupted HLL object detected"
-NOT_ONE = "WRONGTYPE Key is not a valid HyperLogLog string value."
+NOT_A_HYPERLOGLOG = "WRONGTYPE Key is not a valid HyperLogLog string value."
 _NOT_ZERO: Final = re.compile(rb"[^\0]+")
 _FIRST_OF_FOUR: Final = int.from_bytes(b"\x3f\0\0\0" * (REGISTERS // 4), "little")
 _TOP_BITS: Final = int.from_bytes(b"\x80" * REGISTERS)
@@ -56,7 +56,7 @@ def murmur64(key: bytes, seed: int = 0xADC83B19) -> int:
     return h ^ h >> 47
 
 
-def _place(element: bytes) -> tuple[int, int]:
+def _register_update(element: bytes) -> tuple[int, int]:
     """Return the register of an element, and the number of trailing zeros of its hash plus one."""
     number = murmur64(element)
     index = number & (REGISTERS - 1)
@@ -71,19 +71,19 @@ def _empty() -> bytes:
     return b"HYLL" + bytes([SPARSE, 0, 0, 0]) + b"\0" * 8 + b"\x7f\xff"
 
 
-def _is_one(value: bytes) -> bool:
-    """Return whether a string can be a HyperLogLog, as Redis checks it."""
-    if len(value) < HEADER or value[:4] != b"HYLL" or value[4] > SPARSE:
+def _is_hyperloglog(value: bytes) -> bool:
+    """Return whether a string passes Redis's check for a valid HyperLogLog."""
+    if len(value) < HEADER_BYTES or value[:4] != b"HYLL" or value[4] > SPARSE:
         return False
-    return value[4] != DENSE or len(value) == HEADER + (REGISTERS * 6 + 7) // 8
+    return value[4] != DENSE or len(value) == HEADER_BYTES + (REGISTERS * 6 + 7) // 8
 
 
 def _registers(value: bytes) -> bytes:
     """Return all registers; raises `Error` if the encoding is damaged."""
     if value[4] == DENSE:
-        return _dense(value[HEADER:])
+        return _dense(value[HEADER_BYTES:])
     found = bytearray()
-    body, i = value[HEADER:], 0
+    body, i = value[HEADER_BYTES:], 0
     while i < len(body):
         byte = body[i]
         if byte & 0x80:
@@ -101,22 +101,25 @@ def _registers(value: bytes) -> bytes:
     return bytes(found)
 
 
-def _raised(registers: bytes | bytearray) -> Iterator[tuple[int, int]]:
-    """Yield the index and the value of each register that is not 0: mostly few of them."""
+def _nonzero(registers: bytes | bytearray) -> Iterator[tuple[int, int]]:
+    """Yield the index and value of each non-zero register. There are usually few."""
     for run in _NOT_ZERO.finditer(registers):
         yield from enumerate(run[0], run.start())
 
 
-def _union(most: bytearray, registers: bytes) -> None:
-    """Raise registers to those of another one, all at once: a subtraction borrows the top bit of
-    each byte in which the other one is greater."""
-    ours, theirs = int.from_bytes(most), int.from_bytes(registers)
-    kept = ((((ours | _TOP_BITS) - theirs) & _TOP_BITS) >> 7) * 255
-    most[:] = (ours & kept | theirs & ~kept).to_bytes(REGISTERS)
+def _union(merged: bytearray, registers: bytes) -> None:
+    """Set each register to its maximum with that of `registers`, in place.
+
+    All bytes are compared in one big-integer subtraction, which borrows the top bit of each byte
+    where the other register is greater.
+    """
+    ours, theirs = int.from_bytes(merged), int.from_bytes(registers)
+    ours_mask = ((((ours | _TOP_BITS) - theirs) & _TOP_BITS) >> 7) * 255
+    merged[:] = (ours & ours_mask | theirs & ~ours_mask).to_bytes(REGISTERS)
 
 
 def _dense(body: bytes) -> bytes:
-    """Return the registers, of which three bytes have four: all at once, as one number."""
+    """Unpack a dense encoding, with four registers in three bytes, as one big integer."""
     spread = bytearray(REGISTERS)
     for i in range(3):
         spread[i::4] = body[i::3]
@@ -132,16 +135,18 @@ def _as_dense(header: bytes, registers: Sequence[int]) -> bytes:
         number = value << shift
         parts[at] |= number & 255
         parts[at + 1] |= number >> 8
-    return header[:4] + bytes([DENSE]) + header[5:HEADER] + bytes(parts[:-1])
+    return header[:4] + bytes([DENSE]) + header[5:HEADER_BYTES] + bytes(parts[:-1])
 
 
 class _Sparse:
-    """The opcodes of a sparse encoding, as (value, number of registers), changed in place.
-    `firsts`: the first register of each, and then the number of all."""
+    """A mutable sparse encoding, as a list of opcodes.
+
+    `firsts` has the index of each opcode's first register, followed by the total count.
+    """
 
     def __init__(self, body: bytes) -> None:
         self.codes: list[tuple[int, int, bool]] = []  # value, run, whether it is an XZERO
-        self.tail = b""  # a first byte of an XZERO that lacks the second
+        self.tail = b""  # a truncated XZERO opcode
         i = 0
         while i < len(body):
             byte = body[i]
@@ -160,20 +165,19 @@ class _Sparse:
         self.firsts = [0, *accumulate(run for _, run, _ in self.codes)]
 
     def body(self) -> bytes:
-        made = bytearray()
+        result = bytearray()
         for value, run, extended in self.codes:
             if value:
-                made.append(0x80 | (value - 1) << 2 | run - 1)
+                result.append(0x80 | (value - 1) << 2 | run - 1)
             elif extended:
-                made += bytes([0x40 | (run - 1) >> 8, (run - 1) & 255])
+                result += bytes([0x40 | (run - 1) >> 8, (run - 1) & 255])
             else:
-                made.append(run - 1)
-        return bytes(made) + self.tail
+                result.append(run - 1)
+        return bytes(result) + self.tail
 
     def set(self, index: int, count: int) -> bool | None:
-        """Raise a register to a count; return whether it changed, None if the encoding must become
-        dense."""
-        if count > SPARSE_VALUE_MAX:
+        """Raise a register to `count`; return whether it changed, or None if it must go dense."""
+        if count > MAX_SPARSE_VALUE:
             return None
         at = bisect_right(self.firsts, index) - 1
         first = self.firsts[at]
@@ -183,26 +187,26 @@ class _Sparse:
         if value >= count:
             return False
         if run == 1:
-            made = [(count, 1, False)]
+            result = [(count, 1, False)]
         else:
             before, after = index - first, first + run - 1 - index
-            made = []
+            result = []
             if before:
-                made.append(_run(value, before))
-            made.append((count, 1, False))
+                result.append(_run(value, before))
+            result.append((count, 1, False))
             if after:
-                made.append(_run(value, after))
-        growth = sum(1 + extended for _, _, extended in made) - 1 - self.codes[at][2]
-        if growth > 0 and self.size + growth > SPARSE_BYTES_MAX:
+                result.append(_run(value, after))
+        growth = sum(1 + extended for _, _, extended in result) - 1 - self.codes[at][2]
+        if growth > 0 and self.size + growth > MAX_SPARSE_BYTES:
             return None
         self.size += growth
-        self.codes[at : at + 1] = made
-        self.firsts[at : at + 2] = accumulate((run for _, run, _ in made), initial=first)
+        self.codes[at : at + 1] = result
+        self.firsts[at : at + 2] = accumulate((run for _, run, _ in result), initial=first)
         self._merge(at)
         return True
 
     def _merge(self, at: int) -> None:
-        """Join equal neighbours of values, from the opcode before a changed one on."""
+        """Merge adjacent runs of equal value, starting one opcode before the changed one."""
         i, scanned = max(0, at - 1), 0
         while i < len(self.codes) and scanned < 5:
             scanned += 1
@@ -252,7 +256,7 @@ def _sigma(x: float) -> float:
 
 def estimate(registers: bytes | bytearray) -> int:
     """Return the estimated number of distinct elements."""
-    raised = registers.translate(None, b"\0")  # mostly few
+    raised = registers.translate(None, b"\0")  # usually few
     histogram = [REGISTERS - len(raised), *(raised.count(value) for value in range(1, 64))]
     m = float(REGISTERS)
     z = m * _tau((m - histogram[64 - BITS + 1]) / m)
@@ -270,47 +274,48 @@ def _rounded(number: float) -> int:
 # --- commands
 
 
-def _look(call: Call, key: bytes) -> bytes | None:
+def _lookup(call: Call, key: bytes) -> bytes | None:
     value: bytes | None = call.look(key, bytes)
-    if value is not None and not _is_one(value):
-        raise Error(NOT_ONE)
+    if value is not None and not _is_hyperloglog(value):
+        raise Error(NOT_A_HYPERLOGLOG)
     return value
 
 
-def _with(value: bytes, places: Iterable[tuple[int, int]]) -> bytes | None:
-    """Return the string with registers raised to some counts, None if all were as high; the cache
-    stays."""
-    left, changed = iter(places), False
+def _updated(value: bytes, updates: Iterable[tuple[int, int]]) -> bytes | None:
+    """Apply (register, count) updates; None if nothing changed. The cached count is untouched."""
+    remaining, changed = iter(updates), False
     if value[4] == SPARSE:
-        sparse = _Sparse(value[HEADER:])
-        for place in left:
-            raised = sparse.set(*place)
+        sparse = _Sparse(value[HEADER_BYTES:])
+        for update in remaining:
+            raised = sparse.set(*update)
             if raised is None:
-                value = _as_dense(value[:HEADER], _registers(value[:HEADER] + sparse.body()))
-                left = chain([place], left)
+                value = _as_dense(
+                    value[:HEADER_BYTES], _registers(value[:HEADER_BYTES] + sparse.body())
+                )
+                remaining = chain([update], remaining)
                 break
             changed = changed or raised
         else:
-            return value[:HEADER] + sparse.body() if changed else None
-    body = bytearray(value[HEADER:] + b"\0")
-    for index, count in left:
+            return value[:HEADER_BYTES] + sparse.body() if changed else None
+    body = bytearray(value[HEADER_BYTES:] + b"\0")
+    for index, count in remaining:
         at, shift = divmod(index * 6, 8)
         pair = body[at] | body[at + 1] << 8
         if pair >> shift & 63 < count:
             pair = pair & ~(63 << shift) | count << shift
             body[at], body[at + 1], changed = pair & 255, pair >> 8 & 255, True
-    return value[:HEADER] + bytes(body[:-1]) if changed else None
+    return value[:HEADER_BYTES] + bytes(body[:-1]) if changed else None
 
 
 def _uncached(value: bytes) -> bytes:
-    """Return the string with its cached count marked as stale, which keeps the other bits."""
+    """Mark the cached count as stale, leaving its other bits unchanged."""
     return value[:15] + bytes([value[15] | 0x80]) + value[16:]
 
 
 @COMMANDS.command("PFADD", -2, "write denyoom fast", ONE)
 def _pfadd(call: Call, cmd: Command) -> Any:
-    value = _look(call, cmd[1])
-    raised = _with(value or _empty(), map(_place, cmd[2:]))
+    value = _lookup(call, cmd[1])
+    raised = _updated(value or _empty(), map(_register_update, cmd[2:]))
     if raised is None and value is not None:
         return 0
     call.put(cmd[1], _uncached(raised or _empty()))
@@ -320,47 +325,47 @@ def _pfadd(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("PFCOUNT", -2, "readonly", ALL)
 def _pfcount(call: Call, cmd: Command) -> Any:
     if len(cmd) > 2:
-        most = bytearray(REGISTERS)
+        merged = bytearray(REGISTERS)
         for key in cmd[1:]:
-            value = _look(call, key)
+            value = _lookup(call, key)
             if value is not None:
-                _union(most, _registers(value))
-        return estimate(most)
-    value = _look(call, cmd[1])
+                _union(merged, _registers(value))
+        return estimate(merged)
+    value = _lookup(call, cmd[1])
     if value is None:
         return 0
     if not value[15] & 0x80:
         return int.from_bytes(value[8:16], "little")
     count = estimate(_registers(value))
-    if call.expiring:  # on a primary the count is stored, and this command propagated
+    if call.expiring:  # a primary caches the count, and propagates this command
         call.put(cmd[1], value[:8] + count.to_bytes(8, "little") + value[16:])
     return count
 
 
 @COMMANDS.command("PFMERGE", -2, "write denyoom", ALL)
 def _pfmerge(call: Call, cmd: Command) -> Any:
-    most = bytearray(REGISTERS)
+    merged = bytearray(REGISTERS)
     dense = False
     for key in cmd[1:]:
-        value = _look(call, key)
+        value = _lookup(call, key)
         if value is not None:
             dense = dense or value[4] == DENSE
-            _union(most, _registers(value))
-    made = _look(call, cmd[1]) or _empty()
-    if dense and made[4] == SPARSE:
-        made = _as_dense(made[:HEADER], _registers(made))
-    call.put(cmd[1], _uncached(_with(made, _raised(most)) or made))
+            _union(merged, _registers(value))
+    result = _lookup(call, cmd[1]) or _empty()
+    if dense and result[4] == SPARSE:
+        result = _as_dense(result[:HEADER_BYTES], _registers(result))
+    call.put(cmd[1], _uncached(_updated(result, _nonzero(merged)) or result))
     return OK
 
 
-# --- how a HyperLogLog is kept
+# --- debugging commands
 
-DEBUGGING: Commands = Commands()
+DEBUG_COMMANDS: Commands = Commands()
 
 
-@DEBUGGING.command("PFDEBUG", 3, "write denyoom admin", (2, 2, 1))
+@DEBUG_COMMANDS.command("PFDEBUG", 3, "write denyoom admin", (2, 2, 1))
 def _pfdebug(call: Call, cmd: Command) -> Any:
-    what, value = cmd[1].upper(), _look(call, cmd[2])
+    what, value = cmd[1].upper(), _lookup(call, cmd[2])
     if value is None:
         raise Error("ERR The specified key does not exist")
     sparse = value[4] == SPARSE
@@ -371,22 +376,22 @@ def _pfdebug(call: Call, cmd: Command) -> Any:
             raise Error("ERR HLL encoding is not sparse")
         return b" ".join(
             b"v:%d,%d" % (count, run) if count else b"%s:%d" % (b"Z" if long else b"z", run)
-            for count, run, long in _Sparse(value[HEADER:]).codes
+            for count, run, long in _Sparse(value[HEADER_BYTES:]).codes
         )
     if what not in (b"GETREG", b"TODENSE"):
         raise Error(f"ERR Unknown PFDEBUG subcommand '{printable(cmd[1])}'")
     registers = _registers(value)
     if sparse:
-        call.put(cmd[2], _as_dense(value[:HEADER], registers))
+        call.put(cmd[2], _as_dense(value[:HEADER_BYTES], registers))
     return list(registers) if what == b"GETREG" else int(sparse)
 
 
-@DEBUGGING.command("PFSELFTEST", 1, "admin")
+@DEBUG_COMMANDS.command("PFSELFTEST", 1, "admin")
 def _pfselftest(call: Call, cmd: Command) -> Any:
     """Check that both encodings have the same registers, and the estimate of them."""
-    places = [_place(b"%d" % i) for i in range(1000)]
+    updates = [_register_update(b"%d" % i) for i in range(1000)]
     both = _empty(), _as_dense(_empty(), bytes(REGISTERS))
-    sparse, dense = (_registers(_with(each, places) or each) for each in both)
+    sparse, dense = (_registers(_updated(each, updates) or each) for each in both)
     if sparse != dense:
         raise Error("TESTFAILED dense/sparse disagree")
     return OK if abs(estimate(dense) - 1000) <= 50 else Error("TESTFAILED Too big error")

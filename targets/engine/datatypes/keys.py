@@ -1,11 +1,11 @@
-"""Commands on keys of any type and on the whole key space; PING, ECHO and TIME.
+"""Generic key commands and keyspace commands, plus PING, ECHO and TIME.
 
-Whatever reads a key does so by `Call.peek`. On a primary this deletes the key if it has expired, so
-that also a command that only reads may have an effect, a DEL. What reads the whole key space sets
-`whole`, as its reply depends on keys that it does not name.
+Every key is read through `Call.peek`. On a primary that deletes an expired key, so even a read-only
+command can have a DEL as its effect. Commands that read the whole keyspace set `whole`, because
+their replies depend on keys that they do not name.
 
-A pattern that does not fit lets only its last star take more. With all of them `*a*a*a*a*b` would
-try each way to divide a long name of `a` among the stars, and one KEYS would hold up all clients.
+The glob matcher backtracks only to the last star. With full backtracking, `*a*a*a*a*b` would try
+every way to divide a long run of `a` among the stars, and one KEYS would block all clients.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from targets.engine.values import KINDS, VectorSet
 
 COMMANDS: Commands = Commands()
 
-STARS_MAX = 1000  # of a pattern that matches, as in Redis since 7.2.6
+MAX_STARS = 1000  # a pattern with more never matches, as in Redis since 7.2.6
 
 
 @COMMANDS.command("PING", -1, "fast")
@@ -93,33 +93,33 @@ def _keys(call: Call, cmd: Command) -> Any:
     """An expired key is omitted only after `peek` has deleted or masked it."""
     call.whole = True
     found = [key for key in call.state.values if matches(key, cmd[1])]
-    ended = {key for key in found if call.state.is_expired(key, call.time_ms)}
-    return [key for key in found if key not in ended or call.peek(key) is not None]
+    expired = {key for key in found if call.state.is_expired(key, call.time_ms)}
+    return [key for key in found if key not in expired or call.peek(key) is not None]
 
 
 def matches(text: bytes, pattern: bytes) -> bool:
     """Match Redis' glob patterns: `*`, `?`, `[a-z]`, `[^a]`; a backslash escapes."""
     p = t = stars = 0
-    again: tuple[int, int] | None = None  # after the last star: in the pattern, and in the text
+    backtrack: tuple[int, int] | None = None  # pattern and text positions after the last star
     while t < len(text):
         if pattern[p : p + 1] == b"*":
             stars += pattern[p + 1 : p + 2] != b"*"
             p += 1
-            again = p, t
-            if p == len(pattern) or stars > STARS_MAX:
-                return stars <= STARS_MAX
+            backtrack = p, t
+            if p == len(pattern) or stars > MAX_STARS:
+                return stars <= MAX_STARS
             continue
-        fits, after = _fits_one(pattern, p, text[t]) if p < len(pattern) else (False, p)
-        if fits:
+        matched, after = _match_one(pattern, p, text[t]) if p < len(pattern) else (False, p)
+        if matched:
             p, t = after, t + 1
-        elif again is None:
+        elif backtrack is None:
             return False
         else:
-            p, t = again = again[0], again[1] + 1
+            p, t = backtrack = backtrack[0], backtrack[1] + 1
     return not pattern[p:].strip(b"*")
 
 
-def _fits_one(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:
+def _match_one(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:
     """Return (whether a byte matches the element of a pattern at `p`, index of the next one)."""
     one = pattern[p : p + 1]
     if one == b"?":
@@ -131,19 +131,19 @@ def _fits_one(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:
     p += 1
     negated = pattern[p : p + 1] == b"^"
     p += negated
-    fits = False
+    matched = False
     while p < len(pattern) and pattern[p : p + 1] != b"]":
         if pattern[p : p + 1] == b"\\" and p + 1 < len(pattern):
             p += 1
-            fits |= pattern[p] == byte
+            matched |= pattern[p] == byte
         elif pattern[p + 1 : p + 2] == b"-" and p + 2 < len(pattern):
             low, high = sorted((pattern[p], pattern[p + 2]))
-            fits |= low <= byte <= high
+            matched |= low <= byte <= high
             p += 2
         else:
-            fits |= pattern[p] == byte
+            matched |= pattern[p] == byte
         p += 1
-    return fits != negated, min(p + 1, len(pattern))
+    return matched != negated, min(p + 1, len(pattern))
 
 
 def _flush(call: Call, cmd: Command) -> Any:
@@ -186,7 +186,7 @@ def _renamenx(call: Call, cmd: Command) -> Any:
 
 
 def _renamed(call: Call, old: bytes, new: bytes, *, replace: bool) -> bool | None:
-    """Return None if `old` does not exist, False if `new` exists and is kept, else True."""
+    """Rename a key; return None if `old` is missing, False if `new` blocks it, else True."""
     value = call.peek(old)
     if value is None:
         return None
@@ -207,13 +207,13 @@ def _renamed(call: Call, old: bytes, new: bytes, *, replace: bool) -> bool | Non
 @COMMANDS.command("COPY", -3, "write denyoom", (1, 2, 1))
 def _copy(call: Call, cmd: Command) -> Any:
     replace = False
-    words = list(cmd[3:])
-    while words:
-        word = words.pop(0).upper()
-        if word == b"REPLACE":
+    args = list(cmd[3:])
+    while args:
+        arg = args.pop(0).upper()
+        if arg == b"REPLACE":
             replace = True
-        elif word == b"DB" and words:
-            if integer(words.pop(0)) != 0:
+        elif arg == b"DB" and args:
+            if integer(args.pop(0)) != 0:
                 raise Error("ERR DB index is out of range")
         else:
             raise BadSyntax
@@ -240,44 +240,46 @@ def _copy(call: Call, cmd: Command) -> Any:
 
 def _expire_at(call: Call, cmd: Command, scale: int, base_ms: int) -> int:
     conditions = _conditions(cmd)
-    key, given = cmd[1], integer(cmd[2])
-    end_ms = given * scale + base_ms
-    if not -INT64 <= given * scale < INT64 or not -INT64 <= end_ms < INT64:
+    key, amount = cmd[1], integer(cmd[2])
+    expiry_ms = amount * scale + base_ms
+    if not -INT64 <= amount * scale < INT64 or not -INT64 <= expiry_ms < INT64:
         name = printable(cmd[0]).lower()
         raise Error(f"ERR invalid expire time in '{name}' command")
-    if call.peek(key) is None or not _may_expire(call.state.expires.get(key), end_ms, conditions):
+    if call.peek(key) is None or not _may_expire(
+        call.state.expires.get(key), expiry_ms, conditions
+    ):
         return 0
-    if end_ms <= call.time_ms:
+    if expiry_ms <= call.time_ms:
         call.remove(key)
         call.instead((b"DEL", key))
     else:
-        call.state.expire(key, end_ms)
+        call.state.expire(key, expiry_ms)
         call.touch(key)
-        call.instead((b"PEXPIREAT", key, b"%d" % end_ms, *cmd[3:]))
+        call.instead((b"PEXPIREAT", key, b"%d" % expiry_ms, *cmd[3:]))
     return 1
 
 
 def _conditions(cmd: Command) -> dict[bytes, None]:
-    given: dict[bytes, None] = {}
-    for word in cmd[3:]:
-        if word.upper() not in (b"NX", b"XX", b"GT", b"LT"):
-            raise Error(f"ERR Unsupported option {printable(word)}")
-        given[word.upper()] = None
-    if b"NX" in given and len(given) > 1:
+    flags: dict[bytes, None] = {}
+    for arg in cmd[3:]:
+        if arg.upper() not in (b"NX", b"XX", b"GT", b"LT"):
+            raise Error(f"ERR Unsupported option {printable(arg)}")
+        flags[arg.upper()] = None
+    if b"NX" in flags and len(flags) > 1:
         raise Error("ERR NX and XX, GT or LT options at the same time are not compatible")
-    if b"GT" in given and b"LT" in given:
+    if b"GT" in flags and b"LT" in flags:
         raise Error("ERR GT and LT options at the same time are not compatible")
-    return given
+    return flags
 
 
-def _may_expire(before: int | None, end_ms: int, given: dict[bytes, None]) -> bool:
-    if b"NX" in given:
+def _may_expire(before: int | None, expiry_ms: int, flags: dict[bytes, None]) -> bool:
+    if b"NX" in flags:
         return before is None
-    if b"XX" in given and before is None:
+    if b"XX" in flags and before is None:
         return False
-    if b"GT" in given:
-        return before is not None and end_ms > before
-    return b"LT" not in given or before is None or end_ms < before
+    if b"GT" in flags:
+        return before is not None and expiry_ms > before
+    return b"LT" not in flags or before is None or expiry_ms < before
 
 
 @COMMANDS.command("EXPIRE", -3, "write fast", ONE)
@@ -309,7 +311,7 @@ def _persist(call: Call, cmd: Command) -> Any:
     return 1
 
 
-def _end_ms(call: Call, key: bytes) -> int:
+def _expiry_ms(call: Call, key: bytes) -> int:
     """Return when a key expires; -1 for never, -2 if it does not exist."""
     if call.peek(key) is None:
         return -2
@@ -318,7 +320,7 @@ def _end_ms(call: Call, key: bytes) -> int:
 
 @COMMANDS.command("PTTL", 2, "readonly fast", ONE)
 def _pttl(call: Call, cmd: Command) -> Any:
-    end = _end_ms(call, cmd[1])
+    end = _expiry_ms(call, cmd[1])
     return end if end < 0 else max(0, end - call.time_ms)
 
 
@@ -330,10 +332,10 @@ def _ttl(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("PEXPIRETIME", 2, "readonly fast", ONE)
 def _pexpiretime(call: Call, cmd: Command) -> Any:
-    return _end_ms(call, cmd[1])
+    return _expiry_ms(call, cmd[1])
 
 
 @COMMANDS.command("EXPIRETIME", 2, "readonly fast", ONE)
 def _expiretime(call: Call, cmd: Command) -> Any:
-    end = _end_ms(call, cmd[1])
+    end = _expiry_ms(call, cmd[1])
     return end if end < 0 else (end + 500) // 1000

@@ -1,13 +1,13 @@
-"""Commands on lists, including the blocking ones.
+"""List commands, including the blocking ones.
 
-A blocked client is served by the key that was written first, not by the first one that it names:
-with BLPOP a b, a transaction that pushes to b and then to a gives it the element of b (Redis 7.0).
-To execute the command again as it was would return that of a, so each key has a command of its own
-(`Blocked.again`). A client goes on waiting if a key gets a value of another type, on which the same
-command would have failed at first (`Call.awaited`).
+A blocked client is served from the key that was written first, not from the first key it names.
+With BLPOP a b, a transaction that pushes to b and then to a delivers the element of b (Redis 7.0).
+Retrying the original command would return that of a, so each key has its own retry command
+(`Blocked.again`). A client keeps waiting if a key gets a value of another type, although the
+command would have failed on that value initially (`Call.awaited`).
 
-Blocking commands are propagated as the plain ones that they became, since copies must not block.
-What they share with those on sorted sets stands here.
+Blocking commands are propagated as their non-blocking equivalents, since replicas must not block.
+The helpers shared with the blocking sorted set commands are also in this module.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def _lpushx(call: Call, cmd: Command) -> Any:
     return _push(call, cmd, left=True, create=False)
 
 
-def _taken(call: Call, key: bytes, value: List, count: int, *, left: bool) -> list[bytes]:
+def _pop_elements(call: Call, key: bytes, value: List, count: int, *, left: bool) -> list[bytes]:
     """Pop and return up to `count` elements."""
     popped = [value.popleft() if left else value.pop() for _ in range(min(count, len(value)))]
     call.settle(key, value)
@@ -84,7 +84,7 @@ def _pop(call: Call, cmd: Command, *, left: bool) -> Any:
         return None if count is None else NIL_ARRAY
     if count == 0:
         return []
-    popped = _taken(call, cmd[1], value, count or 1, left=left)
+    popped = _pop_elements(call, cmd[1], value, count or 1, left=left)
     return popped[0] if count is None else popped
 
 
@@ -161,16 +161,16 @@ def _lrem(call: Call, cmd: Command) -> Any:
     if value is None:
         return 0
     left = abs(count) or len(value)
-    kept: list[bytes] = []
+    remaining: list[bytes] = []
     for each in reversed(value) if count < 0 else value:
         if left and each == cmd[3]:
             left -= 1
         else:
-            kept.append(each)
-    removed = len(value) - len(kept)
+            remaining.append(each)
+    removed = len(value) - len(remaining)
     if removed:
         value.clear()
-        value.extend(reversed(kept) if count < 0 else kept)
+        value.extend(reversed(remaining) if count < 0 else remaining)
         call.settle(cmd[1], value)
     return removed
 
@@ -180,25 +180,25 @@ def _ltrim(call: Call, cmd: Command) -> Any:
     first, last = integer(cmd[2]), integer(cmd[3])
     value = call.look(cmd[1], deque)
     if value is not None:
-        kept = list(islice(value, *span(first, last, len(value))))
-        if len(kept) != len(value):
+        remaining = list(islice(value, *span(first, last, len(value))))
+        if len(remaining) != len(value):
             value.clear()
-            value.extend(kept)
+            value.extend(remaining)
             call.settle(cmd[1], value)
     return OK
 
 
 @COMMANDS.command("LPOS", -3, "readonly", ONE)
 def _lpos(call: Call, cmd: Command) -> Any:
-    rank, count, most = 1, None, 0
-    words = list(cmd[3:])
-    while words:
-        word = words.pop(0).upper()
-        if word not in (b"RANK", b"COUNT", b"MAXLEN") or not words:
+    rank, count, max_len = 1, None, 0
+    args = list(cmd[3:])
+    while args:
+        arg = args.pop(0).upper()
+        if arg not in (b"RANK", b"COUNT", b"MAXLEN") or not args:
             raise BadSyntax
-        given = words.pop(0)
-        if word == b"RANK":
-            rank = integer(given)
+        option_value = args.pop(0)
+        if arg == b"RANK":
+            rank = integer(option_value)
             if rank == -INT64 and call.version.since((7, 2), (7, 2)):
                 raise Error(
                     f"ERR value is out of range, value must between {-INT64 + 1} and {INT64 - 1}"
@@ -208,29 +208,34 @@ def _lpos(call: Call, cmd: Command) -> Any:
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the "
                     "second ... or use negative to start from the end of the list"
                 )
-        elif word == b"COUNT":
-            count = integer(given, "ERR COUNT can't be negative")
+        elif arg == b"COUNT":
+            count = integer(option_value, "ERR COUNT can't be negative")
             if count < 0:
                 raise Error("ERR COUNT can't be negative")
         else:
-            most = integer(given, "ERR MAXLEN can't be negative")
-            if most < 0:
+            max_len = integer(option_value, "ERR MAXLEN can't be negative")
+            if max_len < 0:
                 raise Error("ERR MAXLEN can't be negative")
     value = call.look(cmd[1], deque)
-    found = [] if value is None else _indices(value, cmd[2], rank, count, most)
+    found = [] if value is None else _indices(value, cmd[2], rank, count, max_len)
     if count is None:
         return found[0] if found else None
     return found
 
 
-def _indices(value: List, wanted: bytes, rank: int, count: int | None, most: int) -> list[int]:
-    """Return indices of an element: `count` of them (0: all, None: one) from match `rank` on,
-    among the first `most` elements (0: all)."""
+def _indices(value: List, wanted: bytes, rank: int, count: int | None, max_len: int) -> list[int]:
+    """Return the indices of an element, for LPOS.
+
+    Args:
+        rank: The first match to return; negative to search from the tail.
+        count: The number of matches; 0 for all, None for one.
+        max_len: The number of elements to scan; 0 for all.
+    """
     size = len(value)
     found: list[int] = []
     skip = abs(rank) - 1
     for n, each in enumerate(reversed(value) if rank < 0 else value):
-        if most and n >= most:
+        if max_len and n >= max_len:
             break
         if each != wanted:
             continue
@@ -246,11 +251,11 @@ def _indices(value: List, wanted: bytes, rank: int, count: int | None, most: int
 # --- moving elements between lists
 
 
-def side(word: bytes) -> bool:
-    """Return whether a word is LEFT; raises `Error` if it is neither LEFT nor RIGHT."""
-    if word.upper() not in (b"LEFT", b"RIGHT"):
+def is_left(arg: bytes) -> bool:
+    """Parse LEFT or RIGHT, and return whether it is LEFT. Raises `Error` for anything else."""
+    if arg.upper() not in (b"LEFT", b"RIGHT"):
         raise BadSyntax
-    return word.upper() == b"LEFT"
+    return arg.upper() == b"LEFT"
 
 
 def _move(call: Call, source: bytes, target: bytes, from_left: bool, to_left: bool) -> Any:
@@ -275,7 +280,7 @@ def _move(call: Call, source: bytes, target: bytes, from_left: bool, to_left: bo
 
 @COMMANDS.command("LMOVE", 5, "write denyoom", (1, 2, 1))
 def _lmove(call: Call, cmd: Command) -> Any:
-    return _move(call, cmd[1], cmd[2], side(cmd[3]), side(cmd[4]))
+    return _move(call, cmd[1], cmd[2], is_left(cmd[3]), is_left(cmd[4]))
 
 
 @COMMANDS.command("RPOPLPUSH", 3, "write denyoom", (1, 2, 1))
@@ -288,28 +293,28 @@ def _pop_any(call: Call, keys: Sequence[bytes], count: int, *, left: bool) -> An
     for key in keys:
         value = call.awaited(key, deque)
         if value is not None:
-            popped = _taken(call, key, value, count, left=left)
+            popped = _pop_elements(call, key, value, count, left=left)
             call.instead((b"LPOP" if left else b"RPOP", key, b"%d" % len(popped)))
             return [key, popped]
     return None
 
 
-def count_option(words: Sequence[bytes]) -> int:
-    """Return n of `COUNT n`, or 1 if there are no words."""
-    if not words:
+def count_option(args: Sequence[bytes]) -> int:
+    """Parse an optional `COUNT n`; the default is 1."""
+    if not args:
         return 1
-    if len(words) < 2 or words[0].upper() != b"COUNT":
+    if len(args) < 2 or args[0].upper() != b"COUNT":
         raise BadSyntax
-    count = integer(words[1], "ERR count should be greater than 0")
+    count = integer(args[1], "ERR count should be greater than 0")
     if count <= 0:
         raise Error("ERR count should be greater than 0")
-    if len(words) > 2:
+    if len(args) > 2:
         raise BadSyntax
     return count
 
 
 def split_numkeys(cmd: Command, index: int) -> tuple[Sequence[bytes], Sequence[bytes]]:
-    """Return (keys, words after them) of a command whose number of keys is at an index."""
+    """Return (keys, remaining arguments) of a command with `numkeys` at `index`."""
     count = integer(cmd[index], "ERR numkeys should be greater than 0")
     if count <= 0:
         raise Error("ERR numkeys should be greater than 0")
@@ -320,18 +325,18 @@ def split_numkeys(cmd: Command, index: int) -> tuple[Sequence[bytes], Sequence[b
 
 @COMMANDS.command("LMPOP", -4, "write", movable=counted_keys(1))
 def _lmpop(call: Call, cmd: Command) -> Any:
-    keys, words = split_numkeys(cmd, 1)
-    left = side(words[0])
-    popped = _pop_any(call, keys, count_option(words[1:]), left=left)
+    keys, args = split_numkeys(cmd, 1)
+    left = is_left(args[0])
+    popped = _pop_any(call, keys, count_option(args[1:]), left=left)
     return NIL_ARRAY if popped is None else popped
 
 
 # --- blocking
 
 
-def wait_ms(word: bytes) -> int:
-    """Convert a time-out from seconds to milliseconds; 0 means that it never ends."""
-    seconds = floating(word, "ERR timeout is not a float or out of range")
+def parse_timeout_ms(arg: bytes) -> int:
+    """Parse a timeout in seconds into milliseconds; 0 means no timeout."""
+    seconds = floating(arg, "ERR timeout is not a float or out of range")
     ms = math.ceil(seconds * 1000) if abs(seconds) < 1e16 else -1
     if not 0 <= ms < 2**63:
         raise Error("ERR timeout is negative")
@@ -341,25 +346,27 @@ def wait_ms(word: bytes) -> int:
 def block_or_nil(
     call: Call, keys: Sequence[bytes], timeout_ms: int, nil: Any, again: Callable[[bytes], Command]
 ) -> Any:
-    """Return `Blocked` if the call may block, else `nil`. `again`: of a key, see `Blocked`."""
+    """Return `Blocked` if the call may block, else `nil`. `again` builds a key's retry command."""
     if not call.context.may_block:
         return nil
     return Blocked(tuple(keys), timeout_ms, NIL_ARRAY, {key: again(key) for key in keys})
 
 
-def one_of(cmd: Command, words: Sequence[bytes]) -> Callable[[bytes], Command]:
-    """Return a function from a key to BLMPOP or BZMPOP of that key alone. `words`: those after the
-    keys."""
-    return lambda key: (cmd[0], cmd[1], b"1", key, *words)
+def single_key_retry(cmd: Command, args: Sequence[bytes]) -> Callable[[bytes], Command]:
+    """Return a function that builds the BLMPOP or BZMPOP for a single key.
+
+    `args` are the arguments after the keys.
+    """
+    return lambda key: (cmd[0], cmd[1], b"1", key, *args)
 
 
 def _bpop(call: Call, cmd: Command, *, left: bool) -> Any:
-    timeout_ms = wait_ms(cmd[-1])
+    timeout_ms = parse_timeout_ms(cmd[-1])
     keys = cmd[1:-1]
     for key in keys:
         value = call.awaited(key, deque)
         if value is not None:
-            popped = _taken(call, key, value, 1, left=left)
+            popped = _pop_elements(call, key, value, 1, left=left)
             call.instead((b"LPOP" if left else b"RPOP", key))
             return [key, popped[0]]
     return block_or_nil(call, keys, timeout_ms, NIL_ARRAY, lambda key: (cmd[0], key, cmd[-1]))
@@ -377,8 +384,8 @@ def _brpop(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("BLMOVE", 6, "write denyoom noscript blocking", (1, 2, 1))
 def _blmove(call: Call, cmd: Command) -> Any:
-    from_left, to_left = side(cmd[3]), side(cmd[4])
-    timeout_ms = wait_ms(cmd[5])
+    from_left, to_left = is_left(cmd[3]), is_left(cmd[4])
+    timeout_ms = parse_timeout_ms(cmd[5])
     moved = _move(call, cmd[1], cmd[2], from_left, to_left)
     if moved is None:
         return block_or_nil(call, cmd[1:2], timeout_ms, None, lambda key: cmd)
@@ -388,7 +395,7 @@ def _blmove(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("BRPOPLPUSH", 4, "write denyoom noscript blocking", (1, 2, 1))
 def _brpoplpush(call: Call, cmd: Command) -> Any:
-    timeout_ms = wait_ms(cmd[3])
+    timeout_ms = parse_timeout_ms(cmd[3])
     moved = _move(call, cmd[1], cmd[2], False, True)
     if moved is None:
         return block_or_nil(call, cmd[1:2], timeout_ms, None, lambda key: cmd)
@@ -398,10 +405,10 @@ def _brpoplpush(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("BLMPOP", -5, "write blocking", movable=counted_keys(2))
 def _blmpop(call: Call, cmd: Command) -> Any:
-    keys, words = split_numkeys(cmd, 2)
-    left, count = side(words[0]), count_option(words[1:])
-    timeout_ms = wait_ms(cmd[1])  # parsed last, as in Redis
+    keys, args = split_numkeys(cmd, 2)
+    left, count = is_left(args[0]), count_option(args[1:])
+    timeout_ms = parse_timeout_ms(cmd[1])  # parsed last, as in Redis
     popped = _pop_any(call, keys, count, left=left)
     if popped is not None:
         return popped
-    return block_or_nil(call, keys, timeout_ms, NIL_ARRAY, one_of(cmd, words))
+    return block_or_nil(call, keys, timeout_ms, NIL_ARRAY, single_key_retry(cmd, args))

@@ -1,4 +1,4 @@
-"""Commands on strings of Valkey 9 and Redis 8: DELIFEQ, DELEX, INCREX and MSETEX."""
+"""String commands added in Valkey 9 and Redis 8: DELIFEQ, DELEX, INCREX and MSETEX."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from harness.redis.resp import BadSyntax, Command, Error
-from targets.engine.datatypes.strings import add_long_double, end_of, parse_long_double
+from targets.engine.datatypes.strings import add_long_double, parse_expiry_ms, parse_long_double
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, NOT_A_FLOAT, integer
 from targets.engine.table import ONE
@@ -30,7 +30,7 @@ def _delifeq(call: Call, cmd: Command) -> Any:
 def _delex(call: Call, cmd: Command) -> Any:
     if len(cmd) > 2:
         if len(cmd) != 4 or cmd[2].upper() not in (b"IFEQ", b"IFNE"):
-            raise BadSyntax  # also for the comparisons of digests, which this engine lacks
+            raise BadSyntax  # also for IFDEQ and IFDNE, which this engine lacks
         value = call.peek(cmd[1])
         if value is not None and type(value) is not bytes:
             raise Error("ERR Key should be of string type if conditions are specified")
@@ -39,14 +39,14 @@ def _delex(call: Call, cmd: Command) -> Any:
     return int(call.remove(cmd[1]))
 
 
-def _increx_options(words: list[bytes]) -> dict[bytes, bytes]:
+def _increx_options(args: list[bytes]) -> dict[bytes, bytes]:
     options: dict[bytes, bytes] = {}
-    while words:
-        word = words.pop(0).upper()
-        if word in (b"SATURATE", b"PERSIST", b"ENX"):
-            options[word] = b""
-        elif word in (b"BYINT", b"BYFLOAT", b"LBOUND", b"UBOUND", *UNITS) and words:
-            options[word] = words.pop(0)
+    while args:
+        arg = args.pop(0).upper()
+        if arg in (b"SATURATE", b"PERSIST", b"ENX"):
+            options[arg] = b""
+        elif arg in (b"BYINT", b"BYFLOAT", b"LBOUND", b"UBOUND", *UNITS) and args:
+            options[arg] = args.pop(0)
         else:
             raise BadSyntax
     expiry = options.keys() & {*UNITS, b"PERSIST"}
@@ -66,12 +66,12 @@ def _increx(call: Call, cmd: Command) -> Any:
     """Increment within bounds, and set a TTL."""
     key, options = cmd[1], _increx_options(list(cmd[2:]))
     unit = next((unit for unit in UNITS if unit in options), None)
-    end_ms = None if unit is None else end_of(call, unit, options[unit], "increx")
+    expiry_ms = None if unit is None else parse_expiry_ms(call, unit, options[unit], "increx")
     stored = call.look(key, bytes)
     stored = b"0" if stored is None else stored
     reply: list[Any]
     if b"BYFLOAT" in options:
-        old, by = (parse_long_double(word, NOT_A_FLOAT) for word in (stored, options[b"BYFLOAT"]))
+        old, by = (parse_long_double(arg, NOT_A_FLOAT) for arg in (stored, options[b"BYFLOAT"]))
         within = old + by
         for bound, nearest in ((b"LBOUND", max), (b"UBOUND", min)):
             if bound in options:
@@ -91,16 +91,16 @@ def _increx(call: Call, cmd: Command) -> Any:
             return [before, 0]
         value, reply = b"%d" % after, [after, after - before]
     call.put(key, value, keep_ttl=b"PERSIST" not in options)
-    if end_ms is not None and not (b"ENX" in options and key in call.state.expires):
-        if end_ms <= call.time_ms:
+    if expiry_ms is not None and not (b"ENX" in options and key in call.state.expires):
+        if expiry_ms <= call.time_ms:
             call.remove(key)
         else:
-            call.state.expire(key, end_ms)
+            call.state.expire(key, expiry_ms)
     return reply
 
 
 def paired_keys(cmd: Command) -> Sequence[bytes]:
-    """Return the keys of MSETEX: every second word of as many pairs as it names."""
+    """Return the keys of MSETEX, the first of each of its `numkeys` pairs."""
     try:
         count = _count(cmd)
     except Error:
@@ -126,18 +126,18 @@ def _msetex(call: Call, cmd: Command) -> Any:
     condition: bytes | None = None
     unit: bytes | None = None
     time = b""
-    words = list(cmd[2 + 2 * count :])
-    while words:
-        word = words.pop(0).upper()
-        if word in (b"NX", b"XX") and condition in (None, word):
-            condition = word
-        elif word in UNITS and words and unit is None:
-            unit, time = word, words.pop(0)
-        elif word == b"KEEPTTL" and unit in (None, word):
-            unit = word
+    args = list(cmd[2 + 2 * count :])
+    while args:
+        arg = args.pop(0).upper()
+        if arg in (b"NX", b"XX") and condition in (None, arg):
+            condition = arg
+        elif arg in UNITS and args and unit is None:
+            unit, time = arg, args.pop(0)
+        elif arg == b"KEEPTTL" and unit in (None, arg):
+            unit = arg
         else:
             raise BadSyntax
-    end_ms = end_of(call, unit, time, "msetex") if unit in UNITS else None
+    expiry_ms = parse_expiry_ms(call, unit, time, "msetex") if unit in UNITS else None
     pairs = list(zip(cmd[2 : 2 + 2 * count : 2], cmd[3 : 3 + 2 * count : 2], strict=True))
     exist = [call.peek(key) is not None for key, _ in pairs]
     if (condition == b"NX" and any(exist)) or (condition == b"XX" and not all(exist)):
@@ -145,12 +145,12 @@ def _msetex(call: Call, cmd: Command) -> Any:
     effects: list[Command] = []
     for key, value in pairs:
         call.put(key, value, keep_ttl=unit == b"KEEPTTL")
-        if end_ms is not None and end_ms <= call.time_ms:
+        if expiry_ms is not None and expiry_ms <= call.time_ms:
             call.remove(key)
             effects.append((b"DEL", key))
-        elif end_ms is not None:
-            call.state.expire(key, end_ms)
-            effects.append((b"SET", key, value, b"PXAT", b"%d" % end_ms))
+        elif expiry_ms is not None:
+            call.state.expire(key, expiry_ms)
+            effects.append((b"SET", key, value, b"PXAT", b"%d" % expiry_ms))
         else:
             effects.append((b"SET", key, value, *([b"KEEPTTL"] if unit else [])))
     call.instead(*effects)

@@ -14,20 +14,20 @@ from targets.engine.values import Hash, SortedSet, Stream, Value
 
 COMMANDS: Commands = Commands()
 
-AT_TWO = (2, 2, 1)
+KEY_AT_TWO = (2, 2, 1)
 SHARED_INTEGERS = 10_000
 
 add_container(COMMANDS, "OBJECT")
 add_container(COMMANDS, "MEMORY")
 
 
-@COMMANDS.command("OBJECT|ENCODING", 3, "readonly", AT_TWO)
+@COMMANDS.command("OBJECT|ENCODING", 3, "readonly", KEY_AT_TWO)
 def _encoding(call: Call, cmd: Command) -> Any:
     value = call.peek(cmd[2])
     return None if value is None else call.state.encodings.of(value, call.version)
 
 
-@COMMANDS.command("OBJECT|REFCOUNT", 3, "readonly", AT_TWO)
+@COMMANDS.command("OBJECT|REFCOUNT", 3, "readonly", KEY_AT_TWO)
 def _refcount(call: Call, cmd: Command) -> Any:
     value = call.peek(cmd[2])
     if value is None:
@@ -36,13 +36,13 @@ def _refcount(call: Call, cmd: Command) -> Any:
     return 2**31 - 1 if small else 1
 
 
-@COMMANDS.command("OBJECT|IDLETIME", 3, "readonly", AT_TWO)
+@COMMANDS.command("OBJECT|IDLETIME", 3, "readonly", KEY_AT_TWO)
 def _idletime(call: Call, cmd: Command) -> Any:
     """Return 0: access times are not tracked, since nothing is evicted."""
     return None if call.peek(cmd[2]) is None else 0
 
 
-@COMMANDS.command("OBJECT|FREQ", 3, "readonly", AT_TWO)
+@COMMANDS.command("OBJECT|FREQ", 3, "readonly", KEY_AT_TWO)
 def _freq(call: Call, cmd: Command) -> Any:
     if call.peek(cmd[2]) is None:
         return None
@@ -53,9 +53,9 @@ def _freq(call: Call, cmd: Command) -> Any:
     )
 
 
-@COMMANDS.command("MEMORY|USAGE", -3, "readonly", AT_TWO)
+@COMMANDS.command("MEMORY|USAGE", -3, "readonly", KEY_AT_TWO)
 def _memory_usage(call: Call, cmd: Command) -> Any:
-    """Estimate the bytes of a key and its value in this process from samples of its members."""
+    """Estimate the memory that a key and its value use in this process, by sampling members."""
     samples = 5
     if len(cmd) > 3:
         if len(cmd) != 5 or cmd[3].upper() != b"SAMPLES":

@@ -1,10 +1,11 @@
 """SCAN, SSCAN, HSCAN and ZSCAN.
 
-A scan follows the order of the names' CRC-32, and its cursor is the CRC-32 to continue from. It
-returns every name that exists from its first call to its last. (With the number of names so far as
-the cursor, it would miss one whenever an earlier one is deleted.) SCAN reads a sorted index of the
-keys; the others sort a collection's names at the first call, keep that list until the scan ends,
-and leave out names that were removed since.
+A scan visits names in order of their CRC-32, and its cursor is the CRC-32 to continue from. It
+therefore returns every name that exists throughout the scan. An offset as the cursor would miss a
+name whenever an earlier one is deleted.
+
+SCAN reads a sorted index of the keys. The other commands sort a collection's names on the first
+call, keep that list until the scan ends, and skip names that have been removed since.
 """
 
 from __future__ import annotations
@@ -23,43 +24,43 @@ from targets.engine.values import KINDS, Hash, Set, SortedSet
 
 COMMANDS: Commands = Commands()
 
-WHOLE = 512  # collections up to this size are returned at once
+MAX_UNPAGED_SIZE = 512  # smaller collections are returned in one reply
 
 
 class _Options(NamedTuple):
     pattern: bytes | None
-    most: int
+    page_size: int
     kind: bytes | None
-    bare: bool  # names without their values or scores
+    bare: bool  # omit values or scores
 
     def fits(self, name: bytes) -> bool:
         return self.pattern is None or matches(name, self.pattern)
 
 
-def _cursor(word: bytes) -> int:
+def _cursor(arg: bytes) -> int:
     """Parse a cursor as strtoul does; an empty one is 0."""
-    digits = word[1:] if word[:1] in (b"+", b"-") else word
-    if word and (not digits.isdigit() or int(digits) >= 2**64):
+    digits = arg[1:] if arg[:1] in (b"+", b"-") else arg
+    if arg and (not digits.isdigit() or int(digits) >= 2**64):
         raise Error("ERR invalid cursor")
-    return int(word or b"0") % 2**64
+    return int(arg or b"0") % 2**64
 
 
-def _options(words: list[bytes], *, kinds: bool = False, bare_by: bytes | None = None) -> _Options:
+def _options(args: list[bytes], *, kinds: bool = False, bare_by: bytes | None = None) -> _Options:
     pattern, count, kind, bare = None, 10, None, False
-    while words:
-        word = words.pop(0).upper()
-        if word == bare_by:
+    while args:
+        arg = args.pop(0).upper()
+        if arg == bare_by:
             bare = True
-        elif not words:
+        elif not args:
             raise BadSyntax
-        elif word == b"COUNT":
-            count = integer(words.pop(0))
+        elif arg == b"COUNT":
+            count = integer(args.pop(0))
             if count < 1:
                 raise BadSyntax
-        elif word == b"MATCH":
-            pattern = words.pop(0)
-        elif word == b"TYPE" and kinds:
-            kind = words.pop(0).lower()
+        elif arg == b"MATCH":
+            pattern = args.pop(0)
+        elif arg == b"TYPE" and kinds:
+            kind = args.pop(0).lower()
         else:
             raise BadSyntax
     return _Options(pattern, count, kind, bare)
@@ -79,20 +80,22 @@ def _scan(call: Call, cmd: Command) -> Any:
     cursor, options = _cursor(cmd[1]), _options(list(cmd[2:]), kinds=True)
     call.whole = True
     state = call.state
-    after, some = _step(state.by_hash(), cursor, options.most)
+    next_cursor, page = _step(state.by_hash(), cursor, options.page_size)
     found = []
-    for key in some:
+    for key in page:
         if not options.fits(key):
             continue
         value = call.peek(key)
         if value is not None and options.kind in (None, KINDS[type(value)]):
             found.append(key)
-    return [b"%d" % after, found]
+    return [b"%d" % next_cursor, found]
 
 
 def _scan_of(call: Call, cmd: Command, kind: type, bare_by: bytes | None = None) -> Any:
-    """Return (next cursor or 0, names, the collection; None if only names are wanted). `bare_by`:
-    the option for that."""
+    """Scan a collection; return (next cursor or 0, names, collection).
+
+    The collection is None if it is missing, or if the option `bare_by`, such as NOVALUES, is set.
+    """
     cursor = _cursor(cmd[2])
     value = call.look(cmd[1], kind)
     if value is None:
@@ -101,38 +104,38 @@ def _scan_of(call: Call, cmd: Command, kind: type, bare_by: bytes | None = None)
     names: Sequence[bytes] = (
         [member for _, member in value.order] if kind is SortedSet else list(value)
     )
-    after = 0
-    if len(value) > WHOLE:
+    next_cursor = 0
+    if len(value) > MAX_UNPAGED_SIZE:
         if cursor == 0 or value.scanned is None:
             value.scanned = sorted(value, key=crc32)
-        after, names = _step(value.scanned, cursor, options.most)
-        if after == 0:
+        next_cursor, names = _step(value.scanned, cursor, options.page_size)
+        if next_cursor == 0:
             value.scanned = None
     present = value.scores if kind is SortedSet else value
     found = [name for name in names if name in present and options.fits(name)]
-    return after, found, None if options.bare else value
+    return next_cursor, found, None if options.bare else value
 
 
 @COMMANDS.command("SSCAN", -3, "readonly", ONE)
 def _sscan(call: Call, cmd: Command) -> Any:
-    after, members, _ = _scan_of(call, cmd, Set)
-    return [b"%d" % after, members]
+    next_cursor, members, _ = _scan_of(call, cmd, Set)
+    return [b"%d" % next_cursor, members]
 
 
 @COMMANDS.command("HSCAN", -3, "readonly", ONE)
 def _hscan(call: Call, cmd: Command) -> Any:
     bare_by = b"NOVALUES" if call.version.since((7, 4), (8, 0)) else None
-    after, fields, value = _scan_of(call, cmd, Hash, bare_by)
+    next_cursor, fields, value = _scan_of(call, cmd, Hash, bare_by)
     if value is None:
-        return [b"%d" % after, fields]
-    return [b"%d" % after, [word for field in fields for word in (field, value[field])]]
+        return [b"%d" % next_cursor, fields]
+    return [b"%d" % next_cursor, [arg for field in fields for arg in (field, value[field])]]
 
 
 @COMMANDS.command("ZSCAN", -3, "readonly", ONE)
 def _zscan(call: Call, cmd: Command) -> Any:
     bare_by = b"NOSCORES" if call.version.since(valkey=(8, 0)) else None
-    after, members, value = _scan_of(call, cmd, SortedSet, bare_by)
+    next_cursor, members, value = _scan_of(call, cmd, SortedSet, bare_by)
     if value is None:
-        return [b"%d" % after, members]
+        return [b"%d" % next_cursor, members]
     pairs = [(member, number_text(value.scores[member])) for member in members]
-    return [b"%d" % after, [word for pair in pairs for word in pair]]
+    return [b"%d" % next_cursor, [arg for pair in pairs for arg in pair]]

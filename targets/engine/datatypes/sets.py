@@ -16,7 +16,7 @@ from targets.engine.values import Set
 COMMANDS: Commands = Commands()
 
 
-def _of(call: Call, key: bytes) -> Set:
+def _set_at(call: Call, key: bytes) -> Set:
     """Return the set at a key, or a new empty one that is not stored."""
     value = call.look(key, Set)
     return Set() if value is None else value
@@ -24,7 +24,7 @@ def _of(call: Call, key: bytes) -> Set:
 
 @COMMANDS.command("SADD", -3, "write denyoom fast", ONE)
 def _sadd(call: Call, cmd: Command) -> Any:
-    value = _of(call, cmd[1])
+    value = _set_at(call, cmd[1])
     before = len(value)
     value.update(dict.fromkeys(cmd[2:]))
     if len(value) > before:
@@ -40,7 +40,7 @@ def _remove(call: Call, key: bytes, value: Set, members: Sequence[bytes]) -> Non
 
 @COMMANDS.command("SREM", -3, "write fast", ONE)
 def _srem(call: Call, cmd: Command) -> Any:
-    value = _of(call, cmd[1])
+    value = _set_at(call, cmd[1])
     members = [m for m in dict.fromkeys(cmd[2:]) if m in value]
     if members:
         _remove(call, cmd[1], value, members)
@@ -80,7 +80,7 @@ def _srandmember(call: Call, cmd: Command) -> Any:
     count = integer(cmd[2]) if len(cmd) == 3 else None
     if count == -INT64:
         raise Error("ERR value is out of range")
-    members = random_members(call, list(_of(call, cmd[1])), 1 if count is None else count)
+    members = random_members(call, list(_set_at(call, cmd[1])), 1 if count is None else count)
     if count is None:
         return members[0] if members else None
     return members
@@ -88,23 +88,23 @@ def _srandmember(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("SCARD", 2, "readonly fast", ONE)
 def _scard(call: Call, cmd: Command) -> Any:
-    return len(_of(call, cmd[1]))
+    return len(_set_at(call, cmd[1]))
 
 
 @COMMANDS.command("SISMEMBER", 3, "readonly fast", ONE)
 def _sismember(call: Call, cmd: Command) -> Any:
-    return int(cmd[2] in _of(call, cmd[1]))
+    return int(cmd[2] in _set_at(call, cmd[1]))
 
 
 @COMMANDS.command("SMISMEMBER", -3, "readonly fast", ONE)
 def _smismember(call: Call, cmd: Command) -> Any:
-    value = _of(call, cmd[1])
+    value = _set_at(call, cmd[1])
     return [int(m in value) for m in cmd[2:]]
 
 
 @COMMANDS.command("SMEMBERS", 2, "readonly", ONE)
 def _smembers(call: Call, cmd: Command) -> Any:
-    return Members(_of(call, cmd[1]))
+    return Members(_set_at(call, cmd[1]))
 
 
 @COMMANDS.command("SMOVE", 4, "write fast", (1, 2, 1))
@@ -141,15 +141,15 @@ def _diff(sets: list[Set]) -> list[bytes]:
     return [m for m in sets[0] if not any(m in s for s in sets[1:])]
 
 
-Algebra = Callable[[list[Set]], list[bytes]]
+SetOperation = Callable[[list[Set]], list[bytes]]
 
 
-def _combined(call: Call, keys: Sequence[bytes], combine: Algebra) -> list[bytes]:
-    """Read every key, whatever the others hold, so that the reply waits for all of them."""
-    return combine([_of(call, key) for key in keys])
+def _combined(call: Call, keys: Sequence[bytes], combine: SetOperation) -> list[bytes]:
+    """Combine sets. Every key is read, so that the reply waits for pending writes to any."""
+    return combine([_set_at(call, key) for key in keys])
 
 
-def _store(call: Call, cmd: Command, combine: Algebra) -> int:
+def _store(call: Call, cmd: Command, combine: SetOperation) -> int:
     members = _combined(call, cmd[2:], combine)
     if members:
         call.peek(cmd[1])
@@ -200,19 +200,21 @@ def _sintercard(call: Call, cmd: Command) -> Any:
 
 
 def cardinality_arguments(cmd: Command, too_many: Error) -> tuple[Sequence[bytes], int]:
-    """Return (keys, limit; 0 for none) of SINTERCARD or ZINTERCARD. `too_many`: the error if
-    numkeys exceeds the number of arguments."""
+    """Parse SINTERCARD or ZINTERCARD into (keys, limit); a limit of 0 means none.
+
+    `too_many` is raised if numkeys exceeds the number of arguments.
+    """
     count = integer(cmd[1], "ERR numkeys should be greater than 0")
     if count <= 0:
         raise Error("ERR numkeys should be greater than 0")
     if count > len(cmd) - 2:
         raise too_many
-    words, limit = cmd[2 + count :], 0
-    while words:
-        if len(words) < 2 or words[0].upper() != b"LIMIT":
+    args, limit = cmd[2 + count :], 0
+    while args:
+        if len(args) < 2 or args[0].upper() != b"LIMIT":
             raise BadSyntax
-        limit = integer(words[1], "ERR LIMIT can't be negative")
+        limit = integer(args[1], "ERR LIMIT can't be negative")
         if limit < 0:
             raise Error("ERR LIMIT can't be negative")
-        words = words[2:]
+        args = args[2:]
     return cmd[2 : 2 + count], limit

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.datatypes.sets import cardinality_arguments
-from targets.engine.datatypes.sortedsets import shown, stored
+from targets.engine.datatypes.sortedsets import members_reply, store_scores
 from targets.engine.execution import WRONG_TYPE, Call, Commands
 from targets.engine.parsing import floating, integer, printable
 from targets.engine.table import ONE, counted_keys
@@ -27,21 +27,21 @@ class Algebra(NamedTuple):
     counts: bool = False  # AGGREGATE COUNT: every member has the score 1
 
 
-def _added(a: float, b: float) -> float:
+def _sum(a: float, b: float) -> float:
     total = a + b
     return 0.0 if math.isnan(total) else total
 
 
-def _least(target: float, value: float) -> float:
+def _minimum(target: float, value: float) -> float:
     return value if value < target else target
 
 
-def _most(target: float, value: float) -> float:
+def _maximum(target: float, value: float) -> float:
     return value if value > target else target
 
 
 _AGGREGATES: dict[bytes, Callable[[float, float], float]] = {
-    b"SUM": _added, b"MIN": _least, b"MAX": _most,
+    b"SUM": _sum, b"MIN": _minimum, b"MAX": _maximum,
 }  # fmt: skip
 
 
@@ -61,23 +61,25 @@ def _input_keys(call: Call, cmd: Command, index: int) -> Sequence[bytes]:
     return keys
 
 
-def _algebra(call: Call, cmd: Command, index: int, *, stored: bool, plain: bool = False) -> Algebra:
+def _algebra(
+    call: Call, cmd: Command, index: int, *, storing: bool, plain: bool = False
+) -> Algebra:
     """Parse the arguments. `plain`: without WEIGHTS and AGGREGATE (ZDIFF)."""
     keys = _input_keys(call, cmd, index)
     count = len(keys)
     rest = list(cmd[index + 1 + count :])
     weights, aggregate, scores = [1.0] * count, _AGGREGATES[b"SUM"], False
     counts = False
-    choices = {**_AGGREGATES, b"COUNT": _added} if call.version.since((8, 8)) else _AGGREGATES
+    choices = {**_AGGREGATES, b"COUNT": _sum} if call.version.since((8, 8)) else _AGGREGATES
     while rest:
-        word = rest.pop(0).upper()
-        if word == b"WEIGHTS" and len(rest) >= count and not plain:
+        arg = rest.pop(0).upper()
+        if arg == b"WEIGHTS" and len(rest) >= count and not plain:
             weights = [floating(w, "ERR weight value is not a float") for w in rest[:count]]
             del rest[:count]
-        elif word == b"AGGREGATE" and rest and rest[0].upper() in choices and not plain:
+        elif arg == b"AGGREGATE" and rest and rest[0].upper() in choices and not plain:
             counts = rest[0].upper() == b"COUNT"
             aggregate = choices[rest.pop(0).upper()]
-        elif word == b"WITHSCORES" and not stored:
+        elif arg == b"WITHSCORES" and not storing:
             scores = True
         else:
             raise BadSyntax
@@ -93,15 +95,15 @@ def _operands(call: Call, algebra: Algebra, *, raw: bool = False) -> list[dict[b
         if value is None:
             operands.append({})
         elif isinstance(value, SortedSet) and not algebra.counts:
-            operands.append({m: _weighed(s, weight, raw) for m, s in value.scores.items()})
+            operands.append({m: _weighted(s, weight, raw) for m, s in value.scores.items()})
         elif isinstance(value, SortedSet | Set):
             operands.append(dict.fromkeys(value, weight))
     return operands
 
 
-def _weighed(score: float, weight: float, raw: bool) -> float:
-    made = score * weight
-    return 0.0 if math.isnan(made) and not raw else made
+def _weighted(score: float, weight: float, raw: bool) -> float:
+    product = score * weight
+    return 0.0 if math.isnan(product) and not raw else product
 
 
 def _zunion_of(call: Call, algebra: Algebra) -> dict[bytes, float]:
@@ -132,24 +134,24 @@ def _zdiff_of(call: Call, algebra: Algebra) -> dict[bytes, float]:
 
 
 def _in_order(scores: dict[bytes, float], with_scores: bool) -> Any:
-    return shown(sorted((score, member) for member, score in scores.items()), with_scores)
+    return members_reply(sorted((score, member) for member, score in scores.items()), with_scores)
 
 
 @COMMANDS.command("ZUNION", -3, "readonly", movable=counted_keys(1))
 def _zunion(call: Call, cmd: Command) -> Any:
-    algebra = _algebra(call, cmd, 1, stored=False)
+    algebra = _algebra(call, cmd, 1, storing=False)
     return _in_order(_zunion_of(call, algebra), algebra.scores)
 
 
 @COMMANDS.command("ZINTER", -3, "readonly", movable=counted_keys(1))
 def _zinter(call: Call, cmd: Command) -> Any:
-    algebra = _algebra(call, cmd, 1, stored=False)
+    algebra = _algebra(call, cmd, 1, storing=False)
     return _in_order(_zinter_of(call, algebra), algebra.scores)
 
 
 @COMMANDS.command("ZDIFF", -3, "readonly", movable=counted_keys(1))
 def _zdiff(call: Call, cmd: Command) -> Any:
-    algebra = _algebra(call, cmd, 1, stored=False, plain=True)
+    algebra = _algebra(call, cmd, 1, storing=False, plain=True)
     return _in_order(_zdiff_of(call, algebra), algebra.scores)
 
 
@@ -157,7 +159,7 @@ def _zdiff(call: Call, cmd: Command) -> Any:
 def _zintercard(call: Call, cmd: Command) -> Any:
     _input_keys(call, cmd, 1)
     keys, limit = cardinality_arguments(cmd, BadSyntax())
-    algebra = Algebra(keys, [1.0] * len(keys), _added, False)
+    algebra = Algebra(keys, [1.0] * len(keys), _sum, False)
     found = len(_zinter_of(call, algebra))
     return min(found, limit) if limit else found
 
@@ -168,14 +170,16 @@ def _stored_keys(cmd: Command) -> Sequence[bytes]:
 
 @COMMANDS.command("ZUNIONSTORE", -4, "write denyoom", ONE, movable=_stored_keys)
 def _zunionstore(call: Call, cmd: Command) -> Any:
-    return stored(call, cmd[1], _zunion_of(call, _algebra(call, cmd, 2, stored=True)))
+    return store_scores(call, cmd[1], _zunion_of(call, _algebra(call, cmd, 2, storing=True)))
 
 
 @COMMANDS.command("ZINTERSTORE", -4, "write denyoom", ONE, movable=_stored_keys)
 def _zinterstore(call: Call, cmd: Command) -> Any:
-    return stored(call, cmd[1], _zinter_of(call, _algebra(call, cmd, 2, stored=True)))
+    return store_scores(call, cmd[1], _zinter_of(call, _algebra(call, cmd, 2, storing=True)))
 
 
 @COMMANDS.command("ZDIFFSTORE", -4, "write denyoom", ONE, movable=_stored_keys)
 def _zdiffstore(call: Call, cmd: Command) -> Any:
-    return stored(call, cmd[1], _zdiff_of(call, _algebra(call, cmd, 2, stored=True, plain=True)))
+    return store_scores(
+        call, cmd[1], _zdiff_of(call, _algebra(call, cmd, 2, storing=True, plain=True))
+    )

@@ -1,12 +1,12 @@
-"""Commands on sorted sets.
+"""Sorted set commands.
 
-Members are kept by score, then by name, as in Redis. So a range by rank, by score or by name is a
-range of indices, and ZRANGE and its older relatives differ only in how they are parsed (`Query`).
-By name Redis assumes that all scores are equal, and so does the bisection here.
+Members are ordered by score, then by name, as in Redis. A range by rank, score or name is therefore
+a range of indices, and ZRANGE and its older relatives differ only in how they are parsed (`Query`).
+Like Redis, ranges by name assume that all scores are equal.
 
-What surprises in Redis: bounds are read by C's strtod, to which an empty text is 0, while ZADD
-refuses it as a score; and wrong bounds are an error also if there is no such key. So bounds are
-parsed before the key is looked for.
+Two Redis quirks are reproduced. Bounds are parsed by C's strtod, which reads an empty string as 0,
+although ZADD rejects it as a score. And invalid bounds are an error even if the key is missing, so
+they are parsed before the key is looked up.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from targets.engine.datatypes.lists import (
     NOT_POSITIVE,
     block_or_nil,
     count_option,
-    one_of,
+    parse_timeout_ms,
+    single_key_retry,
     span,
     split_numkeys,
-    wait_ms,
 )
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import floating, integer
@@ -38,7 +38,7 @@ NOT_A_LEX_RANGE = "ERR min or max not valid string range item"
 NAN = "ERR resulting score is not a number (NaN)"
 
 
-def _of(call: Call, key: bytes) -> SortedSet:
+def _sorted_set(call: Call, key: bytes) -> SortedSet:
     """Return the sorted set at a key, or a new empty one that is not stored."""
     value = call.look(key, SortedSet)
     return SortedSet() if value is None else value
@@ -54,20 +54,20 @@ def _zadd(call: Call, cmd: Command) -> Any:
     while i < len(cmd) and cmd[i].upper() in (b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"):
         options[cmd[i].upper()] = None
         i += 1
-    words = cmd[i:]
-    if not words or len(words) % 2:
+    args = cmd[i:]
+    if not args or len(args) % 2:
         raise BadSyntax
-    _check_zadd(options, words)
-    scores = [floating(word) for word in words[::2]]
+    _check_zadd(options, args)
+    scores = [floating(arg) for arg in args[::2]]
     value = call.look(cmd[1], SortedSet)
     if value is None and b"XX" in options:
         return None if b"INCR" in options else 0
     value = SortedSet() if value is None else value
     added = changed = 0
     score: float | None = None
-    for given, member in zip(scores, words[1::2], strict=True):
+    for new_score, member in zip(scores, args[1::2], strict=True):
         before = value.scores.get(member)
-        score = _new_score(before, given, options)
+        score = _new_score(before, new_score, options)
         if score is not None:
             added += before is None
             changed += before is not None and before != score
@@ -80,22 +80,22 @@ def _zadd(call: Call, cmd: Command) -> Any:
     return added + changed if b"CH" in options else added
 
 
-def _check_zadd(options: dict[bytes, None], words: Sequence[bytes]) -> None:
+def _check_zadd(options: dict[bytes, None], args: Sequence[bytes]) -> None:
     if b"NX" in options and b"XX" in options:
         raise Error("ERR XX and NX options at the same time are not compatible")
-    if sum(word in options for word in (b"GT", b"LT", b"NX")) > 1:
+    if sum(arg in options for arg in (b"GT", b"LT", b"NX")) > 1:
         raise Error("ERR GT, LT, and/or NX options at the same time are not compatible")
-    if b"INCR" in options and len(words) > 2:
+    if b"INCR" in options and len(args) > 2:
         raise Error("ERR INCR option supports a single increment-element pair")
 
 
-def _new_score(before: float | None, given: float, options: dict[bytes, None]) -> float | None:
+def _new_score(before: float | None, new_score: float, options: dict[bytes, None]) -> float | None:
     """Return a member's new score, or None if the options exclude a change."""
     if (before is None and b"XX" in options) or (before is not None and b"NX" in options):
         return None
     if before is None:
-        return given
-    score = before + given if b"INCR" in options else given
+        return new_score
+    score = before + new_score if b"INCR" in options else new_score
     if math.isnan(score):
         raise Error(NAN)
     refused = (b"GT" in options and score <= before) or (b"LT" in options and score >= before)
@@ -105,7 +105,7 @@ def _new_score(before: float | None, given: float, options: dict[bytes, None]) -
 @COMMANDS.command("ZINCRBY", 4, "write denyoom fast", ONE)
 def _zincrby(call: Call, cmd: Command) -> Any:
     by = floating(cmd[2])
-    value = _of(call, cmd[1])
+    value = _sorted_set(call, cmd[1])
     before = value.scores.get(cmd[3])
     score = by if before is None else before + by
     if math.isnan(score):
@@ -121,25 +121,25 @@ def _zincrby(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("ZSCORE", 3, "readonly fast", ONE)
 def _zscore(call: Call, cmd: Command) -> Any:
-    score = _of(call, cmd[1]).scores.get(cmd[2])
+    score = _sorted_set(call, cmd[1]).scores.get(cmd[2])
     return None if score is None else Double(score)
 
 
 @COMMANDS.command("ZMSCORE", -3, "readonly fast", ONE)
 def _zmscore(call: Call, cmd: Command) -> Any:
-    scores = _of(call, cmd[1]).scores
+    scores = _sorted_set(call, cmd[1]).scores
     return [Double(scores[m]) if m in scores else None for m in cmd[2:]]
 
 
 @COMMANDS.command("ZCARD", 2, "readonly fast", ONE)
 def _zcard(call: Call, cmd: Command) -> Any:
-    return len(_of(call, cmd[1]))
+    return len(_sorted_set(call, cmd[1]))
 
 
 def _rank(call: Call, cmd: Command, *, reverse: bool) -> Any:
     if len(cmd) > 4 or (len(cmd) == 4 and cmd[3].upper() != b"WITHSCORE"):
         raise BadSyntax
-    value = _of(call, cmd[1])
+    value = _sorted_set(call, cmd[1])
     rank = value.rank(cmd[2])
     if rank is None:
         return NIL_ARRAY if len(cmd) == 4 else None
@@ -159,7 +159,7 @@ def _zrevrank(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("ZREM", -3, "write fast", ONE)
 def _zrem(call: Call, cmd: Command) -> Any:
-    value = _of(call, cmd[1])
+    value = _sorted_set(call, cmd[1])
     removed = sum([value.discard(m) for m in cmd[2:]])
     if removed:
         call.settle(cmd[1], value)
@@ -170,7 +170,7 @@ def _zrem(call: Call, cmd: Command) -> Any:
 
 
 class Range(NamedTuple):
-    """Indices in the order of scores: start and end as in a slice."""
+    """A half-open range of indices into the members, in score order."""
 
     start: int
     end: int
@@ -179,10 +179,10 @@ class Range(NamedTuple):
 Bound = tuple[Any, bool]  # (value, whether it is exclusive)
 
 
-def _score_bound(word: bytes) -> Bound:
+def _score_bound(arg: bytes) -> Bound:
     """Parse like C's strtod: skip leading blanks, end at a NUL; an empty text is 0."""
-    exclusive = word[:1] == b"("
-    text = word[exclusive:].partition(b"\0")[0].lstrip(b" \t\n\v\f\r").decode("latin-1")
+    exclusive = arg[:1] == b"("
+    text = arg[exclusive:].partition(b"\0")[0].lstrip(b" \t\n\v\f\r").decode("latin-1")
     try:
         if "_" in text or text != text.rstrip():
             raise ValueError
@@ -198,31 +198,33 @@ def _score_bound(word: bytes) -> Bound:
 
 
 def _by_score(value: SortedSet, low: bytes, high: bytes) -> Range:
-    (least, above), (most, below) = _score_bound(low), _score_bound(high)
-    start = value.order.bisect_left((math.nextafter(least, math.inf) if above else least, b""))
-    if above and least == math.inf:
+    (min_score, above), (max_score, below) = _score_bound(low), _score_bound(high)
+    start = value.order.bisect_left(
+        (math.nextafter(min_score, math.inf) if above else min_score, b"")
+    )
+    if above and min_score == math.inf:
         start = len(value)
     if below:
-        end = value.order.bisect_left((most, b""))
-    elif most == math.inf:
+        end = value.order.bisect_left((max_score, b""))
+    elif max_score == math.inf:
         end = len(value)
     else:
-        end = value.order.bisect_left((math.nextafter(most, math.inf), b""))
+        end = value.order.bisect_left((math.nextafter(max_score, math.inf), b""))
     return Range(start, max(start, end))
 
 
-def _lex_place(value: SortedSet, word: bytes, *, end: bool) -> int:
+def _lex_index(value: SortedSet, arg: bytes, *, end: bool) -> int:
     """Return the index of a lexicographical range's start or end; scores are assumed equal."""
-    if word in (b"-", b"+"):
-        return 0 if word == b"-" else len(value)
-    if word[:1] not in (b"[", b"("):
+    if arg in (b"-", b"+"):
+        return 0 if arg == b"-" else len(value)
+    if arg[:1] not in (b"[", b"("):
         raise Error(NOT_A_LEX_RANGE)
-    after = (word[:1] == b"[") == end
+    after = (arg[:1] == b"[") == end
     low, high = 0, len(value)
     while low < high:
         middle = (low + high) // 2
         member = value.order[middle][1]
-        if member < word[1:] or (after and member == word[1:]):
+        if member < arg[1:] or (after and member == arg[1:]):
             low = middle + 1
         else:
             high = middle
@@ -230,8 +232,8 @@ def _lex_place(value: SortedSet, word: bytes, *, end: bool) -> int:
 
 
 def _by_lex(value: SortedSet, low: bytes, high: bytes) -> Range:
-    start = _lex_place(value, low, end=False)
-    return Range(start, max(start, _lex_place(value, high, end=True)))
+    start = _lex_index(value, low, end=False)
+    return Range(start, max(start, _lex_index(value, high, end=True)))
 
 
 def _by_rank(value: SortedSet, first: bytes, last: bytes) -> Range:
@@ -252,7 +254,7 @@ class Query(NamedTuple):
 def _query(
     low: bytes,
     high: bytes,
-    words: Sequence[bytes],
+    args: Sequence[bytes],
     *,
     by: str | None = None,
     reverse: bool | None = None,
@@ -260,16 +262,16 @@ def _query(
 ) -> Query:
     """Parse a query. `by`, `reverse`: fixed by the command's name; None: set by options."""
     kind, backwards, scores, limit = by or "rank", bool(reverse), False, None
-    rest = list(words)
+    rest = list(args)
     while rest:
-        word = rest.pop(0).upper()
-        if word == b"WITHSCORES" and scores_allowed:
+        arg = rest.pop(0).upper()
+        if arg == b"WITHSCORES" and scores_allowed:
             scores = True
-        elif word == b"LIMIT" and len(rest) >= 2:
+        elif arg == b"LIMIT" and len(rest) >= 2:
             limit = integer(rest.pop(0)), integer(rest.pop(0))
-        elif word in (b"BYSCORE", b"BYLEX") and by is None:
-            kind = word[2:].decode().lower()
-        elif word == b"REV" and reverse is None:
+        elif arg in (b"BYSCORE", b"BYLEX") and by is None:
+            kind = arg[2:].decode().lower()
+        elif arg == b"REV" and reverse is None:
             backwards = True
         else:
             raise BadSyntax
@@ -295,8 +297,8 @@ _RANGES: dict[str, Callable[[SortedSet, bytes, bytes], Range]] = {
 }  # fmt: skip
 
 
-def _found(value: SortedSet, query: Query) -> list[tuple[float, bytes]]:
-    """Return (score, member) pairs in the order asked for."""
+def _select(value: SortedSet, query: Query) -> list[tuple[float, bytes]]:
+    """Return the matching (score, member) pairs in the requested order."""
     if query.by == "rank" and query.reverse:
         first, last = span(integer(query.low), integer(query.high), len(value))
         start, end = len(value) - last, len(value) - first
@@ -311,8 +313,8 @@ def _found(value: SortedSet, query: Query) -> list[tuple[float, bytes]]:
     return found[offset:] if count < 0 else found[offset : offset + count]
 
 
-def shown(found: Iterable[tuple[float, bytes]], scores: bool) -> Any:
-    """Return a reply of members, with their scores if asked for."""
+def members_reply(found: Iterable[tuple[float, bytes]], scores: bool) -> Any:
+    """Build a reply from (score, member) pairs, with or without the scores."""
     if scores:
         return Pairs((member, Double(score)) for score, member in found)
     return [member for _, member in found]
@@ -320,7 +322,7 @@ def shown(found: Iterable[tuple[float, bytes]], scores: bool) -> Any:
 
 def _range_reply(call: Call, key: bytes, query: Query) -> Any:
     _check(query)
-    return shown(_found(_of(call, key), query), query.scores)
+    return members_reply(_select(_sorted_set(call, key), query), query.scores)
 
 
 @COMMANDS.command("ZRANGE", -4, "readonly", ONE)
@@ -362,18 +364,18 @@ def _zrevrangebylex(call: Call, cmd: Command) -> Any:
 def _zrangestore(call: Call, cmd: Command) -> Any:
     query = _query(cmd[3], cmd[4], cmd[5:], scores_allowed=False)
     _check(query)
-    found = _found(_of(call, cmd[2]), query)
-    return stored(call, cmd[1], {member: score for score, member in found})
+    found = _select(_sorted_set(call, cmd[2]), query)
+    return store_scores(call, cmd[1], {member: score for score, member in found})
 
 
-def stored(call: Call, key: bytes, scores: dict[bytes, float]) -> int:
-    """Replace a key's value by a sorted set, or delete it if that is empty; return the size."""
+def store_scores(call: Call, key: bytes, scores: dict[bytes, float]) -> int:
+    """Store a sorted set at a key, or delete the key if it is empty; return the size."""
     if scores:
         call.peek(key)
-        made = SortedSet()
+        result = SortedSet()
         for member, score in scores.items():
-            made.set(member, score)
-        call.put(key, made, keep_ttl=False)
+            result.set(member, score)
+        call.put(key, result, keep_ttl=False)
     else:
         call.remove(key)
     return len(scores)
@@ -381,7 +383,7 @@ def stored(call: Call, key: bytes, scores: dict[bytes, float]) -> int:
 
 def _count(call: Call, cmd: Command, by: str) -> int:
     _RANGES[by](SortedSet(), cmd[2], cmd[3])
-    start, end = _RANGES[by](_of(call, cmd[1]), cmd[2], cmd[3])
+    start, end = _RANGES[by](_sorted_set(call, cmd[1]), cmd[2], cmd[3])
     return end - start
 
 
@@ -397,7 +399,7 @@ def _zlexcount(call: Call, cmd: Command) -> Any:
 
 def _remove_range(call: Call, cmd: Command, by: str) -> int:
     _RANGES[by](SortedSet(), cmd[2], cmd[3])
-    value = _of(call, cmd[1])
+    value = _sorted_set(call, cmd[1])
     found = list(value.order.islice(*_RANGES[by](value, cmd[2], cmd[3])))
     for _, member in found:
         value.discard(member)
@@ -424,7 +426,7 @@ def _zremrangebylex(call: Call, cmd: Command) -> Any:
 # --- popping
 
 
-def _popped(
+def _pop_members(
     call: Call, key: bytes, value: SortedSet, count: int, *, lowest: bool
 ) -> list[tuple[float, bytes]]:
     found: list[tuple[float, bytes]] = []
@@ -446,7 +448,7 @@ def _zpop(call: Call, cmd: Command, *, lowest: bool) -> Any:
     value = call.look(cmd[1], SortedSet)
     if value is None or count == 0:
         return []
-    pairs = shown(_popped(call, cmd[1], value, count, lowest=lowest), True)
+    pairs = members_reply(_pop_members(call, cmd[1], value, count, lowest=lowest), True)
     return pairs if len(cmd) == 3 else [each for pair in pairs for each in pair]
 
 
@@ -461,11 +463,11 @@ def _zpopmax(call: Call, cmd: Command) -> Any:
 
 
 def _bzpop(call: Call, cmd: Command, *, lowest: bool) -> Any:
-    timeout_ms = wait_ms(cmd[-1])
+    timeout_ms = parse_timeout_ms(cmd[-1])
     for key in cmd[1:-1]:
         value = call.awaited(key, SortedSet)
         if value is not None:
-            ((score, member),) = _popped(call, key, value, 1, lowest=lowest)
+            ((score, member),) = _pop_members(call, key, value, 1, lowest=lowest)
             call.instead((b"ZPOPMIN" if lowest else b"ZPOPMAX", key))
             return [key, member, Double(score)]
     return block_or_nil(call, cmd[1:-1], timeout_ms, NIL_ARRAY, lambda key: (cmd[0], key, cmd[-1]))
@@ -481,10 +483,10 @@ def _bzpopmax(call: Call, cmd: Command) -> Any:
     return _bzpop(call, cmd, lowest=False)
 
 
-def _end(word: bytes) -> bytes:
-    if word.upper() not in (b"MIN", b"MAX"):
+def _parse_min_max(arg: bytes) -> bytes:
+    if arg.upper() not in (b"MIN", b"MAX"):
         raise BadSyntax
-    return word.upper()
+    return arg.upper()
 
 
 def _zmpop_of(call: Call, keys: Sequence[bytes], end: bytes, count: int) -> Any:
@@ -492,7 +494,7 @@ def _zmpop_of(call: Call, keys: Sequence[bytes], end: bytes, count: int) -> Any:
     for key in keys:
         value = call.awaited(key, SortedSet)
         if value is not None:
-            found = _popped(call, key, value, count, lowest=end == b"MIN")
+            found = _pop_members(call, key, value, count, lowest=end == b"MIN")
             call.instead((b"ZPOP" + end, key, b"%d" % len(found)))
             return [key, [[member, Double(score)] for score, member in found]]
     return None
@@ -500,27 +502,27 @@ def _zmpop_of(call: Call, keys: Sequence[bytes], end: bytes, count: int) -> Any:
 
 @COMMANDS.command("ZMPOP", -4, "write", movable=counted_keys(1))
 def _zmpop(call: Call, cmd: Command) -> Any:
-    keys, words = split_numkeys(cmd, 1)
-    end = _end(words[0])
-    popped = _zmpop_of(call, keys, end, count_option(words[1:]))
+    keys, args = split_numkeys(cmd, 1)
+    end = _parse_min_max(args[0])
+    popped = _zmpop_of(call, keys, end, count_option(args[1:]))
     return NIL_ARRAY if popped is None else popped
 
 
 @COMMANDS.command("BZMPOP", -5, "write blocking", movable=counted_keys(2))
 def _bzmpop(call: Call, cmd: Command) -> Any:
-    keys, words = split_numkeys(cmd, 2)
-    end, count = _end(words[0]), count_option(words[1:])
-    timeout_ms = wait_ms(cmd[1])
+    keys, args = split_numkeys(cmd, 2)
+    end, count = _parse_min_max(args[0]), count_option(args[1:])
+    timeout_ms = parse_timeout_ms(cmd[1])
     popped = _zmpop_of(call, keys, end, count)
     if popped is not None:
         return popped
-    return block_or_nil(call, keys, timeout_ms, NIL_ARRAY, one_of(cmd, words))
+    return block_or_nil(call, keys, timeout_ms, NIL_ARRAY, single_key_retry(cmd, args))
 
 
 @COMMANDS.command("ZRANDMEMBER", -2, "readonly", ONE)
 def _zrandmember(call: Call, cmd: Command) -> Any:
     count, with_scores = random_count(cmd, b"WITHSCORES")
-    value = _of(call, cmd[1])
+    value = _sorted_set(call, cmd[1])
     members = random_members(call, [m for _, m in value.order], 1 if count is None else count)
     if count is None:
         return members[0] if members else None

@@ -22,32 +22,32 @@ class _Options(NamedTuple):
     descending: bool
     alpha: bool
     offset: int
-    most: int
+    limit: int
     by: bytes | None
     get: Sequence[bytes]
     store: bytes | None
 
 
-def _options(call: Call, words: list[bytes], *, may_store: bool) -> _Options:
+def _options(call: Call, args: list[bytes], *, may_store: bool) -> _Options:
     descending = alpha = False
     offset, count, by, store = 0, -1, None, None
     get: list[bytes] = []
-    while words:
-        word = words.pop(0).upper()
-        if word in (b"ASC", b"DESC"):
-            descending = word == b"DESC"
-        elif word == b"ALPHA":
+    while args:
+        arg = args.pop(0).upper()
+        if arg in (b"ASC", b"DESC"):
+            descending = arg == b"DESC"
+        elif arg == b"ALPHA":
             alpha = True
-        elif word == b"LIMIT" and len(words) >= 2:
-            offset, count = integer(words.pop(0)), integer(words.pop(0))
-        elif word == b"STORE" and words and may_store:
-            store = words.pop(0)
-        elif word == b"BY" and words:
-            by = words.pop(0)
+        elif arg == b"LIMIT" and len(args) >= 2:
+            offset, count = integer(args.pop(0)), integer(args.pop(0))
+        elif arg == b"STORE" and args and may_store:
+            store = args.pop(0)
+        elif arg == b"BY" and args:
+            by = args.pop(0)
             if call.state.sharded and b"*" in by:
                 raise Error("ERR BY option of SORT denied in cluster mode.")
-        elif word == b"GET" and words:
-            get.append(words.pop(0))
+        elif arg == b"GET" and args:
+            get.append(args.pop(0))
             if call.state.sharded:
                 raise Error("ERR GET option of SORT denied in cluster mode.")
         else:
@@ -55,17 +55,17 @@ def _options(call: Call, words: list[bytes], *, may_store: bool) -> _Options:
     return _Options(descending, alpha, offset, count, by, get, store)
 
 
-def stored_at(cmd: Command) -> Sequence[bytes]:
-    """Return the keys that SORT names: the sorted one and, if given, the destination."""
+def sort_keys(cmd: Command) -> Sequence[bytes]:
+    """Return the keys of SORT: the source and, with STORE, the destination."""
     keys = [cmd[1]]
     skip = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
     i, store = 2, None
     while i < len(cmd):
-        word = cmd[i].upper()
-        if word == b"STORE" and i + 1 < len(cmd):
+        arg = cmd[i].upper()
+        if arg == b"STORE" and i + 1 < len(cmd):
             store = cmd[i + 1]
             i += 1
-        i += 1 + skip.get(word, 0)
+        i += 1 + skip.get(arg, 0)
     return keys if store is None else [*keys, store]
 
 
@@ -90,19 +90,19 @@ def _external(call: Call, pattern: bytes, element: bytes) -> bytes | None:
 
 def _window(o: _Options, size: int) -> slice:
     first = max(0, o.offset)
-    last = size - 1 if o.most < 0 else first + o.most - 1
+    last = size - 1 if o.limit < 0 else first + o.limit - 1
     if first >= size:
         return slice(0, 0)
     return slice(first, max(first, min(last, size - 1) + 1))
 
 
-def _number(call: Call, word: bytes | None) -> float:
+def _number(call: Call, arg: bytes | None) -> float:
     """Parse like C's strtod: None or an empty text is 0, and a NUL ends the text."""
-    if word is not None and word[:1] in b"\0" and call.version.since((8, 8), (9, 1)):
+    if arg is not None and arg[:1] in b"\0" and call.version.since((8, 8), (9, 1)):
         raise Error(NO_SCORE)
-    if word is not None and b"\0" in word and call.version.since((8, 8)):
+    if arg is not None and b"\0" in arg and call.version.since((8, 8)):
         raise Error(NO_SCORE)
-    text = (word or b"").partition(b"\0")[0].lstrip()
+    text = (arg or b"").partition(b"\0")[0].lstrip()
     return floating(text, NO_SCORE) if text else 0.0
 
 
@@ -117,7 +117,7 @@ def _sorted(call: Call, elements: list[bytes], o: _Options) -> list[bytes]:
         # Missing weights sort first.
         weights = elements if by is None else [(w is not None, w or b"") for w in by]
     else:
-        weights = [_number(call, word) for word in (elements if by is None else by)]
+        weights = [_number(call, arg) for arg in (elements if by is None else by)]
     order = [(weight, each) for weight, each in zip(weights, elements, strict=True)]
 
     def compare(one: Any, other: Any) -> int:
@@ -152,13 +152,13 @@ def _sort(call: Call, cmd: Command, *, may_store: bool) -> Any:
         return reply
     if reply:
         call.peek(o.store)
-        call.put(o.store, deque(word or b"" for word in reply), keep_ttl=False)
+        call.put(o.store, deque(arg or b"" for arg in reply), keep_ttl=False)
     else:
         call.remove(o.store)
     return len(reply)
 
 
-@COMMANDS.command("SORT", -2, "write denyoom", ONE, stored_at)
+@COMMANDS.command("SORT", -2, "write denyoom", ONE, sort_keys)
 def _sort_store(call: Call, cmd: Command) -> Any:
     return _sort(call, cmd, may_store=True)
 

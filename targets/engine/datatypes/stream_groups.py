@@ -1,12 +1,12 @@
-"""Consumer groups of streams: XGROUP, XACK, XCLAIM, XAUTOCLAIM and XPENDING.
+"""Stream consumer groups: XGROUP, XACK, XCLAIM, XAUTOCLAIM and XPENDING.
 
-A delivery is propagated as an XCLAIM that sets everything, its time included, as in Redis. A copy
-that executed XREADGROUP itself would note when it applies it, and after a failover entries could be
-claimed too early or too late.
+As in Redis, a delivery is propagated as an XCLAIM that sets all state, including the delivery time.
+A replica that executed XREADGROUP itself would record its own time, so after a failover entries
+could be claimed too early or too late.
 
-How many entries a group has read, and its lag, are counters until something is deleted. From then
-on they are known for the ends of the stream only, and nil in between. Redis and Valkey differ by
-version in what they still know, hence the conditions on `version`.
+A group's entries-read count and lag are exact until an entry is deleted. After that they are known
+only at the ends of the stream, and nil in between. Redis and Valkey versions differ in which cases
+they can still compute, hence the conditions on `version`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
-from targets.engine.datatypes.objects import AT_TWO
+from targets.engine.datatypes.objects import KEY_AT_TWO
 from targets.engine.datatypes.streams import (
     entry,
     id_text,
@@ -41,7 +41,7 @@ from targets.engine.version import Version
 COMMANDS: Commands = Commands()
 
 EXAMINED_PER_CLAIM = 10
-CLAIMED_AT_ONCE = 100
+DEFAULT_CLAIM_COUNT = 100
 NEEDS_A_KEY = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use "
     "the MKSTREAM option to create an empty stream automatically."
@@ -50,12 +50,14 @@ NEEDS_A_KEY = (
 add_container(COMMANDS, "XGROUP")
 
 
-# --- how far a group has read
+# --- read counters and lag
 
 
 def has_tombstones(stream: Stream, start: StreamId, version: Version) -> bool:
-    """Return whether an entry at or after `start` was deleted. Redis asks only about those after
-    the first entry that is left, Valkey 8.1 about all."""
+    """Return whether an entry at or after `start` was deleted.
+
+    Redis considers only deletions after the first remaining entry; Valkey 8.1 considers all.
+    """
     if not len(stream) or stream.max_deleted == FIRST_ID:
         return False
     if not version.since(valkey=(8, 1)) and stream.first_id > stream.max_deleted:
@@ -160,17 +162,17 @@ def _group(call: Call, cmd: Command, *, needed: bool) -> tuple[Stream, Group | N
 
 def _group_options(call: Call, cmd: Command, *, make: bool) -> tuple[bool, int]:
     """Return (whether MKSTREAM is given, ENTRIESREAD or UNKNOWN)."""
-    words = list(cmd[5:])
-    if len(words) > make and not call.version.since((7, 0), (0, 0)):
+    args = list(cmd[5:])
+    if len(args) > make and not call.version.since((7, 0), (0, 0)):
         _group(call, cmd, needed=not make)  # 6.2 looks up the key and the group first
-        raise BadSyntax  # and has no ENTRIESREAD
+        raise BadSyntax  # 6.2 has no ENTRIESREAD
     create, read = False, ENTRIES_READ_UNKNOWN
-    while words:
-        word = words.pop(0).upper()
-        if make and word == b"MKSTREAM":
+    while args:
+        arg = args.pop(0).upper()
+        if make and arg == b"MKSTREAM":
             create = True
-        elif word == b"ENTRIESREAD" and words:
-            read = integer(words.pop(0))
+        elif arg == b"ENTRIESREAD" and args:
+            read = integer(args.pop(0))
             if read < ENTRIES_READ_UNKNOWN:
                 raise Error("ERR value for ENTRIESREAD must be positive or -1")
         else:
@@ -181,7 +183,7 @@ def _group_options(call: Call, cmd: Command, *, make: bool) -> tuple[bool, int]:
     return create, read
 
 
-@COMMANDS.command("XGROUP|CREATE", -5, "write denyoom", AT_TWO)
+@COMMANDS.command("XGROUP|CREATE", -5, "write denyoom", KEY_AT_TWO)
 def _create(call: Call, cmd: Command) -> Any:
     create, read = _group_options(call, cmd, make=True)
     stream = call.look(cmd[2], Stream)
@@ -201,7 +203,7 @@ def _create(call: Call, cmd: Command) -> Any:
     return OK
 
 
-@COMMANDS.command("XGROUP|SETID", -5, "write", AT_TWO)
+@COMMANDS.command("XGROUP|SETID", -5, "write", KEY_AT_TWO)
 def _setid(call: Call, cmd: Command) -> Any:
     _, read = _group_options(call, cmd, make=False)
     stream, group = _group(call, cmd, needed=True)
@@ -214,7 +216,7 @@ def _setid(call: Call, cmd: Command) -> Any:
     return OK
 
 
-@COMMANDS.command("XGROUP|DESTROY", 4, "write", AT_TWO)
+@COMMANDS.command("XGROUP|DESTROY", 4, "write", KEY_AT_TWO)
 def _destroy(call: Call, cmd: Command) -> Any:
     stream, group = _group(call, cmd, needed=False)
     if group is None:
@@ -224,7 +226,7 @@ def _destroy(call: Call, cmd: Command) -> Any:
     return 1
 
 
-@COMMANDS.command("XGROUP|CREATECONSUMER", 5, "write denyoom", AT_TWO)
+@COMMANDS.command("XGROUP|CREATECONSUMER", 5, "write denyoom", KEY_AT_TWO)
 def _createconsumer(call: Call, cmd: Command) -> Any:
     _, group = _group(call, cmd, needed=True)
     assert group is not None
@@ -235,7 +237,7 @@ def _createconsumer(call: Call, cmd: Command) -> Any:
     return 1
 
 
-@COMMANDS.command("XGROUP|DELCONSUMER", 5, "write", AT_TWO)
+@COMMANDS.command("XGROUP|DELCONSUMER", 5, "write", KEY_AT_TWO)
 def _delconsumer(call: Call, cmd: Command) -> Any:
     _, group = _group(call, cmd, needed=True)
     assert group is not None
@@ -278,7 +280,7 @@ def _group_of(call: Call, cmd: Command) -> tuple[Stream, Group]:
     return stream, group
 
 
-class _Claiming(NamedTuple):
+class _ClaimOptions(NamedTuple):
     ids: Sequence[bytes]
     force: bool
     just_id: bool
@@ -287,41 +289,41 @@ class _Claiming(NamedTuple):
     last_id: StreamId
 
 
-def _claiming(call: Call, cmd: Command) -> _Claiming:
+def _claim_options(call: Call, cmd: Command) -> _ClaimOptions:
     i = 5
     while i < len(cmd) and _is_id(cmd[i]):
         i += 1
-    ids, words = cmd[5:i], list(cmd[i:])
+    ids, args = cmd[5:i], list(cmd[i:])
     force = just_id = False
     time_ms, count, last_id = call.time_ms, None, FIRST_ID
     delivered: int | None = None
-    while words:
-        word = words.pop(0).upper()
-        if word == b"FORCE":
+    while args:
+        arg = args.pop(0).upper()
+        if arg == b"FORCE":
             force = True
-        elif word == b"JUSTID":
+        elif arg == b"JUSTID":
             just_id = True
-        elif word in (b"IDLE", b"TIME", b"RETRYCOUNT") and words:
-            name = word.decode()
-            number = integer(words.pop(0), f"ERR Invalid {name} option argument for XCLAIM")
-            if word == b"RETRYCOUNT":
+        elif arg in (b"IDLE", b"TIME", b"RETRYCOUNT") and args:
+            name = arg.decode()
+            number = integer(args.pop(0), f"ERR Invalid {name} option argument for XCLAIM")
+            if arg == b"RETRYCOUNT":
                 count = number
             else:
-                delivered = call.time_ms - number if word == b"IDLE" else number
-        elif word == b"LASTID" and words:
-            last_id = stream_id(words.pop(0))
+                delivered = call.time_ms - number if arg == b"IDLE" else number
+        elif arg == b"LASTID" and args:
+            last_id = stream_id(args.pop(0))
         else:
             raise Error(
-                f"ERR Unrecognized XCLAIM option '{printable(cmd[len(cmd) - len(words) - 1])}'"
+                f"ERR Unrecognized XCLAIM option '{printable(cmd[len(cmd) - len(args) - 1])}'"
             )
     if delivered is not None and delivered >= 0 and (delivered <= call.time_ms or call.time_ms < 0):
         time_ms = delivered
-    return _Claiming(ids, force, just_id, time_ms, count, last_id)
+    return _ClaimOptions(ids, force, just_id, time_ms, count, last_id)
 
 
-def _is_id(word: bytes) -> bool:
+def _is_id(arg: bytes) -> bool:
     try:
-        stream_id(word)
+        stream_id(arg)
     except Error:
         return False
     return True
@@ -332,18 +334,18 @@ def _xclaim(call: Call, cmd: Command) -> Any:
     stream, group = _group_of(call, cmd)
     key, name, consumer = cmd[1], cmd[2], cmd[3]
     idle_ms = max(0, integer(cmd[4], "ERR Invalid min-idle-time argument for XCLAIM"))
-    o = _claiming(call, cmd)
+    o = _claim_options(call, cmd)
     moved = o.last_id > group.last_id
     if moved:
         group.last_id = o.last_id
     replies: list[Any] = []
     effects: list[Command] = []
-    for word in o.ids:
-        entry_id = stream_id(word)
+    for arg in o.ids:
+        entry_id = stream_id(arg)
         pending = group.pending.get(entry_id)
         if entry_id not in stream.entries:
             if pending is not None:
-                effects.append(xclaim_effect(key, name, group, word, pending))
+                effects.append(xclaim_effect(key, name, group, arg, pending))
                 del group.pending[entry_id]
             continue
         if pending is None and not o.force:
@@ -351,7 +353,7 @@ def _xclaim(call: Call, cmd: Command) -> Any:
         if pending is not None and idle_ms and call.time_ms - pending.time_ms < idle_ms:
             continue
         mark_seen(call, group, consumer)
-        if call.time_ms < 0:  # an effect: the primary's time
+        if call.time_ms < 0:  # replaying an effect: use the primary's time
             group.consumers[consumer] = o.time_ms
         if pending is None:
             pending = group.pending[entry_id] = Pending(consumer, o.time_ms, 1)
@@ -363,7 +365,7 @@ def _xclaim(call: Call, cmd: Command) -> Any:
         replies.append(
             id_text(entry_id) if o.just_id else entry(entry_id, stream.entries[entry_id])
         )
-        effects.append(xclaim_effect(key, name, group, word, pending))
+        effects.append(xclaim_effect(key, name, group, arg, pending))
     if not effects and moved:
         effects.append(setid_effect(key, name, group))
     if effects:
@@ -376,15 +378,15 @@ def _xclaim(call: Call, cmd: Command) -> Any:
 def _xautoclaim(call: Call, cmd: Command) -> Any:
     idle_ms = max(0, integer(cmd[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM"))
     start = interval_start(cmd[5])
-    most, just_id = CLAIMED_AT_ONCE, False
-    words = list(cmd[6:])
-    while words:
-        word = words.pop(0).upper()
-        if word == b"COUNT" and words:
-            most = integer(words.pop(0), "ERR COUNT must be > 0")
-            if not 0 < most <= 2**63 // 160:
+    max_claims, just_id = DEFAULT_CLAIM_COUNT, False
+    args = list(cmd[6:])
+    while args:
+        arg = args.pop(0).upper()
+        if arg == b"COUNT" and args:
+            max_claims = integer(args.pop(0), "ERR COUNT must be > 0")
+            if not 0 < max_claims <= 2**63 // 160:
                 raise Error("ERR COUNT must be > 0")
-        elif word == b"JUSTID":
+        elif arg == b"JUSTID":
             just_id = True
         else:
             raise BadSyntax
@@ -394,8 +396,8 @@ def _xautoclaim(call: Call, cmd: Command) -> Any:
     deleted: list[bytes] = []
     effects: list[Command] = []
     waiting = iter(list(group.pending.irange(start)))
-    left = most
-    for entry_id in _some(waiting, most * EXAMINED_PER_CLAIM):
+    left = max_claims
+    for entry_id in _take(waiting, max_claims * EXAMINED_PER_CLAIM):
         pending = group.pending[entry_id]
         if entry_id not in stream.entries:
             effects.append(xclaim_effect(key, name, group, id_text(entry_id), pending))
@@ -420,9 +422,9 @@ def _xautoclaim(call: Call, cmd: Command) -> Any:
     return [id_text(next(waiting, FIRST_ID)), replies, deleted]
 
 
-def _some(ids: Iterator[StreamId], most: int) -> Iterator[StreamId]:
-    """Yield up to `most` ids, leaving the rest in the iterator."""
-    for _ in range(most):
+def _take(ids: Iterator[StreamId], count: int) -> Iterator[StreamId]:
+    """Yield up to `count` ids, leaving the rest in the iterator."""
+    for _ in range(count):
         entry_id = next(ids, None)
         if entry_id is None:
             return
@@ -433,7 +435,7 @@ def _some(ids: Iterator[StreamId], most: int) -> Iterator[StreamId]:
 def _xpending(call: Call, cmd: Command) -> Any:
     if len(cmd) != 3 and not 6 <= len(cmd) <= 9:
         raise BadSyntax
-    idle_ms, most, first, last, consumer = 0, 0, FIRST_ID, LAST_ID, None
+    idle_ms, limit, first, last, consumer = 0, 0, FIRST_ID, LAST_ID, None
     if len(cmd) > 3:
         at = 3
         if cmd[3].upper() == b"IDLE":
@@ -441,7 +443,7 @@ def _xpending(call: Call, cmd: Command) -> Any:
             if len(cmd) < 8:
                 raise BadSyntax
             at = 5
-        most = max(0, integer(cmd[at + 2]))
+        limit = max(0, integer(cmd[at + 2]))
         first, last = interval_start(cmd[at]), interval_end(cmd[at + 1])
         consumer = cmd[at + 3] if len(cmd) > at + 3 else None
     _, group = _group_of(call, cmd)
@@ -451,7 +453,7 @@ def _xpending(call: Call, cmd: Command) -> Any:
     for entry_id in group.pending.irange(first, last):
         pending = group.pending[entry_id]
         idle = max(0, call.time_ms - pending.time_ms)
-        if len(found) == most:
+        if len(found) == limit:
             break
         if consumer in (None, pending.consumer) and idle >= idle_ms:
             found.append([id_text(entry_id), pending.consumer, idle, pending.count])

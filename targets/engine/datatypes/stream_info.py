@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from harness.redis.resp import Command, Error, Map
-from targets.engine.datatypes.objects import AT_TWO
+from targets.engine.datatypes.objects import KEY_AT_TWO
 from targets.engine.datatypes.stream_groups import lag
 from targets.engine.datatypes.streams import between, entry, id_text
 from targets.engine.execution import Call, Commands, add_container
@@ -15,7 +15,7 @@ from targets.engine.values import ENTRIES_READ_UNKNOWN, FIRST_ID, LAST_ID, Group
 COMMANDS: Commands = Commands()
 
 add_container(COMMANDS, "XINFO")
-SHOWN_IN_FULL = 10
+DEFAULT_FULL_COUNT = 10
 
 
 def _stream(call: Call, cmd: Command) -> Stream:
@@ -25,9 +25,9 @@ def _stream(call: Call, cmd: Command) -> Stream:
     return stream
 
 
-@COMMANDS.command("XINFO|STREAM", -3, "readonly", AT_TWO)
+@COMMANDS.command("XINFO|STREAM", -3, "readonly", KEY_AT_TWO)
 def _xinfo_stream(call: Call, cmd: Command) -> Any:
-    full, most = len(cmd) > 3, SHOWN_IN_FULL
+    full, limit = len(cmd) > 3, DEFAULT_FULL_COUNT
     stream = _stream(call, cmd)
     if full:
         if len(cmd) not in (4, 6) or cmd[3].upper() != b"FULL":
@@ -35,9 +35,9 @@ def _xinfo_stream(call: Call, cmd: Command) -> Any:
         if len(cmd) == 6:
             if cmd[4].upper() != b"COUNT":
                 raise Error(_SUBCOMMAND_SYNTAX)
-            most = integer(cmd[5])
-            most = SHOWN_IN_FULL if most < 0 else most
-    shown = Map([
+            limit = integer(cmd[5])
+            limit = DEFAULT_FULL_COUNT if limit < 0 else limit
+    reply = Map([
         (b"length", len(stream)),
         (b"radix-tree-keys", len(stream.blocks)),
         (b"radix-tree-nodes", len(stream.blocks) + 1),
@@ -47,17 +47,17 @@ def _xinfo_stream(call: Call, cmd: Command) -> Any:
         (b"recorded-first-entry-id", id_text(stream.first_id)),
     ])  # fmt: skip
     if full:
-        found = between(stream, FIRST_ID, LAST_ID, most)
-        shown.append(
+        found = between(stream, FIRST_ID, LAST_ID, limit)
+        reply.append(
             (b"entries", [entry(entry_id, stream.entries[entry_id]) for entry_id in found])
         )
         groups = stream.groups.items()
-        shown.append((b"groups", [_full_group(call, stream, n, g, most) for n, g in groups]))
-        return shown
+        reply.append((b"groups", [_full_group(call, stream, n, g, limit) for n, g in groups]))
+        return reply
     ends = [stream.entries.peekitem(index) for index in (0, -1)] if len(stream) else []
     first, last = (entry(*end) for end in ends) if ends else (None, None)
-    shown += [(b"groups", len(stream.groups)), (b"first-entry", first), (b"last-entry", last)]
-    return shown
+    reply += [(b"groups", len(stream.groups)), (b"first-entry", first), (b"last-entry", last)]
+    return reply
 
 
 _SUBCOMMAND_SYNTAX = (
@@ -65,7 +65,7 @@ _SUBCOMMAND_SYNTAX = (
 )
 
 
-def _full_group(call: Call, stream: Stream, name: bytes, group: Group, most: int) -> Map:
+def _full_group(call: Call, stream: Stream, name: bytes, group: Group, limit: int) -> Map:
     pending = [
         [id_text(entry_id), p.consumer, p.time_ms, p.count] for entry_id, p in group.pending.items()
     ]
@@ -75,27 +75,28 @@ def _full_group(call: Call, stream: Stream, name: bytes, group: Group, most: int
         (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
         (b"lag", lag(stream, group, call.version)),
         (b"pel-count", len(pending)),
-        (b"pending", pending[: most or None]),
-        (b"consumers", [_full_consumer(group, consumer, most) for consumer in group.consumers]),
+        (b"pending", pending[: limit or None]),
+        (b"consumers", [_full_consumer(group, consumer, limit) for consumer in group.consumers]),
     ])  # fmt: skip
 
 
-def _full_consumer(group: Group, consumer: bytes, most: int) -> Map:
+def _full_consumer(group: Group, consumer: bytes, limit: int) -> Map:
     pending = [(entry_id, group.pending[entry_id]) for entry_id in group.pending_of(consumer)]
     return Map([
         (b"name", consumer),
         (b"seen-time", group.consumers[consumer]),
         (b"pel-count", len(pending)),
         (b"pending", [
-            [id_text(entry_id), p.time_ms, p.count] for entry_id, p in pending[: most or None]
+            [id_text(entry_id), p.time_ms, p.count] for entry_id, p in pending[: limit or None]
         ]),
     ])  # fmt: skip
 
 
-@COMMANDS.command("XINFO|GROUPS", 3, "readonly", AT_TWO)
+@COMMANDS.command("XINFO|GROUPS", 3, "readonly", KEY_AT_TWO)
 def _xinfo_groups(call: Call, cmd: Command) -> Any:
     stream = _stream(call, cmd)
-    counts = 6 if call.version.since((7, 0), (0, 0)) else 4  # pairs: 6.2 has no entries-read, lag
+    # Fields: 6.2 lacks entries-read and lag.
+    counts = 6 if call.version.since((7, 0), (0, 0)) else 4
     return [
         Map([
             (b"name", name),
@@ -109,7 +110,7 @@ def _xinfo_groups(call: Call, cmd: Command) -> Any:
     ]  # fmt: skip
 
 
-@COMMANDS.command("XINFO|CONSUMERS", 4, "readonly", AT_TWO)
+@COMMANDS.command("XINFO|CONSUMERS", 4, "readonly", KEY_AT_TWO)
 def _xinfo_consumers(call: Call, cmd: Command) -> Any:
     group = _stream(call, cmd).groups.get(cmd[3])
     if group is None:

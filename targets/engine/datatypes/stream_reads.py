@@ -27,16 +27,22 @@ from targets.engine.values import (
 
 COMMANDS: Commands = Commands()
 
-SERVED_AT_ONCE = 1000  # entries, to a blocked client that gave no COUNT
-# To a client that was blocked in XREADGROUP.
+DEFAULT_BLOCKED_COUNT = 1000  # entries served to a blocked client that passed no COUNT
+# Errors for a client that was blocked in XREADGROUP.
 GROUP_GONE = Error("NOGROUP the consumer group this client was blocked on no longer exists")
 STREAM_GONE = Error("UNBLOCKED the stream key no longer exists")
 NOT_A_TIMEOUT = "ERR timeout is not an integer or out of range"
 
 
 class ReadOptions(NamedTuple):
-    """The arguments of XREAD or XREADGROUP. `block_ms`: None without BLOCK; `most`: 0 without
-    COUNT; `group`: (name, consumer)."""
+    """The arguments of XREAD or XREADGROUP.
+
+    Attributes:
+        block_ms: None without BLOCK.
+        most: The COUNT; 0 for no limit.
+        group: The group and the consumer.
+        acknowledge: False with NOACK.
+    """
 
     block_ms: int | None
     most: int
@@ -47,15 +53,15 @@ class ReadOptions(NamedTuple):
 
 
 def read_keys(cmd: Command) -> Sequence[bytes]:
-    """Return the keys of XREAD or XREADGROUP: the first half of the words after STREAMS."""
+    """Return the keys of XREAD or XREADGROUP: the first half of the arguments after STREAMS."""
     skip = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
     i = 1
     while i < len(cmd):
-        word = cmd[i].upper()
-        if word == b"STREAMS":
+        arg = cmd[i].upper()
+        if arg == b"STREAMS":
             rest = cmd[i + 1 :]
             return rest[: len(rest) // 2] if len(rest) % 2 == 0 else ()
-        i += skip.get(word, 1)  # a newer server may have more options
+        i += skip.get(arg, 1)  # a newer server may have more options
     return ()
 
 
@@ -64,8 +70,8 @@ def read_options(call: Call, cmd: Command, *, in_group: bool) -> ReadOptions:
     block_ms, most, group, acknowledge = None, 0, None, True
     i = 1
     while i < len(cmd):
-        word, more = cmd[i].upper(), len(cmd) - i - 1
-        if word == b"BLOCK" and more:
+        arg, more = cmd[i].upper(), len(cmd) - i - 1
+        if arg == b"BLOCK" and more:
             if call.in_script and not call.version.since((7, 2), (7, 2)):
                 name = printable(cmd[0])
                 raise RefusedInScript(
@@ -75,19 +81,19 @@ def read_options(call: Call, cmd: Command, *, in_group: bool) -> ReadOptions:
             block_ms = integer(cmd[i], NOT_A_TIMEOUT)
             if block_ms < 0:
                 raise Error("ERR timeout is negative")
-        elif word == b"COUNT" and more:
+        elif arg == b"COUNT" and more:
             i += 1
             most = max(0, integer(cmd[i]))
-        elif word == b"STREAMS" and more:
+        elif arg == b"STREAMS" and more:
             break
-        elif word == b"GROUP" and more >= 2:
+        elif arg == b"GROUP" and more >= 2:
             if not in_group:
-                raise Error(_only("GROUP"))
+                raise Error(_group_only_error("GROUP"))
             group = cmd[i + 1], cmd[i + 2]
             i += 2
-        elif word == b"NOACK":
+        elif arg == b"NOACK":
             if not in_group:
-                raise Error(_only("NOACK"))
+                raise Error(_group_only_error("NOACK"))
             acknowledge = False
         else:
             raise BadSyntax
@@ -109,7 +115,7 @@ def read_options(call: Call, cmd: Command, *, in_group: bool) -> ReadOptions:
     return ReadOptions(block_ms, most, group, acknowledge, rest[:half], rest[half:])
 
 
-def _only(option: str) -> str:
+def _group_only_error(option: str) -> str:
     return f"ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
 
 
@@ -117,19 +123,19 @@ def _only(option: str) -> str:
 def _xread(call: Call, cmd: Command) -> Any:
     o = read_options(call, cmd, in_group=False)
     starts = []
-    for key, word in zip(o.keys, o.ids, strict=True):
+    for key, arg in zip(o.keys, o.ids, strict=True):
         stream = call.awaited(key, Stream)
-        if word == b"$":
+        if arg == b"$":
             starts.append(FIRST_ID if stream is None else stream.last_id)
-        elif word == b"+" and call.version.since((7, 4), (8, 0)):
+        elif arg == b"+" and call.version.since((7, 4), (8, 0)):
             starts.append(_before_the_last(call, stream))
-        elif word == b">":
+        elif arg == b">":
             raise Error(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                 "<group> <consumer> option."
             )
         else:
-            starts.append(stream_id(word))
+            starts.append(stream_id(arg))
     replies = []
     for key, start in zip(o.keys, starts, strict=True):
         stream = call.awaited(key, Stream)
@@ -144,8 +150,10 @@ def _xread(call: Call, cmd: Command) -> Any:
 
 
 def _before_the_last(call: Call, stream: Stream | None) -> StreamId:
-    """Return the id after which XREAD with + begins: it shows the last entry, or, except in Redis
-    8.2, nothing if that was deleted."""
+    """Return the id after which `XREAD … +` starts, so that it returns the last entry.
+
+    Before Redis 8.2, it returns nothing if the last entry ever added has been deleted.
+    """
     if stream is None:
         return FIRST_ID
     if not len(stream):
@@ -160,7 +168,7 @@ def _wait(call: Call, o: ReadOptions, ids: Sequence[bytes], cmd: Command) -> Any
         return NIL_ARRAY
     head = cmd[: len(cmd) - len(o.keys) - len(o.ids)]
     if not o.most:
-        head = (head[0], b"COUNT", b"%d" % SERVED_AT_ONCE, *head[1:])
+        head = (head[0], b"COUNT", b"%d" % DEFAULT_BLOCKED_COUNT, *head[1:])
     again = {key: (*head, key, start) for key, start in zip(o.keys, ids, strict=True)}
     return Blocked(tuple(o.keys), o.block_ms, NIL_ARRAY, again)
 
@@ -171,7 +179,7 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
     assert o.group is not None
     name, consumer = o.group
     starts: list[StreamId | None] = []  # None: entries new to the group
-    for key, word in zip(o.keys, o.ids, strict=True):
+    for key, arg in zip(o.keys, o.ids, strict=True):
         stream = call.awaited(key, Stream)
         if stream is None or name not in stream.groups:
             if call.version.since((7, 2), (7, 2)):
@@ -182,13 +190,13 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
                 f"NOGROUP No such key '{printable(key)}' or consumer group '{printable(name)}' in "
                 "XREADGROUP with GROUP option"
             )
-        if word == b"$":
+        if arg == b"$":
             raise Error(
                 "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the "
                 "history of this consumer by specifying a proper ID, or use the > ID to get new "
                 "messages. The $ ID would just return an empty result set."
             )
-        starts.append(None if word == b">" else stream_id(word))
+        starts.append(None if arg == b">" else stream_id(arg))
     replies: list[tuple[bytes, list[Any]]] = []
     effects: list[Command] = []
     for key, start in zip(o.keys, starts, strict=True):
@@ -204,14 +212,14 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
                 call.touch(key)
             continue
         if start is None:
-            found, made = _deliver(call, key, stream, o)
+            found, key_effects = _deliver(call, key, stream, o)
         else:
-            found, made = _again(call, key, stream, o, start)
-        if new and not any(effect[0] == b"XCLAIM" for effect in made):
-            made.insert(0, (b"XGROUP", b"CREATECONSUMER", key, name, consumer))
-        if made:
+            found, key_effects = _redeliver(call, key, stream, o, start)
+        if new and not any(effect[0] == b"XCLAIM" for effect in key_effects):
+            key_effects.insert(0, (b"XGROUP", b"CREATECONSUMER", key, name, consumer))
+        if key_effects:
             call.touch(key)
-        effects += made
+        effects += key_effects
         replies.append((key, found))
     if effects:
         call.instead(*effects)
@@ -241,11 +249,13 @@ def _deliver(
     return [entry(entry_id, stream.entries[entry_id]) for entry_id in found], effects
 
 
-def _again(
+def _redeliver(
     call: Call, key: bytes, stream: Stream, o: ReadOptions, start: StreamId
 ) -> tuple[list[Any], list[Command]]:
-    """Deliver a consumer's pending entries once more; return (entries, effects). Redis does not
-    propagate repeated deliveries; here they are effects, so that a new primary counts them."""
+    """Redeliver a consumer's pending entries; return (entries, effects).
+
+    Redis does not propagate redeliveries. Here they are effects, so a new primary counts them.
+    """
     assert o.group is not None
     name, consumer = o.group
     group = stream.groups[name]

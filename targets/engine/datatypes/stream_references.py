@@ -1,6 +1,6 @@
-"""References of consumer groups to entries, and XDELEX, XACKDEL and XNACK of Redis 8.
+"""XDELEX, XACKDEL and XNACK of Redis 8, which handle consumer groups' references to entries.
 
-An entry is referenced by a group in which it is pending, and by one that has not read as far.
+A group references an entry if the entry is pending in it, or if the group has not yet read it.
 """
 
 from __future__ import annotations
@@ -29,28 +29,28 @@ def referenced(stream: Stream, entry_id: StreamId) -> bool:
 
 
 def unreference(stream: Stream, entry_id: StreamId) -> bool:
-    """Remove an entry from what is pending in any group; return whether it was pending in one."""
+    """Remove an entry from every group's pending list; return whether it was in any."""
     found = [group.pending.pop(entry_id, None) for group in stream.groups.values()]
     return any(each is not None for each in found)
 
 
-def _arguments(words: Command) -> tuple[bytes, Sequence[bytes]]:
+def _arguments(args: Command) -> tuple[bytes, Sequence[bytes]]:
     """Return the policy and the ids of `[KEEPREF | DELREF | ACKED] IDS numids id …`."""
     policy: bytes | None = None
     ids: Sequence[bytes] | None = None
     i = 0
-    while i < len(words):
-        word = words[i].upper()
-        if word in POLICIES and policy is None:
-            policy = word
-        elif word == b"IDS" and i + 1 < len(words):
+    while i < len(args):
+        arg = args[i].upper()
+        if arg in POLICIES and policy is None:
+            policy = arg
+        elif arg == b"IDS" and i + 1 < len(args):
             try:
-                count = integer(words[i + 1])
+                count = integer(args[i + 1])
             except Error:
                 count = 0
             if count <= 0:
                 raise Error("ERR Number of IDs must be a positive integer")
-            ids = words[i + 2 : i + 2 + count]
+            ids = args[i + 2 : i + 2 + count]
             if len(ids) != count:
                 raise Error("ERR The `numids` parameter must match the number of arguments")
             i += 1 + count
@@ -77,10 +77,10 @@ def _delete(stream: Stream, entry_id: StreamId, policy: bytes) -> int:
 @COMMANDS.command("XDELEX", -5, "write fast", ONE)
 def _xdelex(call: Call, cmd: Command) -> Any:
     stream = call.look(cmd[1], Stream)
-    policy, words = _arguments(cmd[2:])
+    policy, args = _arguments(cmd[2:])
     if stream is None:
-        return [ABSENT for _ in words]
-    replies = [_delete(stream, entry_id, policy) for entry_id in [*map(stream_id, words)]]
+        return [ABSENT for _ in args]
+    replies = [_delete(stream, entry_id, policy) for entry_id in [*map(stream_id, args)]]
     if DELETED in replies or policy == b"DELREF":
         call.touch(cmd[1])
     return replies
@@ -90,11 +90,11 @@ def _xdelex(call: Call, cmd: Command) -> Any:
 def _xackdel(call: Call, cmd: Command) -> Any:
     stream = call.look(cmd[1], Stream)
     group: Group | None = None if stream is None else stream.groups.get(cmd[2])
-    policy, words = _arguments(cmd[3:])
+    policy, args = _arguments(cmd[3:])
     if stream is None or group is None:
-        return [ABSENT for _ in words]
+        return [ABSENT for _ in args]
     replies = []
-    for entry_id in [stream_id(word) for word in words]:
+    for entry_id in [stream_id(arg) for arg in args]:
         if group.pending.pop(entry_id, None) is None:
             replies.append(ABSENT)
         else:
@@ -116,12 +116,12 @@ def _xnack(call: Call, cmd: Command) -> Any:
     if mode not in (b"SILENT", b"FAIL", b"FATAL") or cmd[4].upper() != b"IDS":
         raise BadSyntax
     end = 6 + integer(cmd[5])
-    ids, words = [stream_id(word) for word in cmd[6:end]], [word.upper() for word in cmd[end:]]
-    force = b"FORCE" in words
-    words = [word for word in words if word != b"FORCE"]
-    if words and (len(words) != 2 or words[0] != b"RETRYCOUNT"):
+    ids, args = [stream_id(arg) for arg in cmd[6:end]], [arg.upper() for arg in cmd[end:]]
+    force = b"FORCE" in args
+    args = [arg for arg in args if arg != b"FORCE"]
+    if args and (len(args) != 2 or args[0] != b"RETRYCOUNT"):
         raise BadSyntax
-    count = integer(words[1]) if words else COUNT_MAX if mode == b"FATAL" else None
+    count = integer(args[1]) if args else COUNT_MAX if mode == b"FATAL" else None
     released = 0
     for entry_id in ids:
         if force and entry_id in stream.entries:

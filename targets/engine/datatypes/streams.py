@@ -1,13 +1,12 @@
-"""Commands on streams: entries, ranges, trimming. Consumer groups are in `stream_groups`.
+"""Stream commands for entries, ranges and trimming. Consumer groups are in `stream_groups`.
 
-Redis keeps entries in nodes of limited size (`stream-node-max-entries`, `-bytes`), and `XTRIM …
-MAXLEN ~ 120` removes whole nodes only: of 250 small entries 100, not 130. Clients see that number,
-so `Block` has the bounds of each node, and new entries are measured as t_stream.c of Redis
-serializes them. Exact trimming would be right by the documentation of `~`, but not what Redis
-answers.
+Redis stores entries in nodes of limited size (`stream-node-max-entries`, `-bytes`), and `XTRIM …
+MAXLEN ~ 120` removes only whole nodes: 100 of 250 small entries, not 130. Exact trimming would
+satisfy the documentation of `~`, but clients can see the count. So `Block` tracks the bounds of
+each node, and entries are sized as Redis's t_stream.c serializes them.
 
-Effects have the id that was chosen and the bound that was reached, as they are executed at another
-time, and by copies whose nodes may begin elsewhere.
+Effects contain the generated id and the exact trimming bound, because replicas apply them at
+another time and may have different node boundaries.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ COMMANDS: Commands = Commands()
 
 BAD_ID = "ERR Invalid stream ID specified as stream command argument"
 UINT64 = 2**64
-TRIMMED_AT_ONCE = 100  # blocks
+MAX_TRIMMED_BLOCKS = 100  # the default LIMIT of approximate trimming
 _IDEMPOTENT = {b"IDMP": 2, b"IDMPAUTO": 1}  # options of XADD, with their numbers of arguments
 
 # --- ids
@@ -37,34 +36,34 @@ _IDEMPOTENT = {b"IDMP": 2, b"IDMPAUTO": 1}  # options of XADD, with their number
 _UNSIGNED = re.compile(rb"\+?[0-9]+")
 
 
-def _unsigned(word: bytes) -> int:
-    if not _UNSIGNED.fullmatch(word) or int(word) >= UINT64:
+def _unsigned(arg: bytes) -> int:
+    if not _UNSIGNED.fullmatch(arg) or int(arg) >= UINT64:
         raise Error(BAD_ID)
-    return int(word)
+    return int(arg)
 
 
 class _Id(NamedTuple):
-    """A parsed id. `exact`: false for `ms-*`, whose second half the stream chooses."""
+    """A parsed id. `exact` is false for `ms-*`, whose sequence number is generated."""
 
     id: StreamId
     exact: bool
 
 
-def _parsed(word: bytes, missing: int, *, strict: bool, auto: bool = False) -> _Id:
-    if word in (b"-", b"+") and not strict:
-        return _Id(FIRST_ID if word == b"-" else LAST_ID, True)
-    if len(word) > 127:
+def _parsed(arg: bytes, missing: int, *, strict: bool, auto: bool = False) -> _Id:
+    if arg in (b"-", b"+") and not strict:
+        return _Id(FIRST_ID if arg == b"-" else LAST_ID, True)
+    if len(arg) > 127:
         raise Error(BAD_ID)
-    ms, dash, seq = word.partition(b"-")
+    ms, dash, seq = arg.partition(b"-")
     if auto and dash and seq == b"*":
         return _Id((_unsigned(ms), 0), False)
     return _Id((_unsigned(ms), _unsigned(seq) if dash else missing), True)
 
 
-def stream_id(word: bytes, missing: int = 0, *, strict: bool = True) -> StreamId:
+def stream_id(arg: bytes, missing: int = 0, *, strict: bool = True) -> StreamId:
     """Parse an id: `ms` or `ms-seq`, and `-` or `+` unless `strict`; raises `Error`. `missing`: the
     sequence number of an id without one."""
-    return _parsed(word, missing, strict=strict).id
+    return _parsed(arg, missing, strict=strict).id
 
 
 def id_text(entry_id: StreamId) -> bytes:
@@ -87,21 +86,21 @@ def before(entry_id: StreamId) -> StreamId | None:
     return (ms - 1, UINT64 - 1) if ms else None
 
 
-def interval_start(word: bytes) -> StreamId:
+def interval_start(arg: bytes) -> StreamId:
     """Parse the start of a range: `-`, an id, or `(id` for an exclusive bound."""
-    if word[:1] != b"(" or len(word) == 1:
-        return _parsed(word, 0, strict=False).id
-    found = after(stream_id(word[1:]))
+    if arg[:1] != b"(" or len(arg) == 1:
+        return _parsed(arg, 0, strict=False).id
+    found = after(stream_id(arg[1:]))
     if found is None:
         raise Error("ERR invalid start ID for the interval")
     return found
 
 
-def interval_end(word: bytes) -> StreamId:
+def interval_end(arg: bytes) -> StreamId:
     """Parse the end of a range: `+`, an id, or `(id` for an exclusive bound."""
-    if word[:1] != b"(" or len(word) == 1:
-        return _parsed(word, UINT64 - 1, strict=False).id
-    found = before(stream_id(word[1:], UINT64 - 1))
+    if arg[:1] != b"(" or len(arg) == 1:
+        return _parsed(arg, UINT64 - 1, strict=False).id
+    found = before(stream_id(arg[1:], UINT64 - 1))
     if found is None:
         raise Error("ERR invalid end ID for the interval")
     return found
@@ -110,8 +109,8 @@ def interval_end(word: bytes) -> StreamId:
 # --- blocks
 
 
-def _sizes(words: Iterable[listpack.Element]) -> int:
-    return sum(len(listpack.element(word)) for word in words)
+def _sizes(args: Iterable[listpack.Element]) -> int:
+    return sum(len(listpack.element(arg)) for arg in args)
 
 
 def wrapped(difference: int) -> int:
@@ -169,7 +168,7 @@ def _block_of(stream: Stream, entry_id: StreamId) -> int:
 
 
 def remove(stream: Stream, entry_id: StreamId) -> bool:
-    """Remove an entry, and its block if that is empty then; return whether it existed."""
+    """Remove an entry, and its block if it becomes empty; return whether the entry existed."""
     if stream.entries.pop(entry_id, None) is None:
         return False
     index = _block_of(stream, entry_id)
@@ -183,9 +182,17 @@ def remove(stream: Stream, entry_id: StreamId) -> bool:
 
 
 class AddOptions(NamedTuple):
-    """The options of XADD or XTRIM. `at`: index of the id; `bound_at`: index of the bound.
-    `policy`: what becomes of references to trimmed entries, None without such a word.
-    `idempotent`: a server may discard the entry as a duplicate; this engine never does."""
+    """The options of XADD or XTRIM.
+
+    Attributes:
+        strategy: MAXLEN, MINID or None.
+        most: The MAXLEN threshold.
+        least: The MINID threshold.
+        at: The index of the id argument.
+        bound_at: The index of the threshold argument.
+        policy: KEEPREF, DELREF, ACKED or None: how references to trimmed entries are handled.
+        idempotent: Whether a server may discard the entry as a duplicate. This engine never does.
+    """
 
     strategy: bytes | None
     approximate: bool
@@ -204,45 +211,45 @@ def add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions:
     """Parse the options of XADD, or of XTRIM; raises `Error`."""
     strategy: bytes | None = None
     approximate, create, limit, idempotent = False, True, None, False
-    most, least, bound_at, given = 0, FIRST_ID, 0, None
+    max_len, min_id, bound_at, explicit_id = 0, FIRST_ID, 0, None
     policy: bytes | None = None
     i = 2
     while i < len(cmd):
-        word, more = cmd[i].upper(), len(cmd) - 1 - i
-        if adding and word == b"*":
+        arg, more = cmd[i].upper(), len(cmd) - 1 - i
+        if adding and arg == b"*":
             break
-        if word in (b"MAXLEN", b"MINID") and more:
+        if arg in (b"MAXLEN", b"MINID") and more:
             if strategy is not None:
                 raise BadSyntax(
                     "ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
                 )
             approximate = more >= 2 and cmd[i + 1] == b"~"
             i += 1 + (more >= 2 and cmd[i + 1] in (b"~", b"="))
-            strategy, bound_at = word, i
-            if word == b"MAXLEN":
-                most = integer(cmd[i])
-                if most < 0:
+            strategy, bound_at = arg, i
+            if arg == b"MAXLEN":
+                max_len = integer(cmd[i])
+                if max_len < 0:
                     raise Error("ERR The MAXLEN argument must be >= 0.")
             else:
-                least = stream_id(cmd[i])
-        elif word == b"LIMIT" and more:
+                min_id = stream_id(cmd[i])
+        elif arg == b"LIMIT" and more:
             i += 1
             limit = integer(cmd[i])
             if limit < 0:
                 raise Error("ERR The LIMIT argument must be >= 0.")
-        elif adding and word == b"NOMKSTREAM":
+        elif adding and arg == b"NOMKSTREAM":
             create = False
         elif (
-            word in (b"KEEPREF", b"DELREF", b"ACKED")
+            arg in (b"KEEPREF", b"DELREF", b"ACKED")
             and policy is None
             and state.version.since((8, 2))
         ):
-            policy = word
-        elif adding and word in _IDEMPOTENT and state.version.since((8, 6)):
+            policy = arg
+        elif adding and arg in _IDEMPOTENT and state.version.since((8, 6)):
             idempotent = True
-            i += _IDEMPOTENT[word]
+            i += _IDEMPOTENT[arg]
         elif adding:
-            given = _parsed(cmd[i], 0, strict=True, auto=True)
+            explicit_id = _parsed(cmd[i], 0, strict=True, auto=True)
             break
         else:
             raise BadSyntax
@@ -255,10 +262,20 @@ def add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions:
         raise BadSyntax("ERR syntax error, XTRIM must be called with a trimming strategy")
     if limit is not None and not approximate:
         raise BadSyntax("ERR syntax error, LIMIT cannot be used without the special ~ option")
-    usual = TRIMMED_AT_ONCE * (state.encodings.stream_node_max_entries or 100)
-    limit = (usual if limit is None else limit) if approximate else 0
+    default_limit = MAX_TRIMMED_BLOCKS * (state.encodings.stream_node_max_entries or 100)
+    limit = (default_limit if limit is None else limit) if approximate else 0
     return AddOptions(
-        strategy, approximate, most, least, limit, create, i, given, bound_at, policy, idempotent
+        strategy,
+        approximate,
+        max_len,
+        min_id,
+        limit,
+        create,
+        i,
+        explicit_id,
+        bound_at,
+        policy,
+        idempotent,
     )
 
 
@@ -294,8 +311,10 @@ def _trim(stream: Stream, o: AddOptions) -> int:
 
 
 def _trim_with_references(stream: Stream, o: AddOptions) -> int:
-    """Remove entries together with the references of groups to them (DELREF), or only those that
-    no group refers to (ACKED); return the number removed."""
+    """Trim with the DELREF or ACKED policy, and return the number of entries removed.
+
+    DELREF also removes the groups' references; ACKED skips entries that are still referenced.
+    """
     removed = 0
     for entry_id in [] if o.approximate else list(stream.entries):
         if o.strategy == b"MAXLEN" and len(stream) <= o.most:
@@ -314,17 +333,17 @@ def _trim_with_references(stream: Stream, o: AddOptions) -> int:
     return removed
 
 
-def _exactly(cmd: Command, o: AddOptions, stream: Stream) -> list[bytes]:
-    """Return the command with the exact bound that results in place of the approximate one."""
-    words = list(cmd)
+def _as_exact_trim(cmd: Command, o: AddOptions, stream: Stream) -> list[bytes]:
+    """Rewrite an approximate trim as the exact trim that has the same result."""
+    args = list(cmd)
     first = stream.first_id if len(stream) else LAST_ID
     bound = b"%d" % len(stream) if o.strategy == b"MAXLEN" else id_text(first)
-    words[o.bound_at - 1 : o.bound_at + 1] = [b"=", bound]
+    args[o.bound_at - 1 : o.bound_at + 1] = [b"=", bound]
     for i in range(2, o.at - 1):
-        if words[i].upper() == b"LIMIT" and i != o.bound_at:
-            del words[i : i + 2]
+        if args[i].upper() == b"LIMIT" and i != o.bound_at:
+            del args[i : i + 2]
             break
-    return words
+    return args
 
 
 # --- commands
@@ -348,23 +367,23 @@ def _xadd(call: Call, cmd: Command) -> Any:
     entry_id = _next_id(stream, o.id, call.time_ms)
     append(stream, entry_id, fields, limits=call.state.encodings)
     call.put(cmd[1], stream)
-    words = list(cmd)
+    args = list(cmd)
     if o.strategy is not None:
         _trim(stream, o)
         if o.approximate:
-            words = _exactly(cmd, o, stream)
+            args = _as_exact_trim(cmd, o, stream)
     if o.id is None or not o.id.exact:
-        words[len(words) - len(fields) - 1] = id_text(entry_id)
-    call.instead(tuple(words))
+        args[len(args) - len(fields) - 1] = id_text(entry_id)
+    call.instead(tuple(args))
     return id_text(entry_id)
 
 
-def _next_id(stream: Stream, given: _Id | None, time_ms: int) -> StreamId:
+def _next_id(stream: Stream, explicit_id: _Id | None, time_ms: int) -> StreamId:
     entry_id: StreamId | None
-    if given is None:
+    if explicit_id is None:
         entry_id = (time_ms, 0) if time_ms > stream.last_id[0] else after(stream.last_id)
-    elif given.exact or given.id[0] != stream.last_id[0]:
-        entry_id = given.id
+    elif explicit_id.exact or explicit_id.id[0] != stream.last_id[0]:
+        entry_id = explicit_id.id
     else:
         ms, seq = stream.last_id
         entry_id = (ms, seq + 1) if seq < UINT64 - 1 else None
@@ -385,7 +404,7 @@ def _xtrim(call: Call, cmd: Command) -> Any:
     if removed:
         call.touch(cmd[1])
         if o.approximate:
-            call.instead(tuple(_exactly(cmd, o._replace(at=len(cmd) + 1), stream)))
+            call.instead(tuple(_as_exact_trim(cmd, o._replace(at=len(cmd) + 1), stream)))
     return removed
 
 
@@ -396,18 +415,18 @@ def _xlen(call: Call, cmd: Command) -> Any:
 
 
 def entry(entry_id: StreamId, fields: Sequence[bytes]) -> list[Any]:
-    """Return an entry as replies show it: [id, [field, value, …]]."""
+    """Format an entry for a reply: [id, [field, value, …]]."""
     return [id_text(entry_id), list(fields)]
 
 
 def between(
-    stream: Stream, first: StreamId, last: StreamId, most: int = 0, *, reverse: bool = False
+    stream: Stream, first: StreamId, last: StreamId, limit: int = 0, *, reverse: bool = False
 ) -> list[StreamId]:
-    """Return up to `most` ids (0: all) in a range that includes both ends."""
+    """Return up to `limit` ids (0 for all) in an inclusive range."""
     found = []
     for entry_id in stream.entries.irange(first, last, reverse=reverse):
         found.append(entry_id)
-        if len(found) == most:
+        if len(found) == limit:
             break
     return found
 
@@ -415,18 +434,18 @@ def between(
 def _range(call: Call, cmd: Command, *, reverse: bool) -> Any:
     low, high = (cmd[3], cmd[2]) if reverse else (cmd[2], cmd[3])
     first, last = interval_start(low), interval_end(high)
-    most = -1
-    words = list(cmd[4:])
-    while words:
-        if words.pop(0).upper() != b"COUNT" or not words:
+    limit = -1
+    args = list(cmd[4:])
+    while args:
+        if args.pop(0).upper() != b"COUNT" or not args:
             raise BadSyntax
-        most = max(0, integer(words.pop(0)))
+        limit = max(0, integer(args.pop(0)))
     stream = call.look(cmd[1], Stream)
     if stream is None:
         return []
-    if most == 0:
+    if limit == 0:
         return NIL_ARRAY
-    found = between(stream, first, last, max(0, most), reverse=reverse)
+    found = between(stream, first, last, max(0, limit), reverse=reverse)
     return [entry(entry_id, stream.entries[entry_id]) for entry_id in found]
 
 
@@ -446,7 +465,7 @@ def _xdel(call: Call, cmd: Command) -> Any:
     if stream is None:
         return 0
     removed = 0
-    for entry_id in [stream_id(word) for word in cmd[2:]]:
+    for entry_id in [stream_id(arg) for arg in cmd[2:]]:
         if remove(stream, entry_id):
             stream.max_deleted = max(stream.max_deleted, entry_id)
             removed += 1
@@ -459,15 +478,15 @@ def _xdel(call: Call, cmd: Command) -> Any:
 def _xsetid(call: Call, cmd: Command) -> Any:
     entry_id = stream_id(cmd[2])
     added, deleted = None, FIRST_ID
-    words = list(cmd[3:])
-    while words:
-        word = words.pop(0).upper()
-        if word == b"ENTRIESADDED" and words:
-            added = integer(words.pop(0))
+    args = list(cmd[3:])
+    while args:
+        arg = args.pop(0).upper()
+        if arg == b"ENTRIESADDED" and args:
+            added = integer(args.pop(0))
             if added < 0:
                 raise Error("ERR entries_added must be positive")
-        elif word == b"MAXDELETEDID" and words:
-            deleted = stream_id(words.pop(0))
+        elif arg == b"MAXDELETEDID" and args:
+            deleted = stream_id(args.pop(0))
             if entry_id < deleted:
                 raise Error(
                     "ERR The ID specified in XSETID is smaller than the provided "

@@ -1,12 +1,13 @@
-"""Commands on strings.
+"""String commands.
 
-Times to live are propagated as deadlines, or a copy would count them from when it applies them.
-Commands that also read, such as GETDEL and GETEX, are propagated as the write that they did.
+TTLs are propagated as absolute expiry times; otherwise a replica would count them from when it
+applies the command. Commands that also read, such as GETDEL and GETEX, are propagated as plain
+writes.
 
-INCRBYFLOAT adds numbers of 80 bits (C's long double), which Python does not have: 0.1 + 0.2 is 0.3,
-where floats give 0.30000000000000004, as ZINCRBY does. So it is calculated in fractions and rounded
-to 64 bits of mantissa. It is propagated as a SET of the result, as in Redis: other machines may
-round otherwise.
+INCRBYFLOAT uses C's 80-bit long double, which Python lacks: 0.1 + 0.2 is 0.3, whereas doubles give
+0.30000000000000004, as in ZINCRBY. So it is computed with fractions and rounded to a 64-bit
+mantissa. As in Redis, it is propagated as a SET of the result, because other machines may round
+differently.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from targets.engine.table import ALL, ONE
 
 COMMANDS: Commands = Commands()
 
-NUMBER_BYTES_MAX = 4000
-STRING_BYTES_MAX = 512 * 1024 * 1024
+MAX_NUMBER_BYTES = 4000
+MAX_STRING_BYTES = 512 * 1024 * 1024
 TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 # Options of SET that compare the old value, with the first Redis and Valkey that have them.
 _COMPARISONS = {b"IFEQ": ((8, 4), (8, 1)), b"IFNE": ((8, 4), None)}
@@ -45,8 +46,12 @@ def _mget(call: Call, cmd: Command) -> Any:
 
 
 class SetOptions(NamedTuple):
-    """The options of SET. `equals`: the value that IFEQ or IFNE compares with. `end_ms`:
-    when the key expires, in milliseconds since 1970."""
+    """The options of SET.
+
+    Attributes:
+        equals: The value that IFEQ or IFNE compares with.
+        end_ms: The expiry time, in Unix milliseconds.
+    """
 
     condition: bytes | None
     equals: bytes | None
@@ -55,39 +60,39 @@ class SetOptions(NamedTuple):
     end_ms: int | None
 
 
-def _set_options(call: Call, words: list[bytes]) -> SetOptions:
+def _set_options(call: Call, args: list[bytes]) -> SetOptions:
     condition: bytes | None = None
     expire: tuple[bytes, bytes] | None = None
     equals: bytes | None = None
     get = keep_ttl = False
-    while words:
-        word = words.pop(0).upper()
-        if word in (b"NX", b"XX") and condition in (None, word) and equals is None:
-            condition = word
-        elif words and condition is None and call.version.since(*_COMPARISONS.get(word, ())):
-            condition, equals = word, words.pop(0)
-        elif word == b"GET":
+    while args:
+        arg = args.pop(0).upper()
+        if arg in (b"NX", b"XX") and condition in (None, arg) and equals is None:
+            condition = arg
+        elif args and condition is None and call.version.since(*_COMPARISONS.get(arg, ())):
+            condition, equals = arg, args.pop(0)
+        elif arg == b"GET":
             get = True
-        elif word == b"KEEPTTL" and expire is None:
+        elif arg == b"KEEPTTL" and expire is None:
             keep_ttl = True
-        elif word in (b"EX", b"PX", b"EXAT", b"PXAT") and words and not (expire or keep_ttl):
-            expire = word, words.pop(0)
+        elif arg in (b"EX", b"PX", b"EXAT", b"PXAT") and args and not (expire or keep_ttl):
+            expire = arg, args.pop(0)
         else:
             raise BadSyntax
     if get and condition == b"NX" and not call.version.since((7, 0), (0, 0)):
         raise BadSyntax
-    end_ms = None if expire is None else end_of(call, *expire, "set")
-    return SetOptions(condition, equals, get, keep_ttl, end_ms)
+    expiry_ms = None if expire is None else parse_expiry_ms(call, *expire, "set")
+    return SetOptions(condition, equals, get, keep_ttl, expiry_ms)
 
 
-def end_of(call: Call, unit: bytes, word: bytes, name: str) -> int:
-    """Return when a key expires, in milliseconds since 1970, from an option such as `EX 10`."""
-    given = integer(word)
-    end_ms = given * (1000 if unit[:1] == b"E" else 1)
-    end_ms += 0 if unit.endswith(b"AT") else call.time_ms
-    if given <= 0 or end_ms >= INT64:
+def parse_expiry_ms(call: Call, unit: bytes, arg: bytes, name: str) -> int:
+    """Convert an option such as `EX 10` to an expiry time in Unix milliseconds."""
+    amount = integer(arg)
+    expiry_ms = amount * (1000 if unit[:1] == b"E" else 1)
+    expiry_ms += 0 if unit.endswith(b"AT") else call.time_ms
+    if amount <= 0 or expiry_ms >= INT64:
         raise Error(f"ERR invalid expire time in '{name}' command")
-    return end_ms
+    return expiry_ms
 
 
 @COMMANDS.command("SET", -3, "write denyoom", ONE)
@@ -112,25 +117,25 @@ def _set(call: Call, cmd: Command) -> Any:
     elif options.get:
         call.instead(tuple(w for i, w in enumerate(cmd) if i < 3 or w.upper() != b"GET"))
     if options.end_ms is not None:
-        _set_until(call, key, value, options.end_ms)
+        _set_expiry(call, key, value, options.end_ms)
     return reply
 
 
-def _set_until(call: Call, key: bytes, value: bytes, end_ms: int) -> None:
-    """Let a string that was just stored expire; delete it if `end_ms` has passed."""
-    if end_ms <= call.time_ms:
+def _set_expiry(call: Call, key: bytes, value: bytes, expiry_ms: int) -> None:
+    """Set the expiry time of a string that was just stored, or delete it if that has passed."""
+    if expiry_ms <= call.time_ms:
         call.remove(key)
         call.instead((b"DEL", key))
     else:
-        call.state.expire(key, end_ms)
-        call.instead((b"SET", key, value, b"PXAT", b"%d" % end_ms))
+        call.state.expire(key, expiry_ms)
+        call.instead((b"SET", key, value, b"PXAT", b"%d" % expiry_ms))
 
 
 def _setex_of(call: Call, cmd: Command, unit: bytes) -> Any:
-    end_ms = end_of(call, unit, cmd[2], printable(cmd[0]).lower())
+    expiry_ms = parse_expiry_ms(call, unit, cmd[2], printable(cmd[0]).lower())
     call.peek(cmd[1])
     call.put(cmd[1], cmd[3], keep_ttl=False)
-    _set_until(call, cmd[1], cmd[3], end_ms)
+    _set_expiry(call, cmd[1], cmd[3], expiry_ms)
     return OK
 
 
@@ -171,9 +176,9 @@ def _getdel(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("GETEX", -2, "write fast", ONE)
 def _getex(call: Call, cmd: Command) -> Any:
-    unit, word = _getex_option(list(cmd[2:]))
+    unit, arg = _getex_option(list(cmd[2:]))
     if unit in (b"EX", b"PX", b"EXAT", b"PXAT") and call.version.since(valkey=(9, 1)):
-        end_of(call, unit, word, "getex")  # checked before the key is looked for
+        parse_expiry_ms(call, unit, arg, "getex")  # validated before the key is looked up
     value = call.look(cmd[1], bytes)
     if value is None:
         return None
@@ -182,23 +187,23 @@ def _getex(call: Call, cmd: Command) -> Any:
             call.touch(cmd[1])
             call.instead((b"PERSIST", cmd[1]))
     elif unit is not None:
-        end_ms = end_of(call, unit, word, "getex")
-        if end_ms <= call.time_ms:
+        expiry_ms = parse_expiry_ms(call, unit, arg, "getex")
+        if expiry_ms <= call.time_ms:
             call.remove(cmd[1])
             call.instead((b"DEL", cmd[1]))
         else:
-            call.state.expire(cmd[1], end_ms)
+            call.state.expire(cmd[1], expiry_ms)
             call.touch(cmd[1])
-            call.instead((b"PEXPIREAT", cmd[1], b"%d" % end_ms))
+            call.instead((b"PEXPIREAT", cmd[1], b"%d" % expiry_ms))
     return value
 
 
-def _getex_option(words: list[bytes]) -> tuple[bytes | None, bytes]:
-    unit = words[0].upper() if words else None
-    if unit is None or (unit == b"PERSIST" and len(words) == 1):
+def _getex_option(args: list[bytes]) -> tuple[bytes | None, bytes]:
+    unit = args[0].upper() if args else None
+    if unit is None or (unit == b"PERSIST" and len(args) == 1):
         return unit, b""
-    if unit in (b"EX", b"PX", b"EXAT", b"PXAT") and len(words) == 2:
-        return unit, words[1]
+    if unit in (b"EX", b"PX", b"EXAT", b"PXAT") and len(args) == 2:
+        return unit, args[1]
     raise BadSyntax
 
 
@@ -225,7 +230,7 @@ def _msetnx(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("APPEND", 3, "write denyoom fast", ONE)
 def _append(call: Call, cmd: Command) -> Any:
     before = call.look(cmd[1], bytes) or b""
-    if len(before) + len(cmd[2]) > STRING_BYTES_MAX:
+    if len(before) + len(cmd[2]) > MAX_STRING_BYTES:
         raise Error(TOO_LONG)
     call.put(cmd[1], before + cmd[2])
     return len(before) + len(cmd[2])
@@ -260,7 +265,7 @@ def _setrange(call: Call, cmd: Command) -> Any:
     before = call.look(cmd[1], bytes) or b""
     if not part:
         return len(before)
-    if offset + len(part) > STRING_BYTES_MAX:
+    if offset + len(part) > MAX_STRING_BYTES:
         raise Error(TOO_LONG)
     value = before.ljust(offset, b"\0")
     value = value[:offset] + part + value[offset + len(part) :]
@@ -315,12 +320,12 @@ def _incrbyfloat(call: Call, cmd: Command) -> Any:
 
 def add_long_double(number: Fraction, by: Fraction) -> bytes:
     """Return the sum of two numbers, rounded to an 80-bit float and formatted as Redis does."""
-    scaled = _extended(number + by) * 10**17
+    scaled = _round_to_long_double(number + by) * 10**17
     whole = round(scaled)  # half to even, as printf does
     sign = "-" if whole < 0 else ""
     before, after = divmod(abs(whole), 10**17)
-    made = f"{_digits(before)}.{after:017d}".rstrip("0").rstrip(".")
-    return b"0" if made == "0" else f"{sign}{made}".encode()
+    text = f"{_digits(before)}.{after:017d}".rstrip("0").rstrip(".")
+    return b"0" if text == "0" else f"{sign}{text}".encode()
 
 
 def _digits(number: int) -> str:
@@ -332,13 +337,13 @@ def _digits(number: int) -> str:
     return "".join([str(number), *reversed(parts)])
 
 
-def parse_long_double(word: bytes, error: str) -> Fraction:
+def parse_long_double(arg: bytes, error: str) -> Fraction:
     """Parse an 80-bit float into a Fraction. Raises `Error` with the text `error` if malformed or
     out of range, and with another text for infinity."""
-    text = word.decode("latin-1").lower()
+    text = arg.decode("latin-1").lower()
     if text.lstrip("+-") in ("inf", "infinity"):
         raise Error("ERR increment would produce NaN or Infinity")
-    if len(text) > NUMBER_BYTES_MAX:
+    if len(text) > MAX_NUMBER_BYTES:
         raise Error(error)
     mantissa, mark, exponent = text.partition("p" if "x" in text else "e")
     sign, digits = exponent[:1] in ("+", "-"), exponent.lstrip("+-")
@@ -357,7 +362,7 @@ def parse_long_double(word: bytes, error: str) -> Fraction:
         raise Error(error) from None
     if abs(number) >= Fraction(2) ** 16384 or 0 < abs(number) < Fraction(2) ** -16445:
         raise Error(error)
-    return _extended(number)
+    return _round_to_long_double(number)
 
 
 def _decimal(mantissa: str, exponent: str) -> Fraction:
@@ -371,7 +376,7 @@ def _hexadecimal(mantissa: str, exponent: str) -> Fraction:
     return sign * value * Fraction(2) ** int(exponent or "0")
 
 
-def _extended(number: Fraction) -> Fraction:
+def _round_to_long_double(number: Fraction) -> Fraction:
     """Round to a mantissa of 64 bits, half to even."""
     if number == 0:
         return number
@@ -392,30 +397,32 @@ def _lcs(call: Call, cmd: Command) -> Any:
         raise Error("ERR The specified keys must contain string values")
     options = _lcs_options(list(cmd[3:]))
     one, two = (value if isinstance(value, bytes) else b"" for value in values)
-    return _common(one, two, *options)
+    return _lcs_reply(one, two, *options)
 
 
-def _lcs_options(words: list[bytes]) -> tuple[bool, bool, bool, int]:
+def _lcs_options(args: list[bytes]) -> tuple[bool, bool, bool, int]:
     length = idx = with_length = False
-    least = 0
-    while words:
-        word = words.pop(0).upper()
-        if word == b"LEN":
+    min_match_len = 0
+    while args:
+        arg = args.pop(0).upper()
+        if arg == b"LEN":
             length = True
-        elif word == b"IDX":
+        elif arg == b"IDX":
             idx = True
-        elif word == b"WITHMATCHLEN":
+        elif arg == b"WITHMATCHLEN":
             with_length = True
-        elif word == b"MINMATCHLEN" and words:
-            least = max(0, integer(words.pop(0)))
+        elif arg == b"MINMATCHLEN" and args:
+            min_match_len = max(0, integer(args.pop(0)))
         else:
             raise BadSyntax
     if length and idx:
         raise Error("ERR If you want both the length and indexes, please just use IDX.")
-    return length, idx, with_length, least
+    return length, idx, with_length, min_match_len
 
 
-def _common(one: bytes, two: bytes, length: bool, idx: bool, with_length: bool, least: int) -> Any:
+def _lcs_reply(
+    one: bytes, two: bytes, length: bool, idx: bool, with_length: bool, min_match_len: int
+) -> Any:
     table = [[0] * (len(two) + 1)]
     for a in one:
         above, row = table[-1], [0]
@@ -434,21 +441,21 @@ def _common(one: bytes, two: bytes, length: bool, idx: bool, with_length: bool, 
             if run and run[0] - run[2] == i and run[1] - run[2] == j:
                 run[2] += 1
             else:
-                _add_match(matches, run, with_length, least)
+                _add_match(matches, run, with_length, min_match_len)
                 run = [i, j, 1]
             i, j = i - 1, j - 1
         elif table[i - 1][j] > table[i][j - 1]:
             i -= 1
         else:
             j -= 1
-    _add_match(matches, run, with_length, least)
+    _add_match(matches, run, with_length, min_match_len)
     if idx:
         return Map([(b"matches", matches), (b"len", table[-1][-1])])
     return bytes(reversed(common))
 
 
-def _add_match(matches: list[Any], run: list[int], with_length: bool, least: int) -> None:
-    if run and run[2] >= least:
+def _add_match(matches: list[Any], run: list[int], with_length: bool, min_match_len: int) -> None:
+    if run and run[2] >= min_match_len:
         i, j, length = run
         match: list[Any] = [[i - length, i - 1], [j - length, j - 1]]
         matches.append([*match, length] if with_length else match)

@@ -29,16 +29,16 @@ def documentation(table: Table, names: Sequence[bytes]) -> Map:
     return Map((name.lower(), _docs(table, name)) for name in wanted if name in table)
 
 
-def _parts(table: Table, name: bytes) -> list[bytes]:
+def _subcommands(table: Table, name: bytes) -> list[bytes]:
     """Return the names of a command's subcommands."""
     return [each for each in table if each.startswith(name + b"|")]
 
 
 def _docs(table: Table, name: bytes) -> Map:
-    made = described(name.decode("latin-1"))
-    if parts := _parts(table, name):
-        made.append((b"subcommands", Map((part.lower(), _docs(table, part)) for part in parts)))
-    return made
+    docs = described(name.decode("latin-1"))
+    if parts := _subcommands(table, name):
+        docs.append((b"subcommands", Map((part.lower(), _docs(table, part)) for part in parts)))
+    return docs
 
 
 def _info(table: Table, name: bytes) -> Any:
@@ -47,7 +47,7 @@ def _info(table: Table, name: bytes) -> Any:
         return NIL_ARRAY
     flags = Members(Simple(flag.encode()) for flag in entry.flags)
     categories = Members(Simple(f"@{each}".encode()) for each in categories_of(entry))
-    parts = [_info(table, part) for part in _parts(table, name)]
+    parts = [_info(table, part) for part in _subcommands(table, name)]
     return [
         name.lower(), entry.arity, flags, *entry.keys, categories, list(tips(entry.name)),
         [], parts,

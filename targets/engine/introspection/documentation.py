@@ -34,38 +34,38 @@ def arguments(name: str) -> list[Argument]:
     """Return a command's arguments, or [] if it is unknown. Each is a dict with `name`, `type` and,
     if it has them, `token`, `flags` and `arguments`."""
     _, notation = synopses().get(name, ("", ""))
-    return _sequence(_Words(notation))
+    return _sequence(_Tokens(notation))
 
 
-class _Words:
+class _Tokens:
     def __init__(self, notation: str) -> None:
-        self._words = _TOKENS.findall(notation)
+        self._tokens = _TOKENS.findall(notation)
 
     def peek(self) -> str:
-        return self._words[0] if self._words else ""
+        return self._tokens[0] if self._tokens else ""
 
     def take(self) -> str:
-        return str(self._words.pop(0))
+        return str(self._tokens.pop(0))
 
 
-def _sequence(words: _Words) -> list[Argument]:
+def _sequence(tokens: _Tokens) -> list[Argument]:
     found = []
-    while words.peek() not in ("", "|", ")", ")+", "]"):
-        found.append(_item(words))
+    while tokens.peek() not in ("", "|", ")", ")+", "]"):
+        found.append(_item(tokens))
     return found
 
 
-def _alternatives(words: _Words) -> list[list[Argument]]:
-    found = [_sequence(words)]
-    while words.peek() == "|":
-        words.take()
-        found.append(_sequence(words))
+def _alternatives(tokens: _Tokens) -> list[list[Argument]]:
+    found = [_sequence(tokens)]
+    while tokens.peek() == "|":
+        tokens.take()
+        found.append(_sequence(tokens))
     return found
 
 
-def _grouped(words: _Words) -> Argument:
+def _grouped(tokens: _Tokens) -> Argument:
     """Parse the content of brackets as one argument."""
-    options = _alternatives(words)
+    options = _alternatives(tokens)
     if len(options) == 1:
         return options[0][0] if len(options[0]) == 1 else _block(options[0])
     return {"name": _joined(options), "type": "oneof", "arguments": [
@@ -81,35 +81,35 @@ def _joined(options: list[list[Argument]]) -> str:
     return "_".join(argument["name"] for option in options for argument in option)
 
 
-def _item(words: _Words) -> Argument:
-    word = words.take()
-    if word == "[":
-        made = dict(_grouped(words))
-        words.take()
-        return _flagged(made, "optional")
-    if word == "(":
-        made = dict(_grouped(words))
-        if words.take() == ")+":
-            made = _flagged(made, "multiple")
-            if "token" in made:
-                made = _flagged(made, "multiple_token")
-        return made
-    if not _is_token(word):
-        return _named(word)
-    follows = words.peek()
+def _item(tokens: _Tokens) -> Argument:
+    token = tokens.take()
+    if token == "[":
+        result = dict(_grouped(tokens))
+        tokens.take()
+        return _flagged(result, "optional")
+    if token == "(":
+        result = dict(_grouped(tokens))
+        if tokens.take() == ")+":
+            result = _flagged(result, "multiple")
+            if "token" in result:
+                result = _flagged(result, "multiple_token")
+        return result
+    if not _is_token(token):
+        return _named(token)
+    follows = tokens.peek()
     if follows == "(" or (follows not in ("", "[", "|", ")", ")+", "]") and not _is_token(follows)):
-        return {**_item(words), "token": word}
-    return {"name": word.lower(), "type": "pure-token", "token": word}
+        return {**_item(tokens), "token": token}
+    return {"name": token.lower(), "type": "pure-token", "token": token}
 
 
-def _is_token(word: str) -> bool:
-    return word.isupper() or not any(c.isalnum() for c in word)
+def _is_token(token: str) -> bool:
+    return token.isupper() or not any(c.isalnum() for c in token)
 
 
-def _named(word: str) -> Argument:
-    name, _, kind = word.removesuffix("+").partition(":")
-    made: Argument = {"name": name, "type": "key" if name == "key" else _TYPES[kind]}
-    return _flagged(made, "multiple") if word.endswith("+") else made
+def _named(token: str) -> Argument:
+    name, _, kind = token.removesuffix("+").partition(":")
+    result: Argument = {"name": name, "type": "key" if name == "key" else _TYPES[kind]}
+    return _flagged(result, "multiple") if token.endswith("+") else result
 
 
 def _flagged(argument: Argument, flag: str) -> Argument:
@@ -127,29 +127,29 @@ def usage(container: str) -> Iterator[str]:
             yield f"{subcommand} {notation}".rstrip()
 
 
-# --- as replies
+# --- formatting as replies
 
 
 def described(name: str) -> Map:
     """Return the entry of COMMAND DOCS for a command."""
     group, _ = synopses().get(name, ("server", ""))
-    made = Map([(b"group", group.encode())])
+    result = Map([(b"group", group.encode())])
     if found := arguments(name):
-        made.append((b"arguments", list(map(_shown, found))))
-    return made
+        result.append((b"arguments", list(map(_argument_reply, found))))
+    return result
 
 
-def _shown(argument: Argument) -> Map:
-    made = Map([(b"name", argument["name"].encode()), (b"type", argument["type"].encode())])
+def _argument_reply(argument: Argument) -> Map:
+    result = Map([(b"name", argument["name"].encode()), (b"type", argument["type"].encode())])
     if argument["type"] == "key":
-        made.append((b"key_spec_index", 0))
+        result.append((b"key_spec_index", 0))
     if "token" in argument:
-        made.append((b"token", argument["token"].encode()))
+        result.append((b"token", argument["token"].encode()))
     if "flags" in argument:
-        made.append((b"flags", [Simple(flag.encode()) for flag in argument["flags"]]))
+        result.append((b"flags", [Simple(flag.encode()) for flag in argument["flags"]]))
     if "arguments" in argument:
-        made.append((b"arguments", list(map(_shown, argument["arguments"]))))
-    return made
+        result.append((b"arguments", list(map(_argument_reply, argument["arguments"]))))
+    return result
 
 
 def tips(name: str) -> Iterator[bytes]:

@@ -1,6 +1,6 @@
-"""What access control knows of a command: its categories, and what it does to each of its keys.
+"""ACL metadata of commands: their categories, and the access flags of their keys.
 
-Both are those of Redis 7.0's COMMAND INFO and COMMAND GETKEYSANDFLAGS; tests compare them.
+Both match COMMAND INFO and COMMAND GETKEYSANDFLAGS of Redis 7.0; tests compare them.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ CATEGORIES: Final = (
 )  # fmt: skip
 _OF_GROUP: Final = {"generic": "keyspace", "sorted-set": "sortedset"}
 _OF_FLAG: Final = {"readonly": "read"}
-# Besides those that the flags and the group of a command imply; a container stands for its parts.
-_MORE: Final = {
+# Categories beyond those that flags and groups imply. A container includes its subcommands.
+_EXTRA_CATEGORIES: Final = {
     "connection": "ASKING AUTH CLIENT COMMAND HELLO QUIT READONLY READWRITE RESET SELECT WAIT",
     "keyspace": "DBSIZE FLUSHALL FLUSHDB MOVE SWAPDB",
     "transaction": "DISCARD EXEC MULTI UNWATCH WATCH",
@@ -31,7 +31,7 @@ _MORE: Final = {
     **dict.fromkeys(("set", "sortedset", "list"), "SORT SORT_RO"),
 }
 # The flags of the first key, and after a slash those of the others.
-_USES: Final = {
+_COMMANDS_BY_KEY_FLAGS: Final = {
     "RO": "EXISTS HEXISTS HLEN HSTRLEN LLEN MEMORY OBJECT SCARD SISMEMBER STRLEN TOUCH TYPE WATCH "
     "XLEN ZCARD",
     "RO access": "XREADGROUP",
@@ -56,17 +56,22 @@ _USES: Final = {
     "ZRANGESTORE ZUNIONSTORE",
     "RM delete": "DEL UNLINK",
 }
-_USE_OF: Final = {name: use for use, names in _USES.items() for name in names.split()}
-OF_CHANNELS: Final = ("SPUBLISH", "SSUBSCRIBE", "SUNSUBSCRIBE")  # whose keys only tell the slot
+_KEY_FLAGS: Final = {
+    name: use for use, names in _COMMANDS_BY_KEY_FLAGS.items() for name in names.split()
+}
+# Their "keys" only select the slot.
+SHARD_CHANNEL_COMMANDS: Final = ("SPUBLISH", "SSUBSCRIBE", "SUNSUBSCRIBE")
 
 
 def categories_of(spec: CommandSpec[Any]) -> list[str]:
-    """Return the categories of a command, in the order of Redis."""
+    """Return the ACL categories of a command, in Redis's order."""
     family = spec.name.partition("|")[0]
     found = {_OF_FLAG.get(flag, flag) for flag in spec.flags}
     group = synopses().get(spec.name, ("",))[0]
     if not (spec.container and spec.arity == -2):
-        found.update(name for name, members in _MORE.items() if family in members.split())
+        found.update(
+            name for name, members in _EXTRA_CATEGORIES.items() if family in members.split()
+        )
         found.add("" if family.startswith("SORT") else _OF_GROUP.get(group, group))
     if spec.nested:
         found.discard("read")
@@ -75,11 +80,11 @@ def categories_of(spec: CommandSpec[Any]) -> list[str]:
     return [name for name in CATEGORIES if name in found]
 
 
-def uses(spec: CommandSpec[Any], command: Command) -> list[tuple[bytes, Sequence[str]]]:
-    """Return each key of a command of matching arity, with its flags."""
-    if spec.name in OF_CHANNELS:
+def key_flags(spec: CommandSpec[Any], command: Command) -> list[tuple[bytes, Sequence[str]]]:
+    """Return each key of a command with its access flags. The arity must be valid."""
+    if spec.name in SHARD_CHANNEL_COMMANDS:
         return []
-    use = _USE_OF.get(spec.name) or _USE_OF.get(spec.name.partition("|")[0])
+    use = _KEY_FLAGS.get(spec.name) or _KEY_FLAGS.get(spec.name.partition("|")[0])
     if spec.name == "SET" and b"GET" in map(bytes.upper, command[3:]):
         use = "RW access update"
     elif spec.name == "BITFIELD":

@@ -1,14 +1,14 @@
--- The bounds of a script: in instructions, in work done by functions in C, in time, and in memory.
--- Takes the bound of memory, and functions that tell whether the script must end, give more units of
--- work, and lift and set the bound of memory; returns begin, finish, outside and spend.
+-- Enforces a script's limits on instructions, work in C functions, time and memory. Takes the
+-- memory limit, and functions that check whether the script must stop, grant more units of work,
+-- and lift and set the memory limit. Returns begin, finish, outside and spend.
 
 local memory_max, is_late, more, lift, set = ...
 local sethook, getinfo, error, collectgarbage = debug.sethook, debug.getinfo, error, collectgarbage
 local STEP = 100  -- instructions from one check to the next
 local left = 0
 
--- From a bound on every instruction of a script fails, so that its pcall can't catch the error, and
--- those of functions that C may call many times for it.
+-- Once a limit is hit, every instruction fails, so that the script's pcall cannot catch the error.
+-- This includes functions that C may call repeatedly on the script's behalf.
 local function fail()
   sethook(fail, '', 1)
   local source = getinfo(2, 'S').source
@@ -45,14 +45,14 @@ local function inside(...)
   return ...
 end
 
--- Call a function of Python. The bound of memory is lifted meanwhile: the conversion of values must
--- not fail, as it is not protected.
+-- Call a Python function. The memory limit is lifted meanwhile, because the conversion of values is
+-- unprotected and must not fail.
 local function outside(f, ...)
   lift()
   return inside(f(...))
 end
 
--- Account for some work of a function in C that needs `bytes` of memory.
+-- Charge for the work of a C function that needs `bytes` of memory.
 local function spend(units, bytes)
   left = left - units
   if left < 0 then use(0) end

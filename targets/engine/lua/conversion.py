@@ -1,4 +1,4 @@
-"""Replies as values of Lua, and values of Lua as replies, in both versions of RESP.
+"""Converts between Redis replies and Lua values, for RESP2 and RESP3.
 
 The rules are those of https://redis.io/docs/latest/develop/programmability/lua-api/.
 """
@@ -24,11 +24,11 @@ from targets.engine.lua.interpreter import Interpreter
 from targets.engine.lua.libraries import Size
 from targets.engine.parsing import INT64
 
-DEPTH_MAX = 100  # of nested tables in a reply
+MAX_DEPTH = 100  # of nested tables in a reply
 
 
 def to_lua(lua: Any, reply: Any, protocol: int) -> Any:
-    """Return a reply for a script. In RESP2 it must be as `to_resp2` returns it."""
+    """Convert a reply to a Lua value. For RESP2, the reply must come from `to_resp2`."""
     kind = type(reply)
     if kind is bytes or kind is int or kind is bool:
         return reply
@@ -50,16 +50,16 @@ def to_lua(lua: Any, reply: Any, protocol: int) -> Any:
     return bytes(reply)
 
 
-class Result:
-    """Converts what a script has returned. `protocol`: as the script has set it."""
+class ReplyConverter:
+    """Converts a script's return value to a reply, in the RESP version that the script set."""
 
     def __init__(self, interpreter: Interpreter, protocol: int) -> None:
         self._field, self._tables = interpreter.field, interpreter.tables
         self._protocol = protocol
         self._size = Size("ERR reply")
 
-    def of(self, value: Any, depth: int = DEPTH_MAX) -> Any:
-        """Return a reply; raises `Error` if it is too big."""
+    def of(self, value: Any, depth: int = MAX_DEPTH) -> Any:
+        """Convert a Lua value to a reply. Raises `Error` if it is too large."""
         if isinstance(value, bool) and self._protocol == 3:
             return value
         if isinstance(value, bool) or value is None:
@@ -83,7 +83,7 @@ class Result:
         return replies
 
     def _special(self, table: Any, depth: int) -> Any:
-        """Return the reply for a table that stands for another type than an array, or None."""
+        """Convert a table that encodes a non-array reply, such as {err=…}; None otherwise."""
         field, tables = self._field, self._tables
         if isinstance(found := field(table, b"err"), bytes):
             return Error(found.decode("utf-8", "surrogateescape"))

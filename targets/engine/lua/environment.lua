@@ -1,10 +1,10 @@
--- The environment of scripts and functions. Takes library, which calls a function of
--- `lua_libraries`, begin, finish and outside of bounds.lua, and optionally report, which is called
--- when a script sees something that may differ on another server; returns compile, run, register,
--- rawget, null and upvalues.
+-- The sandbox of scripts and functions. Takes library, which calls a function of libraries.py;
+-- begin, finish and outside from bounds.lua; and optionally report, which is called when a script
+-- observes something that may differ on another server. Returns compile, run, register, rawget,
+-- null and upvalues.
 --
--- Redis has patched Lua for tables that can't be changed. Here such a table is empty, and its
--- metatable shows another one. So the functions that ignore metatables are replaced.
+-- Redis patches Lua to support read-only tables. Here a read-only table is an empty proxy whose
+-- metatable points to the contents, so the functions that ignore metatables are replaced.
 
 local library, begin, finish, outside, report = ...
 local getinfo, setfenv, loadstring = debug.getinfo, setfenv, loadstring
@@ -23,10 +23,10 @@ local libraries = {
   bit = {'tobit', 'tohex', 'bnot', 'band', 'bor', 'bxor', 'lshift', 'rshift', 'arshift', 'rol', 'ror',
     'bswap'}}
 
-local raw, ask  -- of the run: they execute a command, and answer all else that a script may ask
-local lenient  -- whether a run may change the libraries until it ends, as in Redis 6.2
-local shortest  -- whether numbers become arguments with as few digits as identify them
-local registered  -- while a library is loaded: its functions
+local raw, ask -- callbacks of the current run: execute a command, and handle other requests
+local lenient -- whether a run may temporarily modify the libraries, as in Redis 6.2
+local shortest -- whether number arguments use the shortest round-trip format
+local registered -- the functions of the library that is being loaded
 
 local function checked(done, first, ...)
   if not done then error(first, 3) end
@@ -48,10 +48,10 @@ local function traversing(t)
   if count > 1 and not ordered then unspecified('the order of a Lua table') end
 end
 
--- --- tables that can't be changed
+-- --- read-only tables
 
-local shown = {}  -- what each of them shows
-local hidden = {}  -- the metatable that scripts see of them
+local shown = {} -- the contents of each proxy
+local hidden = {} -- the metatable that scripts see on a proxy
 
 local function refuse(guard, name, value)
   if not lenient or rawget(shown[guard], '_G') then error(READ_ONLY, 2) end
@@ -65,14 +65,14 @@ local function guarded(content, guard)
 end
 guarded({}, hidden)
 
--- Let a table raise an error for what it lacks.
+-- Make a table raise an error for missing keys.
 local function strict(content)
   return setmetatable(content, {__index = function(_, name)
     error(format("Script attempted to access nonexistent global variable '%s'", tostring(name)), 2)
   end})
 end
 
--- Remove what a run has put into them: table.insert ignores metatables, too.
+-- Remove whatever a run has stored in the proxies: table.insert also ignores metatables.
 local function restore()
   for guard in next, shown do
     if next(guard) ~= nil then
@@ -92,7 +92,7 @@ local function reading(f)
   return function(t, ...) return f(shown[t] or t, ...) end
 end
 
--- --- what scripts find
+-- --- the globals of scripts
 
 local function random(...)
   local count, low, high = select('#', ...), ...
@@ -125,8 +125,8 @@ local function argument(number)
   return checked(outside(library, 'redis', 'argument', number))
 end
 
--- Pass the words of a command to a function of Python, as a table: there may be more than `unpack`
--- takes. All but texts become false.
+-- Pass a command's arguments to a Python function as a table, since there may be more than `unpack`
+-- supports. Non-strings become false.
 local function with_words(f, ...)
   local words, count = {...}, select('#', ...)
   for i = 1, count do
@@ -242,7 +242,7 @@ local function globals_of(version, guard)
     if not results[1] and type(why) == 'table' and rawget(why, 'err') then results[2] = why.err end
     return unpack(results, 1, table.maxn(results))
   end
-  -- The handler runs afterwards: inside an error that the bounds raise, nothing would count it.
+  -- Run the handler afterwards: inside an error raised by the limits, it would not be metered.
   env.xpcall = function(f, handler)
     local results = {pcall(f)}
     if results[1] then return unpack(results, 1, table.maxn(results)) end
@@ -270,7 +270,7 @@ local function globals_of(version, guard)
   return strict(env)
 end
 
--- --- what the code of a library finds
+-- --- the globals of library code
 
 local function register_function(...)
   if not registered then
@@ -281,7 +281,8 @@ end
 
 local function loading_globals_of(version)
   local api = guarded(strict(constants({register_function = register_function}, version)))
-  return strict({redis = api, server = api})  -- every version loads what any has logged
+  -- Every version must load what any version has logged.
+  return strict({redis = api, server = api})
 end
 
 -- --- runs
@@ -294,8 +295,8 @@ local function raised(why)
   return {err = rawget(why, 'err'), at = at and sub(at.source, 2) .. ':' .. at.currentline}
 end
 
--- The functions of a library keep the table of globals with which they were made, and find other
--- things in it when they are called. So there is one such table, and a run says what it shows.
+-- A library's functions keep the globals table that they were created with, but need different
+-- globals when called. So there is a single proxy, whose contents each run sets.
 local globals = guarded({})
 local globals_meta = debug.getmetatable(globals)
 local running, loading = {}, {}  -- by version
@@ -309,7 +310,7 @@ local function bounded(content, units, f)
   return done, reply
 end
 
--- Run a script, or a function if `passed`: that gets keys and arguments as parameters.
+-- Run a script or, if `passed`, a function, which takes keys and arguments as parameters.
 local function run(f, version, units, keys, argv, passed, ...)
   raw, ask = ...
   lenient, shortest = version.lenient, version.shortest
@@ -317,11 +318,11 @@ local function run(f, version, units, keys, argv, passed, ...)
   running[version] = content
   if not passed then content.KEYS, content.ARGV = keys, argv end
   local done, reply = bounded(content, units, passed and function() return (f(keys, argv)) end or f)
-  raw, ask, content.KEYS, content.ARGV = nil, nil, nil, nil  -- they refer to the data of a server
+  raw, ask, content.KEYS, content.ARGV = nil, nil, nil, nil -- they reference a server's data
   return done, reply
 end
 
--- Run the code of a library. `note`: gets the arguments of each redis.register_function.
+-- Run a library's code. `note` receives the arguments of each redis.register_function.
 local function register(f, version, units, note)
   registered, lenient = note, false
   loading[version] = loading[version] or loading_globals_of(version)
@@ -330,8 +331,8 @@ local function register(f, version, units, note)
   return done, reply
 end
 
--- Return the variables that a script's function, or a function in one of them, has captured: by
--- name, whether one holds a table.
+-- Return the variables captured by a function, or by the functions that it captures, as a map from
+-- name to whether the variable holds a table.
 local function upvalues(f, found, seen)
   found, seen = found or {}, seen or {}
   if seen[f] or sub(getinfo(f, 'S').source, 1, 6) ~= '@user_' then return found end

@@ -8,7 +8,7 @@ from typing import Any
 
 from harness.redis.resp import OK, Command, Error, split_line
 from targets.engine.execution import Call, Commands, add_container
-from targets.engine.lua.interpreter import SOURCE_BYTES_MAX, Interpreter, borrowed
+from targets.engine.lua.interpreter import MAX_SOURCE_BYTES, Interpreter, borrowed
 from targets.engine.lua.scripts import FLAGS, Run, Script
 from targets.engine.parsing import NOT_AN_INTEGER, integer, printable
 from targets.engine.table import counted_keys
@@ -17,7 +17,7 @@ COMMANDS: Commands = Commands()
 
 NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 NOT_BUSY = "NOTBUSY No scripts in execution right now."
-RUNNING = "noscript stale skip_monitor no_mandatory_keys"  # the flags of what runs a script
+RUN_FLAGS = "noscript stale skip_monitor no_mandatory_keys"  # of commands that run a script
 
 
 def script_sha(text: bytes) -> bytes:
@@ -25,9 +25,9 @@ def script_sha(text: bytes) -> bytes:
     return hashlib.sha1(text).hexdigest().encode()
 
 
-def arguments(cmd: Command, wrong: str = NOT_AN_INTEGER) -> tuple[Command, Command]:
+def arguments(cmd: Command, error: str = NOT_AN_INTEGER) -> tuple[Command, Command]:
     """Return the keys that are passed to a script or function, and its other arguments."""
-    count = integer(cmd[2], wrong)
+    count = integer(cmd[2], error)
     if count > len(cmd) - 3:
         raise Error("ERR Number of keys can't be greater than number of args")
     if count < 0:
@@ -35,22 +35,22 @@ def arguments(cmd: Command, wrong: str = NOT_AN_INTEGER) -> tuple[Command, Comma
     return cmd[3 : 3 + count], cmd[3 + count :]
 
 
-def first_line(text: bytes, wrong: str) -> tuple[Sequence[bytes], bytes]:
-    """Return the words of the `#!` line, and the text without them, with the same line numbers."""
+def split_shebang(text: bytes, error: str) -> tuple[Sequence[bytes], bytes]:
+    """Split off the `#!` line; return its arguments and the rest, with line numbers preserved."""
     line, found, rest = text.partition(b"\n")
     try:
         if found:
             return split_line(line), found + rest
     except ValueError:
         pass
-    raise Error(wrong)
+    raise Error(error)
 
 
 def flags_of(text: bytes) -> tuple[Collection[bytes] | None, bytes]:
-    """Return the flags of a script, None if it has no `#!` line, and its code. Raises `Error`."""
+    """Return a script's flags (None without a `#!` line) and its code. Raises `Error`."""
     if not text.startswith(b"#!"):
         return None, text
-    (engine, *options), code = first_line(text, "ERR Invalid script shebang")
+    (engine, *options), code = split_shebang(text, "ERR Invalid script shebang")
     if engine != b"#!lua":
         raise Error(f"ERR Unexpected engine in script shebang: {printable(engine)}")
     flags: list[bytes] = []
@@ -64,10 +64,10 @@ def flags_of(text: bytes) -> tuple[Collection[bytes] | None, bytes]:
     return flags, code
 
 
-def _loaded(call: Call, interpreter: Interpreter, text: bytes) -> Script:
-    """Compile a script, and keep it for EVALSHA."""
-    if len(text) > SOURCE_BYTES_MAX:
-        raise Error(f"ERR a script has at most {SOURCE_BYTES_MAX} bytes")
+def _load_script(call: Call, interpreter: Interpreter, text: bytes) -> Script:
+    """Compile a script, and cache it for EVALSHA."""
+    if len(text) > MAX_SOURCE_BYTES:
+        raise Error(f"ERR a script has at most {MAX_SOURCE_BYTES} bytes")
     flags, code = flags_of(text) if call.version.since((7, 0), (0, 0)) else (None, text)
     try:
         body = interpreter.compiled(code, b"user_script")
@@ -81,7 +81,7 @@ def _loaded(call: Call, interpreter: Interpreter, text: bytes) -> Script:
 def _run(call: Call, text: bytes, cmd: Command, *, read_only: bool = False) -> Any:
     keys, argv = arguments(cmd)
     with borrowed() as interpreter:
-        script = _loaded(call, interpreter, text)
+        script = _load_script(call, interpreter, text)
         return Run(call, interpreter, script).reply(keys, argv, read_only=read_only)
 
 
@@ -95,22 +95,22 @@ def _by_sha(call: Call, cmd: Command) -> bytes:
     return text
 
 
-@COMMANDS.command("EVAL", -3, RUNNING, movable=counted_keys(2))
+@COMMANDS.command("EVAL", -3, RUN_FLAGS, movable=counted_keys(2))
 def _eval(call: Call, cmd: Command) -> Any:
     return _run(call, cmd[1], cmd)
 
 
-@COMMANDS.command("EVALSHA", -3, RUNNING, movable=counted_keys(2))
+@COMMANDS.command("EVALSHA", -3, RUN_FLAGS, movable=counted_keys(2))
 def _evalsha(call: Call, cmd: Command) -> Any:
     return _run(call, _by_sha(call, cmd), cmd)
 
 
-@COMMANDS.command("EVAL_RO", -3, "readonly " + RUNNING, movable=counted_keys(2))
+@COMMANDS.command("EVAL_RO", -3, "readonly " + RUN_FLAGS, movable=counted_keys(2))
 def _eval_ro(call: Call, cmd: Command) -> Any:
     return _run(call, cmd[1], cmd, read_only=True)
 
 
-@COMMANDS.command("EVALSHA_RO", -3, "readonly " + RUNNING, movable=counted_keys(2))
+@COMMANDS.command("EVALSHA_RO", -3, "readonly " + RUN_FLAGS, movable=counted_keys(2))
 def _evalsha_ro(call: Call, cmd: Command) -> Any:
     return _run(call, _by_sha(call, cmd), cmd, read_only=True)
 
@@ -121,7 +121,7 @@ add_container(COMMANDS, "SCRIPT")
 @COMMANDS.command("SCRIPT|LOAD", 3, "noscript stale")
 def _script_load(call: Call, cmd: Command) -> Any:
     with borrowed() as interpreter:
-        return _loaded(call, interpreter, cmd[2]).name
+        return _load_script(call, interpreter, cmd[2]).name
 
 
 @COMMANDS.command("SCRIPT|EXISTS", -3, "noscript")
@@ -139,5 +139,5 @@ def _script_flush(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("SCRIPT|KILL", 2, "noscript allow_busy")
 def _script_kill(call: Call, cmd: Command) -> Any:
-    """While a script runs the engine executes nothing else: then its server answers this."""
+    """Reply NOTBUSY. While a script runs, the server handles this command, not the engine."""
     raise Error(NOT_BUSY)

@@ -1,5 +1,5 @@
--- Replaces the functions of Lua that may take long within C by such that account for their work
--- first. Takes how many steps a pattern may take in C, spend, and what patterns.lua returns.
+-- Wraps the Lua functions that can run for long in C, so that they charge for their work first.
+-- Takes the maximum steps of a pattern in C, spend, and the results of patterns.lua.
 
 local steps_max, spend, find_pattern, match_pattern, find_long, foreach, foreachi = ...
 local string, table, type, error, pcall, unpack = string, table, type, error, pcall, unpack
@@ -8,9 +8,9 @@ local byte, sub, find, gsub, rep, format = string.byte, string.sub, string.find,
   string.rep, string.format
 local maxn, insert, remove, concat, sort = table.maxn, table.insert, table.remove, table.concat,
   table.sort
-local BYTES = 16  -- that are worth an instruction
+local BYTES = 16 -- cost as much as one instruction
 
--- Raise the error of a function in C, at the place of the script that called it.
+-- Raise a C function's error at the location of the calling script.
 local function complain(name, why)
   if type(why) ~= 'string' or find(why, '^user_%a+:%d+: ') then error(why, 0) end
   local at, level = nil, 2
@@ -76,7 +76,8 @@ function table.concat(...)
   if type(list) ~= 'table' then refuse('concat', concat, ...) end
   local size, count = 0, #list
   spend(count)
-  for i = 1, count, math.ceil(count / 100 + 1) do  -- a sample: the exact size takes as long
+  -- Sample: computing the exact size would cost as much.
+  for i = 1, count, math.ceil(count / 100 + 1) do
     size = size + (type(list[i]) == 'string' and #list[i] or 8)
   end
   size = size * math.ceil(count / 100 + 1) + count * (is_text(between) and #tostring(between) or 0)
@@ -112,10 +113,10 @@ end
 
 table.foreach, table.foreachi = foreach, foreachi
 
--- Return whether a pattern may take more than steps_max steps in C: each repetition may try every
--- length, each option both ways, and a pattern without anchor every place. A greedy repetition at
--- the end, or the only one in an anchored pattern, tries nothing again. Each step may look at the
--- whole pattern: at one long class, or at letters up to the first that does not fit.
+-- Return whether a pattern may take more than steps_max steps in C. Each repetition may try every
+-- length, each option both branches, and an unanchored pattern every position. A greedy repetition
+-- at the end, or the only one in an anchored pattern, never backtracks. Each step may scan the
+-- whole pattern: one long class, or literals up to the first mismatch.
 local function may_take_long(text, pattern, anchors)
   local size = #text
   local simple = find(pattern, '^[^*+?%-]*[*+]$') and not find(pattern, '%%b')
@@ -136,7 +137,7 @@ end
 
 local function captured(first, after, ...) return ... end
 
--- Find a text: in C, which compares #text * #pattern bytes at most, many of them at once, or in Lua.
+-- Plain substring search: in C, which compares up to #text * #pattern bytes in bulk, or in Lua.
 local function find_plain(text, pattern, init)
   if #text * #pattern <= steps_max * 64 then
     spend(#text * #pattern / 1024)
@@ -183,7 +184,7 @@ function string.gmatch(...)
   end
 end
 
--- Return what replaces a match, as in add_value of lstrlib.c.
+-- Return the replacement for a match, as add_value in lstrlib.c does.
 local function replacement(with, whole, ...)
   local kind, first = type(with), ...
   local value

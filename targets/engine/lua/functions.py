@@ -1,12 +1,12 @@
-"""FUNCTION and FCALL: libraries of Lua functions, which are data like keys.
+"""FUNCTION and FCALL: libraries of Lua functions, which are replicated like keys.
 
-A state has the code of each library, and the names and flags that it registers. The functions in
-Lua are made of the code when one is first called, in an interpreter of that state alone, as they
-may keep values from call to call.
+The state stores each library's code and the names and flags that it registers. The Lua functions
+are created on the first call, in an interpreter private to that state, because they can keep values
+between calls.
 
-Each copy of a shard must take what its primary has taken. So the code is tried in a new
-interpreter, within the same bound of work. A client's code has bounds of time and memory, too,
-which are far below what a copy allows.
+A replica must accept every library that its primary accepted. So code is validated in a fresh
+interpreter, with the same work limit on every node. Code from a client also has time and memory
+limits, which are far below those of a replica.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ from harness.redis.resp import OK, Command, Error, Map, Members, Simple
 from targets.engine.datatypes.keys import matches
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.lua.conversion import to_lua
-from targets.engine.lua.eval_commands import NOT_BUSY, RUNNING, arguments, first_line
-from targets.engine.lua.interpreter import SOURCE_BYTES_MAX, Interpreter, borrowed
-from targets.engine.lua.scripts import FLAGS, Run, Script, why
+from targets.engine.lua.eval_commands import NOT_BUSY, RUN_FLAGS, arguments, split_shebang
+from targets.engine.lua.interpreter import MAX_SOURCE_BYTES, Interpreter, borrowed
+from targets.engine.lua.scripts import FLAGS, Run, Script, error_details
 from targets.engine.parsing import printable
 from targets.engine.protocol import NEVER_MS
 from targets.engine.serialization import rdb
-from targets.engine.table import counted_keys, wrong_words
+from targets.engine.table import counted_keys, wrong_subcommand_args
 from targets.engine.values import Function, Library
 from targets.engine.version import REFERENCE, Version
 
 COMMANDS: Commands = Commands()
 
-IN_RDB: Final = 0xF5  # the opcode of a library
-LOAD_UNITS_MAX: Final = 1_000_000
-LOAD_NS_MAX: Final = 250_000_000  # of a client's command: less than a lease has to spare
-LOAD_BYTES_MAX: Final = 16 << 20
-TRIED_MAX: Final = 32
+RDB_OPCODE: Final = 0xF5  # the RDB opcode of a library
+MAX_LOAD_UNITS: Final = 1_000_000
+MAX_LOAD_NS: Final = 250_000_000  # for a client's command; less than the slack of a lease
+MAX_LOAD_BYTES: Final = 16 << 20
+MAX_CACHED_LIBRARIES: Final = 32
 _NAME: Final = re.compile(rb"\w+")
 _WRONG_NAME: Final = (
     "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least "
@@ -49,18 +49,22 @@ _NAMED: Final = {  # the arguments of redis.register_function, and their types
 }  # fmt: skip
 Libraries = dict[bytes, Library]
 IsLate = Callable[[], bool]
-_tried: dict[bytes, Mapping[bytes, Function]] = {}  # what the last codes have registered
+# Caches the functions that recent library code registered.
+_tried: dict[bytes, Mapping[bytes, Function]] = {}
 
 
-class _Loading:
-    """A run of the code of a library; also its `Budget`. `bodies`: the functions in Lua."""
+class _LibraryLoad:
+    """One execution of a library's code, which also serves as its `Budget`.
 
-    units = LOAD_UNITS_MAX
+    `bodies` are the registered Lua functions, by lower-case name.
+    """
+
+    units = MAX_LOAD_UNITS
 
     def __init__(
         self, interpreter: Interpreter, code: bytes, version: Version, is_late: IsLate | None = None
     ) -> None:
-        """Raises `Error`."""
+        """Run the code. Raises `Error`."""
         self.functions: dict[bytes, Function] = {}
         self.bodies: dict[bytes, Any] = {}
         self._interpreter = interpreter
@@ -70,9 +74,11 @@ class _Loading:
             body = interpreter.compiled(code[code.index(b"\n") :], b"user_function")
         except Error as e:
             raise Error(f"ERR Error compiling function: {e}") from None
-        done, raised = interpreter.register(body, version, self, self._note)
+        done, raised = interpreter.register(body, version, self, self._register)
         if self._over or not done:
-            text = "ERR FUNCTION LOAD timeout" if self._over else why(interpreter, raised)[0]
+            text = (
+                "ERR FUNCTION LOAD timeout" if self._over else error_details(interpreter, raised)[0]
+            )
             raise Error(f"ERR Error registering functions: {text}")
         if not self.functions:
             raise Error("ERR No functions registered")
@@ -85,9 +91,9 @@ class _Loading:
         self._over = self._over or (self._is_late is not None and self._is_late())
         return self._over
 
-    def _note(self, *given: Any) -> Any:
+    def _register(self, *values: Any) -> Any:
         try:
-            self._add(self._named(*given) if len(given) == 1 else _positional(given))
+            self._add(self._named(*values) if len(values) == 1 else _positional(values))
         except Error as e:
             return to_lua(self._interpreter.lua, e, 2)
         return None
@@ -103,16 +109,14 @@ class _Loading:
         for name, value in tables.pairs(table):
             if not isinstance(name, bytes) or name.lower() not in _NAMED:
                 raise Error("ERR unknown argument given to redis.register_function")
-            kind, word = _NAMED[name.lower()], name.lower().decode()
+            kind, arg = _NAMED[name.lower()], name.lower().decode()
             if kind == "table" != _kind(value):
                 raise Error(
                     "ERR flags argument to redis.register_function must be a table representing "
                     "function flags"
                 )
             if kind != _kind(value):
-                raise Error(
-                    f"ERR {word} argument given to redis.register_function must be a {kind}"
-                )
+                raise Error(f"ERR {arg} argument given to redis.register_function must be a {kind}")
             named[name.lower()] = value
         for name in (b"function_name", b"callback"):
             if name not in named:
@@ -138,21 +142,21 @@ def _kind(value: Any) -> str | None:
     return "string" if isinstance(value, bytes) else lua51.lua_type(value)
 
 
-def _positional(given: tuple[Any, ...]) -> dict[bytes, Any]:
-    if len(given) != 2:
+def _positional(values: tuple[Any, ...]) -> dict[bytes, Any]:
+    if len(values) != 2:
         raise Error("ERR wrong number of arguments to redis.register_function")
-    if _kind(given[0]) != "string":
+    if _kind(values[0]) != "string":
         raise Error("ERR first argument to redis.register_function must be a string")
-    if _kind(given[1]) != "function":
+    if _kind(values[1]) != "function":
         raise Error("ERR second argument to redis.register_function must be a function")
-    return {b"function_name": given[0], b"callback": given[1]}
+    return {b"function_name": values[0], b"callback": values[1]}
 
 
 def _name_of(code: bytes) -> bytes:
-    """Return the name in the first line of a library; raises `Error`."""
+    """Return the library name from the `#!` line. Raises `Error`."""
     if not code.startswith(b"#!"):
         raise Error("ERR Missing library metadata")
-    (engine, *options), _ = first_line(code, "ERR Invalid library metadata")
+    (engine, *options), _ = split_shebang(code, "ERR Invalid library metadata")
     name = None
     for option in options:
         if not option.lower().startswith(b"name="):
@@ -170,18 +174,20 @@ def _name_of(code: bytes) -> bytes:
 
 
 def add(libraries: Libraries, code: bytes, is_late: IsLate | None, *, replace: bool) -> bytes:
-    """Add a library and return its name, or raise `Error` and change nothing. `is_late`: None if a
-    primary has taken it."""
-    if len(code) > SOURCE_BYTES_MAX:
-        raise Error(f"ERR a library has at most {SOURCE_BYTES_MAX} bytes")
+    """Add a library and return its name, or raise `Error` and change nothing.
+
+    `is_late` reports a timeout. It is None for a library that a primary has already accepted.
+    """
+    if len(code) > MAX_SOURCE_BYTES:
+        raise Error(f"ERR a library has at most {MAX_SOURCE_BYTES} bytes")
     name = _name_of(code)
     if name in libraries and not replace:
         raise Error(f"ERR Library '{name.decode()}' already exists")
     functions = _tried.get(code)
     if functions is None:
-        interpreter = Interpreter() if is_late is None else Interpreter(LOAD_BYTES_MAX)
-        functions = _Loading(interpreter, code, REFERENCE, is_late).functions
-        if len(_tried) == TRIED_MAX:
+        interpreter = Interpreter() if is_late is None else Interpreter(MAX_LOAD_BYTES)
+        functions = _LibraryLoad(interpreter, code, REFERENCE, is_late).functions
+        if len(_tried) == MAX_CACHED_LIBRARIES:
             _tried.clear()
         _tried[code] = functions
     for function in functions.values():
@@ -195,7 +201,7 @@ def add(libraries: Libraries, code: bytes, is_late: IsLate | None, *, replace: b
 def bodies_of(interpreter: Interpreter, code: bytes, version: Version) -> dict[bytes, Any]:
     """Run the code of a library; return its Lua functions by lower-case name. Raises `Error`."""
     _name_of(code)
-    return _Loading(interpreter, code, version).bodies
+    return _LibraryLoad(interpreter, code, version).bodies
 
 
 def library_of(libraries: Libraries, function: bytes) -> Library | None:
@@ -204,8 +210,8 @@ def library_of(libraries: Libraries, function: bytes) -> Library | None:
 
 
 def encoded(libraries: Libraries) -> bytes:
-    """Return libraries as they are in an RDB file."""
-    return b"".join(bytes([IN_RDB]) + rdb.string(each.code) for each in libraries.values())
+    """Encode libraries for an RDB file."""
+    return b"".join(bytes([RDB_OPCODE]) + rdb.string(each.code) for each in libraries.values())
 
 
 # --- commands
@@ -219,8 +225,8 @@ def _libraries(call: Call) -> Libraries:
 def _deadline(call: Call) -> IsLate | None:
     if call.time_ms == NEVER_MS:
         return None
-    clock = call.state.clock or int  # without a clock it is never late
-    end_ns = clock() + LOAD_NS_MAX
+    clock = call.state.clock or int  # int() is 0, so there is no timeout without a clock
+    end_ns = clock() + MAX_LOAD_NS
     return lambda: clock() > end_ns
 
 
@@ -233,18 +239,18 @@ def _call(call: Call, cmd: Command, *, read_only: bool) -> Any:
     with borrowed(call.state.interpreters) as interpreter:
         bodies = interpreter.functions.get(library)
         if bodies is None:
-            bodies = _Loading(interpreter, library.code, call.version).bodies
+            bodies = _LibraryLoad(interpreter, library.code, call.version).bodies
             interpreter.functions[library] = bodies
         script = Script(bodies.get(name), function.name, function.flags, is_function=True)
         return Run(call, interpreter, script).reply(keys, argv, read_only=read_only)
 
 
-@COMMANDS.command("FCALL", -3, RUNNING, movable=counted_keys(2))
+@COMMANDS.command("FCALL", -3, RUN_FLAGS, movable=counted_keys(2))
 def _fcall(call: Call, cmd: Command) -> Any:
     return _call(call, cmd, read_only=False)
 
 
-@COMMANDS.command("FCALL_RO", -3, "readonly " + RUNNING, movable=counted_keys(2))
+@COMMANDS.command("FCALL_RO", -3, "readonly " + RUN_FLAGS, movable=counted_keys(2))
 def _fcall_ro(call: Call, cmd: Command) -> Any:
     return _call(call, cmd, read_only=True)
 
@@ -254,9 +260,9 @@ add_container(COMMANDS, "FUNCTION")
 
 @COMMANDS.command("FUNCTION|LOAD", -3, "write denyoom noscript")
 def _load(call: Call, cmd: Command) -> Any:
-    for word in cmd[2:-1]:
-        if word.upper() != b"REPLACE":
-            raise Error(f"ERR Unknown option given: {printable(word)}")
+    for arg in cmd[2:-1]:
+        if arg.upper() != b"REPLACE":
+            raise Error(f"ERR Unknown option given: {printable(arg)}")
     try:
         name = add(_libraries(call), cmd[-1], _deadline(call), replace=len(cmd) > 3)
     except Error as e:
@@ -277,7 +283,7 @@ def _delete(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("FUNCTION|FLUSH", -2, "write noscript")
 def _flush(call: Call, cmd: Command) -> Any:
     if len(cmd) > 3:
-        raise wrong_words(cmd)
+        raise wrong_subcommand_args(cmd)
     if len(cmd) == 3 and cmd[2].upper() not in (b"SYNC", b"ASYNC"):
         raise Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     _libraries(call).clear()
@@ -287,24 +293,26 @@ def _flush(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("FUNCTION|DUMP", 2, "noscript")
 def _dump(call: Call, cmd: Command) -> Any:
-    return rdb.sealed(encoded(_libraries(call)))
+    return rdb.with_footer(encoded(_libraries(call)))
 
 
 @COMMANDS.command("FUNCTION|RESTORE", -3, "write denyoom noscript")
 def _restore(call: Call, cmd: Command) -> Any:
     if len(cmd) > 4:
-        raise wrong_words(cmd)
+        raise wrong_subcommand_args(cmd)
     policy = cmd[3].upper() if len(cmd) == 4 else b"APPEND"
     if policy not in (b"APPEND", b"REPLACE", b"FLUSH"):
         raise Error(
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         )
-    codes, libraries = _restored(cmd[2]), _libraries(call)
+    codes, libraries = _parse_payload(cmd[2]), _libraries(call)
     names = [_name_of(code) for code in codes]
     taken = next((name for name in names if name in libraries), None)
     if taken is not None and policy == b"APPEND":
         raise Error(f"ERR Library {taken.decode()} already exists")
-    after = {n: its for n, its in libraries.items() if policy != b"FLUSH" and n not in names}
+    after = {
+        n: library for n, library in libraries.items() if policy != b"FLUSH" and n not in names
+    }
     is_late = _deadline(call)
     for code in codes:
         add(after, code, is_late, replace=False)
@@ -313,14 +321,14 @@ def _restore(call: Call, cmd: Command) -> Any:
     return OK
 
 
-def _restored(payload: bytes) -> list[bytes]:
-    """Return the code of each library in what FUNCTION DUMP has returned."""
+def _parse_payload(payload: bytes) -> list[bytes]:
+    """Return the code of each library in a FUNCTION DUMP payload."""
     if not rdb.is_dump(payload):
         raise Error("ERR DUMP payload version or checksum are wrong")
     source, codes = rdb.Reader(payload[:-10]), []
     try:
         while source.at < len(payload) - 10:
-            if source.byte() != IN_RDB:
+            if source.byte() != RDB_OPCODE:
                 raise Error("ERR given type is not a function")
             codes.append(source.string())
     except rdb.Malformed:
@@ -330,33 +338,33 @@ def _restored(payload: bytes) -> list[bytes]:
 
 @COMMANDS.command("FUNCTION|LIST", -2, "noscript")
 def _list(call: Call, cmd: Command) -> Any:
-    words, with_code, pattern = list(cmd[2:]), False, None
-    while words:
-        word = words.pop(0)
-        if word.upper() == b"WITHCODE" and not with_code:
+    args, with_code, pattern = list(cmd[2:]), False, None
+    while args:
+        arg = args.pop(0)
+        if arg.upper() == b"WITHCODE" and not with_code:
             with_code = True
-        elif word.upper() != b"LIBRARYNAME" or pattern is not None:
-            raise Error(f"ERR Unknown argument {printable(word)}")
-        elif not words:
+        elif arg.upper() != b"LIBRARYNAME" or pattern is not None:
+            raise Error(f"ERR Unknown argument {printable(arg)}")
+        elif not args:
             raise Error("ERR library name argument was not given")
         else:
-            pattern = words.pop(0).lower()
+            pattern = args.pop(0).lower()
     return [
-        _described(library, with_code=with_code)
+        _library_entry(library, with_code=with_code)
         for name, library in _libraries(call).items()
         if pattern is None or matches(name.lower(), pattern)
     ]
 
 
-def _described(library: Library, *, with_code: bool) -> Map:
+def _library_entry(library: Library, *, with_code: bool) -> Map:
     functions = [
         Map([(b"name", name), (b"description", text), (b"flags", Members(map(Simple, flags)))])
         for name, text, flags in library.functions.values()
     ]
-    made = Map([(b"library_name", library.name), (b"engine", b"LUA"), (b"functions", functions)])
+    reply = Map([(b"library_name", library.name), (b"engine", b"LUA"), (b"functions", functions)])
     if with_code:
-        made.append((b"library_code", library.code))
-    return made
+        reply.append((b"library_code", library.code))
+    return reply
 
 
 def statistics(libraries: int, functions: int, running: Map | None = None) -> Map:

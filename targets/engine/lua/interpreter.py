@@ -1,15 +1,15 @@
-"""Lua 5.1, as in Redis, for scripts and functions: compiles them, and runs them within bounds.
+"""A sandboxed Lua 5.1 interpreter that runs scripts and functions within resource limits.
 
-The environment is built from a list of harmless functions, since lupa exposes `python.eval`, `io`
-and `os`. Addresses are hidden.
+The environment is built from an allowlist of functions, since lupa exposes `python.eval`, `io` and
+`os`. Memory addresses are hidden.
 
-A run needs MEMORY_BYTES_MAX at most, and has a `Budget` of work. A unit of work is an instruction,
-or 16 bytes that a function in C handles. Lua can't interrupt such functions, so those that may take
-long are replaced, see `lua/`.
+A run may use up to MAX_MEMORY_BYTES, and has a `Budget` of work. A unit of work is one instruction,
+or 16 bytes processed by a C function. Lua cannot interrupt C functions, so those that can take long
+are replaced in functions.lua.
 
-For scripts all engines of a process share the interpreters, as one takes milliseconds to make. A
-script that pauses keeps its own meanwhile: two runs on one stack of Lua would have to end in
-reverse order.
+All engines of a process share interpreters for scripts, because creating one takes milliseconds. A
+paused script holds on to its interpreter: two runs on one Lua stack would have to finish in reverse
+order.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from weakref import WeakKeyDictionary
 from lupa import lua51
 
 from harness.redis.resp import Error
-from targets.engine.lua.libraries import ELEMENTS_MAX, Tables, libraries
+from targets.engine.lua.libraries import MAX_ELEMENTS, Tables, libraries
 from targets.engine.values import Library
 from targets.engine.version import Version, compatible_with
 
-MEMORY_BYTES_MAX = 128 << 20  # of an interpreter
-GARBAGE_BYTES_MAX = MEMORY_BYTES_MAX // 4  # with more, the next script gets a new interpreter
-SOURCE_BYTES_MAX = 1 << 20
-STEPS_MAX = 1e8  # of a pattern, to be tried by the functions in C
+MAX_MEMORY_BYTES = 128 << 20  # per interpreter
+MAX_GARBAGE_BYTES = MAX_MEMORY_BYTES // 4  # an interpreter that uses more is not reused
+MAX_SOURCE_BYTES = 1 << 20
+MAX_PATTERN_STEPS = 1e8  # a pattern that may take more is matched in Lua, not in C
 _SOURCES = {
     name: resources.files("targets.engine").joinpath(f"lua/{name}.lua").read_bytes()
     for name in ("bounds", "patterns", "environment", "functions")
@@ -41,12 +41,12 @@ _SOURCES = {
 
 
 class Budget(Protocol):
-    """How long a run may take. `units`: of work, at first."""
+    """Limits the work of a run. `units` is the initial allowance."""
 
     units: int
 
     def more(self) -> int:
-        """Return further units, as those so far are used up."""
+        """Return a further allowance when the previous one is used up."""
         ...
 
     def is_over(self) -> bool: ...
@@ -57,15 +57,17 @@ def _no_attributes(thing: Any, name: Any, setting: bool) -> Any:
 
 
 class Interpreter:
-    """A Lua runtime for many scripts. `functions`: what it has made of each library, by name.
-    `field`: returns a table's own field, as its metatable may contain a script's functions.
+    """A reusable Lua runtime.
 
-    With `reports_unspecified`, `on_unspecified` is called with a description whenever a script sees
-    something that may differ on another server, such as the order of a table.
+    Attributes:
+        functions: The Lua functions of each library, by name.
+        field: Reads a table's field without its metatable, which could run a script's code.
+        on_unspecified: With `reports_unspecified`, called with a description whenever a script
+            observes something that may differ on another server, such as table order.
     """
 
     def __init__(
-        self, memory_bytes: int = MEMORY_BYTES_MAX, *, reports_unspecified: bool = False
+        self, memory_bytes: int = MAX_MEMORY_BYTES, *, reports_unspecified: bool = False
     ) -> None:
         self.on_unspecified: Callable[[str], None] | None = None
         self._memory_bytes = memory_bytes
@@ -73,8 +75,8 @@ class Interpreter:
         self.compiled = lru_cache(maxsize=1000)(self._compiled)
         self._described = lru_cache(self._describe)
         self._budget: Budget
-        # By what Python code was interrupted that Lua had called, as by Ctrl-C or a limit of time.
-        # To Lua it is an error of the script, which `pcall` catches: so it is raised afterwards.
+        # An interruption, such as Ctrl-C or a timeout, of Python code called from Lua. Lua treats
+        # it as a script error that `pcall` can catch, so it is re-raised after the run.
         self._interrupted: BaseException | None = None
         self.lua = lua = lua51.LuaRuntime(
             encoding=None,
@@ -84,10 +86,13 @@ class Interpreter:
             attribute_filter=_no_attributes,
             max_memory=memory_bytes,
         )
-        self._lift()
-        python = map(self._callback, (self._is_over, self._more, self._lift, self._set))
+        self._lift_memory_limit()
+        python = map(
+            self._callback,
+            (self._is_over, self._more, self._lift_memory_limit, self._set_memory_limit),
+        )
         begin, finish, outside, spend = self._load("bounds", memory_bytes, *python)
-        self._load("functions", STEPS_MAX, spend, *self._load("patterns"))
+        self._load("functions", MAX_PATTERN_STEPS, spend, *self._load("patterns"))
         report = self._callback(self._report) if reports_unspecified else None
         self._compile, self._run, self._register, self.field, null, self._upvalues = self._load(
             "environment", self._callback(self._library), begin, finish, outside, report
@@ -102,7 +107,7 @@ class Interpreter:
         self._libraries = libraries(self.tables)
 
     def _pairs(self, table: Any) -> list[tuple[Any, Any]]:
-        pairs = list(islice(table.items(), ELEMENTS_MAX + 1))
+        pairs = list(islice(table.items(), MAX_ELEMENTS + 1))
         is_watched = self.on_unspecified is not None and len(pairs) > 1
         if is_watched and self.tables.array_of(pairs) is None:
             self._report(b"the order of a Lua table")
@@ -117,29 +122,31 @@ class Interpreter:
         return list(self._upvalues(function).items())
 
     def _compiled(self, text: bytes, source: bytes) -> Any:
-        """Return a text as a Lua function; raises `Error` with Lua's words if it is none."""
-        made = self._compile(text, source)
-        if isinstance(made, tuple):
-            raise Error(made[1].decode("utf-8", "surrogateescape"))
-        return made
+        """Compile source to a Lua function. Raises `Error` with Lua's message on failure."""
+        compiled = self._compile(text, source)
+        if isinstance(compiled, tuple):
+            raise Error(compiled[1].decode("utf-8", "surrogateescape"))
+        return compiled
 
     def run(
         self,
         function: Any,
         version: Version,
         budget: Budget,
-        given: tuple[Any, Any, bool],
+        inputs: tuple[Any, Any, bool],
         *callbacks: Callable[..., Any],
     ) -> tuple[bool, Any]:
-        """Return whether a script ended without an error, and its result or what it raised. `given`
-        and `callbacks`: see `run` of environment.lua."""
+        """Run a script; return (whether it succeeded, its result or error).
+
+        For `inputs` and `callbacks`, see `run` in environment.lua.
+        """
         python = map(self._callback, callbacks)
-        return self._bounded(self._run, function, version, budget, *given, *python)
+        return self._bounded(self._run, function, version, budget, *inputs, *python)
 
     def register(
         self, code: Any, version: Version, budget: Budget, note: Callable[..., Any]
     ) -> tuple[bool, Any]:
-        """Run the code of a library, which calls `note` for each function; return like `run`."""
+        """Run a library's code, calling `note` for each function it registers. Returns as `run`."""
         return self._bounded(self._register, code, version, budget, self._callback(note))
 
     def _bounded(
@@ -150,7 +157,7 @@ class Interpreter:
         try:
             done, result = run(function, self._described(version), budget.units, *more)
         finally:
-            del self._budget  # it refers to the data of a server
+            del self._budget  # it references a server's data
         if self._interrupted is not None:
             raise self._interrupted
         return done, result
@@ -164,10 +171,10 @@ class Interpreter:
             b"shortest": version.since((7, 2), (7, 2)),
         })  # fmt: skip
 
-    # --- what Lua calls
+    # --- callbacks from Lua
 
     def _callback(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return a function for Lua, of which an interruption is not lost."""
+        """Wrap a function for Lua so that an interruption in it is recorded."""
 
         def call(*args: Any) -> Any:
             try:
@@ -185,7 +192,7 @@ class Interpreter:
         return load(_SOURCES[name], f"={name}".encode())(*args)
 
     def _library(self, library: bytes, name: bytes, *args: Any) -> tuple[Any, ...]:
-        """Call a function of `lua_libraries`; return (True, results…) or (False, error)."""
+        """Call a function of `libraries`; return (True, results…) or (False, error)."""
         try:
             found = self._libraries[library.decode()][name.decode()](*args)
         except Error as e:
@@ -200,13 +207,13 @@ class Interpreter:
     def _more(self) -> int:
         return 0 if self._interrupted is not None else self._budget.more()
 
-    # The bound of memory holds only while a script runs: elsewhere Lua, which then can't raise an
-    # error, would end the process.
+    # The memory limit applies only while a script runs. At other times Lua cannot raise an error,
+    # and would abort the process.
 
-    def _lift(self) -> None:
+    def _lift_memory_limit(self) -> None:
         self.lua.set_max_memory(0)
 
-    def _set(self) -> None:
+    def _set_memory_limit(self) -> None:
         self.lua.set_max_memory(self._memory_bytes)
 
 
@@ -215,15 +222,15 @@ _idle: list[Interpreter] = []
 
 @contextmanager
 def borrowed(idle: list[Interpreter] = _idle) -> Iterator[Interpreter]:
-    """Lend an interpreter that nobody else uses; `idle` keeps one."""
+    """Borrow an interpreter for exclusive use. `idle` caches at most one for reuse."""
     interpreter = idle.pop() if idle else Interpreter()
     try:
         yield interpreter
     finally:
-        if not idle and interpreter.lua.get_memory_used() <= GARBAGE_BYTES_MAX:
+        if not idle and interpreter.lua.get_memory_used() <= MAX_GARBAGE_BYTES:
             idle.append(interpreter)
 
 
 def forget() -> None:
-    """Begin anew, with another interpreter."""
+    """Discard the cached interpreter."""
     _idle.clear()

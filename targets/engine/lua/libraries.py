@@ -1,11 +1,11 @@
-"""The libraries that Redis adds to Lua's own: cjson, bit, struct, cmsgpack, and redis.sha1hex.
+"""The libraries that Redis adds to Lua: cjson, bit, struct, cmsgpack and redis.sha1hex.
 
-Each function takes Lua values (bytes, numbers, booleans, None, tables) and raises `Error`. The
-errors follow the wording of Redis 7.0, which differs from library to library.
+Each function takes Lua values (bytes, numbers, booleans, None, tables) and raises `Error`. Error
+messages follow Redis 7.0, whose wording differs between libraries.
 
-Lua's limits on instructions and memory do not hold within these functions, so each counts what it
-makes (`Size`). The size of its arguments does not tell that: `t = 1` and then thirty times `t = {t,
-t}` are thirty small tables, and a billion values in JSON.
+Lua's instruction and memory limits do not apply inside these functions, so each one limits its
+output with `Size`. The size of the input is no guide: `t = 1` followed by thirty times `t = {t, t}`
+is thirty small tables, but a billion values in JSON.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from typing import Any
 
 from harness.redis.resp import Error, number_text
 
-ELEMENTS_MAX = 500_000  # of what is encoded or decoded
-TABLE = 8  # elements
-BYTES_MAX = 64 << 20
-FORMAT_BYTES_MAX = 1 << 16
-DEPTH_MAX = 1000
-MSGPACK_DEPTH_MAX = 16
+MAX_ELEMENTS = 500_000  # in an encoded or decoded value
+TABLE_COST = 8  # a table counts as this many elements
+MAX_BYTES = 64 << 20
+MAX_FORMAT_BYTES = 1 << 16
+MAX_DEPTH = 1000
+MAX_MSGPACK_DEPTH = 16
 OPTIONS = {  # of cjson, with their defaults
-    "encode_max_depth": DEPTH_MAX, "decode_max_depth": DEPTH_MAX, "encode_invalid_numbers": False,
+    "encode_max_depth": MAX_DEPTH, "decode_max_depth": MAX_DEPTH, "encode_invalid_numbers": False,
     "encode_keep_buffer": True,
 }  # fmt: skip
-_BEGINS = (b",", b"[", b"{")  # of an element in JSON, at most
+_DELIMITERS = (b",", b"[", b"{")  # every nested JSON value follows one of these
 _STRING = re.compile(rb'"(?:[^"\\]|\\.)*+"', re.DOTALL)
-_ESCAPES = {  # the backslash first, as it is in the others
+_ESCAPES = {  # the backslash comes first, since the other escapes contain it
     b"\\": b"\\\\", b'"': b'\\"', b"/": b"\\/",
     **{bytes([code]): b"\\u%04x" % code for code in (*range(32), 127)},
     b"\b": b"\\b", b"\f": b"\\f", b"\n": b"\\n", b"\r": b"\\r", b"\t": b"\\t",
@@ -41,35 +41,39 @@ _PLAIN = bytes(code for code in range(256) if bytes([code]) not in _ESCAPES)
 
 
 class Size:
-    """The size of a result so far. A table that occurs twice in it counts twice."""
+    """Tracks and limits the size of a result. A table that occurs twice counts twice."""
 
     def __init__(self, what: str) -> None:
         self._what = what
         self._elements = self._bytes = 0
 
     def add(self, length: int = 0) -> None:
-        """Count an element of some bytes. Raises `Error` if the result is too big."""
+        """Count one element of `length` bytes. Raises `Error` if the result is too large."""
         self._elements += 1
         self.grow(length)
 
     def grow(self, length: int) -> None:
-        """Count some bytes. Raises `Error` if the result is too big."""
+        """Count `length` bytes. Raises `Error` if the result is too large."""
         self._bytes += length
-        if self._elements > ELEMENTS_MAX or self._bytes > BYTES_MAX:
+        if self._elements > MAX_ELEMENTS or self._bytes > MAX_BYTES:
             raise Error(f"{self._what} too big")
 
     def expect(self, elements: int) -> None:
-        """Count a table, as it takes as long as some elements. Raises `Error` if the result is too
-        big with all of its elements."""
-        self._elements += TABLE
-        if self._elements + elements > ELEMENTS_MAX:
+        """Count a table. Raises `Error` if its `elements` would make the result too large."""
+        self._elements += TABLE_COST
+        if self._elements + elements > MAX_ELEMENTS:
             raise Error(f"{self._what} too big")
 
 
 class Tables:
-    """Table operations of the Lua runtime. `make` builds a table from (key, value) pairs; `pairs`
-    lists those of a table, ignoring its metatable, the first ELEMENTS_MAX + 1 if it has more;
-    `null` is JSON's null. `options`: those of cjson that the script has set."""
+    """The table operations of a Lua runtime.
+
+    Attributes:
+        make: Builds a table from (key, value) pairs.
+        pairs: Lists up to MAX_ELEMENTS + 1 pairs of a table, ignoring its metatable.
+        null: The value of JSON's null.
+        options: The cjson options that the script has set.
+    """
 
     def __init__(
         self,
@@ -97,13 +101,13 @@ class Tables:
 
 
 def _option(tables: Tables, name: str) -> Callable[..., Any]:
-    """Return a function of cjson that tells an option, and sets it if it gets a value."""
+    """Return the cjson function that gets an option, or sets it if passed a value."""
 
     def option(value: Any = None, *_: Any) -> Any:
         if value is not None:
             is_depth = name.endswith("depth")
-            if is_depth and not 1 <= int(value) <= DEPTH_MAX:
-                raise Error(f"bad argument #1 to '{name}' (expected 1 to {DEPTH_MAX})")
+            if is_depth and not 1 <= int(value) <= MAX_DEPTH:
+                raise Error(f"bad argument #1 to '{name}' (expected 1 to {MAX_DEPTH})")
             tables.options[name] = int(value) if is_depth else value not in (False, b"off")
         return tables.option(name)
 
@@ -192,19 +196,19 @@ def _json_number(value: float) -> bytes:
 
 def _json_string(value: bytes, size: Size) -> bytes:
     size.grow(len(value))
-    odd = value.translate(None, _PLAIN)
-    if odd:
-        size.grow(5 * len(odd))  # at most
+    special = value.translate(None, _PLAIN)
+    if special:
+        size.grow(5 * len(special))  # an upper bound
         for byte, escape in _ESCAPES.items():
-            if byte in odd:
+            if byte in special:
                 value = value.replace(byte, escape)
     return b'"' + value + b'"'
 
 
 def _decode(tables: Tables, text: Any) -> Any:
     data = _text(text, "decode")
-    if _elements(data) > ELEMENTS_MAX:
-        raise Error(f"JSON text has more than {ELEMENTS_MAX} elements")
+    if _elements(data) > MAX_ELEMENTS:
+        raise Error(f"JSON text has more than {MAX_ELEMENTS} elements")
     try:
         value = json.loads(
             data.decode("utf-8", "surrogateescape"), object_pairs_hook=_Pairs, strict=False
@@ -216,9 +220,9 @@ def _decode(tables: Tables, text: Any) -> Any:
 
 def _elements(data: bytes) -> int:
     """Return an upper bound of the number of values in a JSON text."""
-    if sum(map(data.count, _BEGINS)) > ELEMENTS_MAX:
+    if sum(map(data.count, _DELIMITERS)) > MAX_ELEMENTS:
         data = _STRING.sub(b"", data)
-    return sum(map(data.count, _BEGINS))
+    return sum(map(data.count, _DELIMITERS))
 
 
 class _Pairs(list[tuple[str, Any]]):
@@ -302,8 +306,8 @@ _SIZES = {"b": 1, "B": 1, "h": 2, "H": 2, "l": 8, "L": 8, "T": 8, "i": 4, "I": 4
 def _items(form: Any) -> list[tuple[str, int, bool]]:
     """Parse a format into (letter, size, whether little-endian); `!` sets the alignment."""
     text = _text(form, "pack").decode("latin-1")
-    if len(text) > FORMAT_BYTES_MAX:
-        raise Error(f"format of more than {FORMAT_BYTES_MAX} bytes")
+    if len(text) > MAX_FORMAT_BYTES:
+        raise Error(f"format of more than {MAX_FORMAT_BYTES} bytes")
     items: list[tuple[str, int, bool]] = []
     little, align, offset, i = True, 1, 0, 0
     while i < len(text):
@@ -418,7 +422,7 @@ def _msgpack(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
         return _msgpack_integer(int(value)) if whole else _msgpack_double(value)
     if isinstance(value, bytes):
         return _head(len(value), 0xA0, 32, (0xD9, 0xDA, 0xDB)) + value
-    if not tables.is_table(value) or depth == MSGPACK_DEPTH_MAX:
+    if not tables.is_table(value) or depth == MAX_MSGPACK_DEPTH:
         return b"\xc0"
     pairs = tables.pairs(value)
     size.expect(len(pairs))
@@ -465,14 +469,14 @@ def _msgpack_double(value: float) -> bytes:
     return b"\xcb" + struct.pack(">d", value)
 
 
-def _unmsgpack_some(tables: Tables, text: Any, most: Any = 0, start: Any = 0) -> tuple[Any, ...]:
-    """Return where the next value begins, or -1, and `most` values; 0: all."""
+def _unmsgpack_some(tables: Tables, text: Any, limit: Any = 0, start: Any = 0) -> tuple[Any, ...]:
+    """Decode up to `limit` values (0 for all); return the next offset or -1, then the values."""
     data, at, found = _text(text, "unpack"), int(start), list[Any]()
-    if not 0 <= at <= len(data) or most < 0:
-        raise Error(f"Invalid request to unpack with offset of {at} and limit of {int(most)}.")
+    if not 0 <= at <= len(data) or limit < 0:
+        raise Error(f"Invalid request to unpack with offset of {at} and limit of {int(limit)}.")
     size = Size("unpacked value")
     try:
-        while at < len(data) and (not most or len(found) < most):
+        while at < len(data) and (not limit or len(found) < limit):
             value, at = _unmsgpack(tables, data, at, 0, size)
             found.append(value)
     except (IndexError, struct.error):
@@ -493,7 +497,7 @@ _COUNTED = {
 def _unmsgpack(tables: Tables, data: bytes, at: int, depth: int, size: Size) -> tuple[Any, int]:
     size.add()
     kind, at = data[at], at + 1
-    if depth > DEPTH_MAX:
+    if depth > MAX_DEPTH:
         raise Error("Bad data format in input.")
     if kind < 0x80 or kind >= 0xE0:
         return float(kind if kind < 0x80 else kind - 256), at

@@ -1,14 +1,14 @@
--- Lua's patterns in Lua, after lstrlib.c of Lua 5.1. The functions in C can't be interrupted while
--- they try the ways in which a pattern may match; these can, as the bounds of a script count them.
--- Returns find and match, which take (text, pattern, first place, anchors allowed), find of a plain
--- text, foreach and foreachi.
+-- Lua pattern matching implemented in Lua, following lstrlib.c of Lua 5.1. The C functions cannot
+-- be interrupted while they backtrack; these can, because they count towards a script's limits.
+-- Returns find and match, which take (text, pattern, start position, anchors allowed), a plain
+-- find, foreach and foreachi.
 
 local byte, char, sub, find = string.byte, string.char, string.sub, string.find
 local error, next, setmetatable, unpack = error, next, setmetatable, unpack
 local CAPTURES_MAX = 32
-local OPEN, PLACE = -1, -2  -- instead of the end of a capture
+local OPEN, PLACE = -1, -2 -- special values for the end of a capture
 
--- Return a table from bytes to whether one item of a pattern, such as `a`, `%d` or `[^,]`, fits.
+-- Return a table of the bytes that match one pattern item, such as `a`, `%d` or `[^,]`.
 local function class_of(item)
   if #item == 1 and item ~= '.' then return {[byte(item)] = true} end
   return setmetatable({}, {__index = function(known, code)
@@ -18,7 +18,7 @@ local function class_of(item)
   end})
 end
 
--- Return the place after an item, or nil and what is wrong.
+-- Return the position after an item, or nil and an error message.
 local function item_end(pattern, at)
   local first = sub(pattern, at, at)
   if first == '%' then
@@ -37,8 +37,8 @@ local function item_end(pattern, at)
   return at + 1
 end
 
--- Return the step at a place of a pattern, and the place after it. A malformed pattern is an error
--- only when it is tried.
+-- Return the step at a position in a pattern, and the position after it. A malformed step raises an
+-- error only when it is reached.
 local function parse_step(pattern, at)
   local first, second = sub(pattern, at, at), sub(pattern, at + 1, at + 1)
   if first == '(' and second == ')' then return {kind = 'place'}, at + 2 end
@@ -146,7 +146,7 @@ local function try_back(m, i, at, step)
   return try(m, i + #captured, at + 1)
 end
 
--- Match the steps from number `at` at place `i`; return the place after the match, or nil.
+-- Match from step `at` at position `i`; return the position after the match, or nil.
 try = function(m, i, at)
   local step = m.steps[at]
   if not step then return i end
@@ -163,7 +163,7 @@ try = function(m, i, at)
   return try(m, i, at + 1)
 end
 
--- Return the captures of a match, or the whole match if it has none and that is wanted.
+-- Return the captures of a match or, if it has none and `whole` is set, the whole match.
 local function captures(m, i, after, whole)
   if m.level == 0 and whole then return sub(m.text, i, after - 1) end
   local found = {}
@@ -175,9 +175,10 @@ local function captures(m, i, after, whole)
   return unpack(found, 1, m.level)
 end
 
--- Return the state of the first match from a place on, its first place, and the place after it.
+-- Return the state, start and end of the first match at or after `first`.
 local function search(text, pattern, first, anchors)
-  pattern = sub(pattern, 1, (find(pattern, '%z') or 0) - 1)  -- as in C, where it ends at a zero
+  -- As in C, the pattern ends at a NUL.
+  pattern = sub(pattern, 1, (find(pattern, '%z') or 0) - 1)
   local anchored = anchors and sub(pattern, 1, 1) == '^'
   if anchored then pattern = sub(pattern, 2) end
   local m = {text = text, size = #text, steps = parse(pattern), level = 0, starts = {}, stops = {}}
@@ -189,7 +190,7 @@ local function search(text, pattern, first, anchors)
   return nil
 end
 
--- Find a text by its parts of at most PART bytes, each of which takes few steps in C.
+-- Search for a string in pieces of at most PART bytes, so that each C call is short.
 local PART = 64
 local function find_long(text, long, first)
   local place = first
@@ -213,7 +214,7 @@ local function find_pattern(text, pattern, first, anchors)
   return i, after - 1, captures(m, i, after, false)
 end
 
--- Return the captures of the first match, after its first place and the place after it.
+-- Return the start and end of the first match, followed by its captures.
 local function match_pattern(text, pattern, first, anchors)
   local m, i, after = search(text, pattern, first, anchors)
   if not m then return nil end

@@ -1,8 +1,8 @@
-"""A run of a script or a function: the commands that it calls, its flags, and how long it may take.
+"""Runs one script or function: dispatches its commands, and enforces its flags and limits.
 
-It fails when it has taken UNITS_MAX units of work or SECONDS_MAX seconds, unless its server can do
-other things meanwhile: then it pauses after every PAUSE_UNITS, and the server decides when it ends.
-Random numbers come from the call's generator.
+A script fails after MAX_UNITS units of work or MAX_SECONDS seconds, unless its server supports
+pausing. In that case it pauses every PAUSE_UNITS, and the server decides when to stop it. Random
+numbers come from the call's generator.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error, to_resp2
 from targets.engine.execution import Call
-from targets.engine.lua.conversion import Result, to_lua
+from targets.engine.lua.conversion import ReplyConverter, to_lua
 from targets.engine.lua.interpreter import Interpreter
 from targets.engine.table import UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, find
 
-UNITS_MAX = 10_000_000
-SECONDS_MAX = 4.0
+MAX_UNITS = 10_000_000
+MAX_SECONDS = 4.0
 PAUSE_UNITS = 100_000
-PAUSE_NS = 10_000_000  # as commands take time and few units
+PAUSE_NS = 10_000_000  # also pause by time, since commands are slow but cost few units
 FLAGS: Final = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 
 READ_ONLY = Error("ERR Write commands are not allowed from read-only scripts.")
 _NO_TEXT = Error("ERR Lua redis lib command arguments must be strings or integers")
-_OF_VALKEY_8: Final = {
+_VALKEY_8_MESSAGES: Final = {
     str(_NO_TEXT): "ERR Command arguments must be strings or integers",
     str(UNKNOWN_IN_SCRIPT): "ERR Unknown command called from script",
     str(WRONG_NUMBER_IN_SCRIPT): "ERR Wrong number of args calling command from script",
@@ -33,8 +33,13 @@ _OF_VALKEY_8: Final = {
 
 
 class Script(NamedTuple):
-    """`body`: its function in Lua. `name`: a SHA-1, or that of a function. `flags`: None for a
-    script without a `#!` line, which may do anything."""
+    """A compiled script or function.
+
+    Attributes:
+        body: The Lua function.
+        name: The script's SHA-1, or the function's name.
+        flags: None for a script without a `#!` line, which is unrestricted.
+    """
 
     body: Any
     name: bytes
@@ -46,11 +51,11 @@ def may_write(flags: Collection[bytes] | None) -> bool:
     return flags is None or b"no-writes" not in flags
 
 
-def why(interpreter: Interpreter, raised: Any) -> tuple[str, str | None]:
-    """Return the text of an error that Lua code has raised, and its place if that is known."""
+def error_details(interpreter: Interpreter, raised: Any) -> tuple[str, str | None]:
+    """Return the message of an error raised in Lua, and its source location if known."""
     if not interpreter.tables.is_table(raised):
-        lacks = b"not enough memory" in raised
-        return "ERR not enough memory" if lacks else f"ERR {raised!r}", ""
+        out_of_memory = b"not enough memory" in raised
+        return "ERR not enough memory" if out_of_memory else f"ERR {raised!r}", ""
     text, at = interpreter.field(raised, b"err"), interpreter.field(raised, b"at")
     return (
         text.decode("utf-8", "surrogateescape") if isinstance(text, bytes) else "ERR unknown error",
@@ -59,18 +64,18 @@ def why(interpreter: Interpreter, raised: Any) -> tuple[str, str | None]:
 
 
 class Run:
-    """One run; also its `Budget`."""
+    """One execution of a script, which also serves as its `Budget`."""
 
     def __init__(self, call: Call, interpreter: Interpreter, script: Script) -> None:
         self._call, self._interpreter, self._script = call, interpreter, script
         self._caller = caller = call.context.caller
         self._pauses = caller is not None and caller.pauses
-        self.units = PAUSE_UNITS if self._pauses else UNITS_MAX
+        self.units = PAUSE_UNITS if self._pauses else MAX_UNITS
         self._clock = clock = call.state.clock
-        self._since_ns = 0 if clock is None else clock()  # the beginning, or the last pause
+        self._since_ns = 0 if clock is None else clock()  # the start, or the last pause
         self._before = len(call.effects)
         self._ended: Error | None = None
-        self._wrote = False  # more than the deletions of expired keys
+        self._wrote = False  # not counting deletions of expired keys
         self._protocol = 2
         self._rng = call.context.rng
 
@@ -84,13 +89,13 @@ class Run:
         if read_only or not may_write(script.flags):
             call.deny = deny or READ_ONLY
         try:
-            given = lua.table(*keys), lua.table(*argv), script.is_function
+            inputs = lua.table(*keys), lua.table(*argv), script.is_function
             done, result = self._interpreter.run(
-                script.body, call.version, self, given, self._command, self._ask
+                script.body, call.version, self, inputs, self._command, self._request
             )
             if not done or self._ended is not None:
                 raise self._failure(result)
-            return Result(self._interpreter, self._protocol).of(result)
+            return ReplyConverter(self._interpreter, self._protocol).of(result)
         finally:
             call.deny, call.in_script, call.context.may_block = deny, False, may_block
             effects = call.effects[self._before :]
@@ -112,7 +117,7 @@ class Run:
         script = self._script
         if self._ended is not None:
             return self._ended
-        text, at = why(self._interpreter, raised)
+        text, at = error_details(self._interpreter, raised)
         if at is None:  # after a tail call the line is unknown
             at = "user_function:1" if script.is_function else "user_script:1"
         name = script.name.decode("utf-8", "surrogateescape")
@@ -134,38 +139,38 @@ class Run:
         return PAUSE_UNITS
 
     def is_over(self) -> bool:
-        most_ns = PAUSE_NS if self._pauses else SECONDS_MAX * 1e9
-        if self._clock is not None and self._clock() - self._since_ns > most_ns:
+        limit_ns = PAUSE_NS if self._pauses else MAX_SECONDS * 1e9
+        if self._clock is not None and self._clock() - self._since_ns > limit_ns:
             self.more()
         return self._ended is not None
 
-    # --- what the script calls
+    # --- callbacks from the script
 
     def _command(self, table: Any) -> Any:
-        call, flags, words = self._call, self._script.flags, tuple(table.values())
+        call, flags, args = self._call, self._script.flags, tuple(table.values())
         try:
             if self._ended is not None:
                 raise self._ended
-            self._check_words(words)
+            self._check_args(args)
             if self._caller is None:
-                reply = self._execute(words)
+                reply = self._execute(args)
             else:
                 one_slot = flags is not None and b"allow-cross-slot-keys" not in flags
                 grows = self._wrote or b"allow-oom" in (flags or ())
-                reply = self._caller.call(words, self._execute, one_slot=one_slot, may_grow=grows)
+                reply = self._caller.call(args, self._execute, one_slot=one_slot, may_grow=grows)
         except Error as e:
             reply = e
         if isinstance(reply, Error) and call.version.since(valkey=(8, 0)):
-            reply = Error(_OF_VALKEY_8.get(str(reply), str(reply)))
+            reply = Error(_VALKEY_8_MESSAGES.get(str(reply), str(reply)))
         if self._protocol == 2:
             reply = to_resp2(reply, shortest=call.version.since((7, 2), (7, 2)))
         return to_lua(self._interpreter.lua, reply, self._protocol)
 
     @staticmethod
-    def _check_words(words: Sequence[Any]) -> None:
-        if not words:
+    def _check_args(args: Sequence[Any]) -> None:
+        if not args:
             raise Error("ERR Please specify at least one argument for this redis lib call")
-        if False in words:
+        if False in args:
             raise _NO_TEXT
 
     def _execute(self, command: Command) -> Any:
@@ -180,32 +185,33 @@ class Run:
             self._wrote = spec is not None and "readonly" not in spec.flags
         return reply
 
-    def _ask(self, table: Any) -> Any:
-        what, *words = table.values()
+    def _request(self, table: Any) -> Any:
+        what, *args = table.values()
         try:
-            return self._answer(what, tuple(words))
+            return self._handle_request(what, tuple(args))
         except Error as e:
             return to_lua(self._interpreter.lua, e, 2)
 
-    def _answer(self, what: bytes, words: Command) -> Any:
+    def _handle_request(self, what: bytes, args: Command) -> Any:
         match what:
             case b"random":
                 return self._rng.getrandbits(53) / 2**53
             case b"seed":
-                self._rng = random.Random(words[0])
+                self._rng = random.Random(args[0])
             case b"clock":
                 return 0.0 if self._clock is None else self._clock() / 1e9
             case b"setresp":
-                if words not in ((b"2",), (b"3",)):
+                if args not in ((b"2",), (b"3",)):
                     raise Error("ERR RESP version must be 2 or 3.")
-                self._protocol = int(words[0])
-            case b"set_repl":  # and all effects are logged, or a failover would lose them
-                if words not in ((b"0",), (b"1",), (b"2",), (b"3",)):
+                self._protocol = int(args[0])
+            # Ignored: all effects must be logged, or a failover would lose them.
+            case b"set_repl":
+                if args not in ((b"0",), (b"1",), (b"2",), (b"3",)):
                     raise Error(
                         "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or "
                         "REPL_NONE."
                     )
             case b"may":
-                self._check_words(words)
-                return self._caller is None or self._caller.may(words)
+                self._check_args(args)
+                return self._caller is None or self._caller.may(args)
         return None

@@ -176,14 +176,14 @@ class _Tokens:
             reader = texts[at - 2] if texts[at - 1] == b"(" else b""
             is_builtin = reader in (b"unpack", b"ipairs", b"pairs") and not self.bindings[reader]
             return texts[at - 1] == b"#" or is_builtin
-        is_value = self._in_brackets(at) or any(at in its for its in self._constants.values())
+        is_value = self._in_brackets(at) or any(at in span for span in self._constants.values())
         return is_value or texts[self.closing[at + 1] + 1] not in (b"=", b",")
 
     def calls(self) -> tuple[list[tuple[int, int]], bool]:
         """Return the first token and the opening parenthesis of each call of a command, and whether
         there are no other calls."""
         texts, calls = self.texts, []
-        aliases = {its.start: name for name, its in self._constants.items()}
+        aliases = {span.start: name for name, span in self._constants.items()}
         complete = True
         for api in _API:
             for at in self._uses.get(api, ()):

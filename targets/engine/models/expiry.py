@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from harness.redis.resp import Error
-from targets.engine.datatypes.hashes import forget
+from targets.engine.datatypes.hashes import delete_field
 from targets.engine.frozen import Deadline
 from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
 from targets.engine.models.replies import COUNTING, counts_time, is_error
@@ -212,7 +212,7 @@ def _with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
         if type(value := values.get(key)) is not Hash:
             continue
         for field in [field for field, end in value.ends.items() if end <= sent.called]:
-            forget(value, field)
+            delete_field(value, field)
             value.lapsed = True
             keyspace.written.add(key)
         own = {field for field, end in value.ends.items() if _is_due(end, sent)}

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from harness.redis.resp import Error
 from targets.engine.introspection.syntax import UNORDERED
-from targets.engine.words import LONG, shortened
+from targets.engine.words import MAX_INLINE_CHARS, shortened
 
 FIELDS_SLACK_MS: Final = 60_000  # of the deadlines of fields, which are far away
 # Commands whose replies count time, by how many milliseconds the counted unit has.
@@ -140,7 +140,7 @@ def _made(reply: Any) -> Any:
         return tuple(
             [
                 each.decode("latin-1")
-                if type(each) is bytes and len(each) <= LONG and each[-1:] != b")"
+                if type(each) is bytes and len(each) <= MAX_INLINE_CHARS and each[-1:] != b")"
                 else _made(each)
                 for each in reply
             ]

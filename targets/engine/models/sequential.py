@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple
 from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.resp import BadSyntax, Error, to_resp2
 from targets.engine.commands import commands_of
-from targets.engine.contents import Contents, contents_of, told_states
+from targets.engine.contents import Contents, contents_of, describe_states
 from targets.engine.execution import Call
 from targets.engine.frozen import Item, Items, frozen, size_of, thaw
 from targets.engine.introspection.descriptions import documentation, information, names_of
@@ -305,7 +305,7 @@ class CommandModel(EngineModel):
         return ()
 
     def told(self, state: Any) -> str:
-        return told_states(alternatives(state))
+        return describe_states(alternatives(state))
 
     def reads(self, f: str, value: Any) -> bool:
         return f == "read" and not _changes(find(self._commands, encoded(value[0])))

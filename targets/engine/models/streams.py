@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error, RefusedInScript
-from targets.engine.datatypes.stream_reads import SERVED_AT_ONCE, read_options
+from targets.engine.datatypes.stream_reads import DEFAULT_BLOCKED_COUNT, read_options
 from targets.engine.datatypes.streams import (
     AddOptions,
     add_options,
@@ -359,9 +359,9 @@ def _xread(keyspace: Keyspace, sent: Sent) -> bool:
     if (
         o.block_ms is not None
         and not most
-        and SERVED_AT_ONCE in map(len, map(_array, replies.values()))
+        and DEFAULT_BLOCKED_COUNT in map(len, map(_array, replies.values()))
     ):
-        most = SERVED_AT_ONCE  # the default for a client that was blocked
+        most = DEFAULT_BLOCKED_COUNT  # the default for a client that was blocked
         sent = sent._replace(command=(sent.command[0], b"COUNT", b"%d" % most, *sent.command[1:]))
     groups: dict[bytes, Group] = {}
     for key, word in zip(o.keys, o.ids, strict=True):

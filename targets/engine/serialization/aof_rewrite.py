@@ -9,17 +9,17 @@ from targets.engine.serialization.rdb import dump
 from targets.engine.state import State
 from targets.engine.values import Hash, Set, SortedSet, Value
 
-MEMBERS_A_COMMAND = 1000
+MEMBERS_PER_COMMAND = 1000
 
 
 def rewritten(state: State) -> list[Command]:
-    """Return commands that make an empty state equal to this one."""
+    """Return the commands that rebuild `state` from an empty one."""
     commands: list[Command] = []
     for key, value in state.values.items():
-        name, words = _rebuilt(value)
-        step = 2 * MEMBERS_A_COMMAND
-        for start in range(0, len(words), step):
-            commands.append((name, key, *words[start : start + step]))
+        name, args = _rebuilt(value)
+        step = 2 * MEMBERS_PER_COMMAND
+        for start in range(0, len(args), step):
+            commands.append((name, key, *args[start : start + step]))
         if key in state.expires:
             commands.append((b"PEXPIREAT", key, b"%d" % state.expires[key]))
     return commands
@@ -34,7 +34,7 @@ def _rebuilt(value: Value) -> tuple[bytes, list[bytes]]:
     if isinstance(value, Set):
         return b"SADD", list(value)
     if isinstance(value, Hash):
-        return b"HSET", [word for pair in value.items() for word in pair]
+        return b"HSET", [arg for pair in value.items() for arg in pair]
     if isinstance(value, SortedSet):
-        return b"ZADD", [word for m, s in value.scores.items() for word in (number_text(s), m)]
+        return b"ZADD", [arg for m, s in value.scores.items() for arg in (number_text(s), m)]
     return b"RESTORE", [b"0", dump(value)]

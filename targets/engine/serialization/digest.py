@@ -1,4 +1,4 @@
-"""A digest of a state's data."""
+"""Computes a digest of an engine's data, for comparing replicas."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from targets.engine.values import KINDS, Hash, Set, SortedSet, Stream, Value
 def digest(state: State) -> bytes:
     """Return the SHA-1 of a state's keys, values, expiry times and functions in 40 hexadecimal
     digits. The order in which keys, members and fields were added does not matter."""
-    found = hashlib.sha1()
+    sha = hashlib.sha1()
     for key in sorted(state.values):
         value = state.values[key]
         end = b"%d" % state.expires.get(key, -1)
-        found.update(pack([key, KINDS[type(value)], end, *_words(value)]))
+        sha.update(pack([key, KINDS[type(value)], end, *_items(value)]))
     for name in sorted(state.libraries):
-        found.update(pack([state.libraries[name].code]))
-    return found.hexdigest().encode()
+        sha.update(pack([state.libraries[name].code]))
+    return sha.hexdigest().encode()
 
 
-def _words(value: Value) -> list[bytes]:
+def _items(value: Value) -> list[bytes]:
     if isinstance(value, bytes):
         return [value]
     if isinstance(value, deque):
@@ -32,14 +32,14 @@ def _words(value: Value) -> list[bytes]:
     if isinstance(value, Set):
         return sorted(value)
     if isinstance(value, Hash):
-        return [word for pair in sorted(value.items()) for word in pair]
+        return [item for pair in sorted(value.items()) for item in pair]
     if isinstance(value, SortedSet):
-        return [word for score, member in value.order for word in (number_text(score), member)]
-    return list(_stream_words(value))
+        return [item for score, member in value.order for item in (number_text(score), member)]
+    return list(_stream_items(value))
 
 
-def _stream_words(stream: Stream) -> Iterator[bytes]:
-    """Yield all data but the last-seen times of consumers, which not all effects carry."""
+def _stream_items(stream: Stream) -> Iterator[bytes]:
+    """Yield a stream's data, except consumers' last-seen times, which not all effects carry."""
     yield b"%r" % [stream.last_id, stream.max_deleted, stream.added]
     for entry_id, fields in stream.entries.items():
         yield b"%r" % [entry_id]

@@ -34,12 +34,12 @@ def _restore(call: Call, cmd: Command) -> Any:
         value = rdb.parse_dump(cmd[3])
     except rdb.Malformed:
         raise Error("ERR Bad data format") from None
-    words = cmd
+    args = cmd
     if end_ms and not absolute:
         end_ms += call.time_ms
         if end_ms >= INT64:  # does not fit the effect's 64-bit ABSTTL
             raise Error("ERR Invalid TTL value, must be >= 0")
-        words = (*cmd[:2], b"%d" % end_ms, *cmd[3:], b"ABSTTL")
+        args = (*cmd[:2], b"%d" % end_ms, *cmd[3:], b"ABSTTL")
     existed = call.remove(cmd[1])
     if end_ms and end_ms <= call.time_ms:
         if existed:
@@ -48,28 +48,28 @@ def _restore(call: Call, cmd: Command) -> Any:
     call.put(cmd[1], value, keep_ttl=False)
     if end_ms:
         call.state.expire(cmd[1], end_ms)
-    call.instead(words)
+    call.instead(args)
     return OK
 
 
-def _options(words: list[bytes]) -> tuple[bool, bool]:
+def _options(args: list[bytes]) -> tuple[bool, bool]:
     replace = absolute = False
     usage = None  # IDLETIME or FREQ, which exclude each other
-    while words:
-        word = words.pop(0).upper()
-        if word == b"REPLACE":
+    while args:
+        arg = args.pop(0).upper()
+        if arg == b"REPLACE":
             replace = True
-        elif word == b"ABSTTL":
+        elif arg == b"ABSTTL":
             absolute = True
-        elif word == b"IDLETIME" and words and usage in (None, word):
-            usage = word
-            if integer(words.pop(0)) < 0:
+        elif arg == b"IDLETIME" and args and usage in (None, arg):
+            usage = arg
+            if integer(args.pop(0)) < 0:
                 raise Error("ERR Invalid IDLETIME value, must be >= 0")
-        elif word == b"FREQ" and words and usage in (None, word):
-            usage = word
-            if not 0 <= integer(words.pop(0)) <= 255:
+        elif arg == b"FREQ" and args and usage in (None, arg):
+            usage = arg
+            if not 0 <= integer(args.pop(0)) <= 255:
                 raise Error("ERR Invalid FREQ value, must be >= 0 and <= 255")
-        elif word in (b"IDLETIME", b"FREQ") and words:
+        elif arg in (b"IDLETIME", b"FREQ") and args:
             raise ConflictingOptions
         else:
             raise BadSyntax

@@ -32,35 +32,35 @@ def _integer(n: int) -> bytes:
     raise ValueError(f"cannot encode the integer {n} in a listpack: it has more than 64 bits")
 
 
-def as_integer(word: bytes) -> int | None:
+def as_integer(item: bytes) -> int | None:
     """Return the 64-bit integer whose canonical decimal form a string is, or None."""
-    if len(word) > 20 or not word.removeprefix(b"-").isdigit():
+    if len(item) > 20 or not item.removeprefix(b"-").isdigit():
         return None
-    n = int(word)
-    return n if b"%d" % n == word and -(1 << 63) <= n < 1 << 63 else None
+    n = int(item)
+    return n if b"%d" % n == item and -(1 << 63) <= n < 1 << 63 else None
 
 
-def element(word: Element) -> bytes:
+def element(item: Element) -> bytes:
     """Encode one element; strings that are canonical integers are stored as integers."""
-    number = as_integer(word) if isinstance(word, bytes) else word
+    number = as_integer(item) if isinstance(item, bytes) else item
     if number is not None:
         body = _integer(number)
     else:
-        assert isinstance(word, bytes)
-        size = len(word)
+        assert isinstance(item, bytes)
+        size = len(item)
         if size < 64:
             head = bytes([0x80 | size])
         elif size < 4096:
             head = bytes([0xE0 | size >> 8, size & 255])
         else:
             head = b"\xf0" + size.to_bytes(4, "little")
-        body = head + word
+        body = head + item
     return body + _backlen(len(body))
 
 
-def pack(words: Iterable[Element]) -> bytes:
+def pack(items: Iterable[Element]) -> bytes:
     """Return a listpack of elements."""
-    elements = [element(word) for word in words]
+    elements = [element(item) for item in items]
     body = b"".join(elements)
     total, count = HEADER + len(body) + 1, min(len(elements), 65535)
     return total.to_bytes(4, "little") + count.to_bytes(2, "little") + body + b"\xff"
@@ -70,15 +70,15 @@ def unpack(data: bytes) -> list[bytes]:
     """Return the elements as strings; raises ValueError or IndexError for malformed data."""
     if len(data) < HEADER + 1 or int.from_bytes(data[:4], "little") != len(data):
         raise ValueError("invalid listpack: its header does not match its length")
-    words: list[bytes] = []
+    items: list[bytes] = []
     i = HEADER
     while data[i] != 0xFF:
-        word, size = _read(data, i)
-        words.append(word)
+        item, size = _read(data, i)
+        items.append(item)
         i += size + len(_backlen(size))
         if i >= len(data):
             raise ValueError("invalid listpack: the end byte is missing")
-    return words
+    return items
 
 
 def _read(data: bytes, i: int) -> tuple[bytes, int]:

@@ -1,10 +1,11 @@
-"""Values in Redis' RDB format. Writes plain encodings of version 10, that of Redis 7.0; reads all
-encodings that Redis 7.0 and 7.2 write.
+"""Encodes and decodes values in Redis's RDB format.
 
-Source of the format: rdb.c and rdb.h of Redis 7.0. Redis writes small values in the packed form
-that they have in memory, and loads plain ones as well, so there is no need to write those. What is
-read may come from a client (RESTORE): every length and count is checked against the bytes that are
-left, before anything is made of that size.
+Writes the plain encodings of version 10 (Redis 7.0), and reads all encodings that Redis 7.0 and 7.2
+write. The format is taken from rdb.c and rdb.h of Redis 7.0. Redis writes small values in their
+packed in-memory form but also loads plain ones, so packed forms need not be written.
+
+Input may come from a client through RESTORE, so every length and count is checked against the
+remaining bytes before anything of that size is allocated.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from targets.engine.values import (
 from targets.engine.version import REFERENCE
 
 VERSION: Final = 10
-READABLE: Final = 11  # the newest version that can be read, Redis 7.2's
+MAX_READABLE_VERSION: Final = 11  # the newest version that can be read, Redis 7.2's
 
 STRING, LIST, SET, ZSET, HASH, ZSET_2 = 0, 1, 2, 3, 4, 5
 SET_INTSET, STREAM_1, HASH_LISTPACK, ZSET_LISTPACK, LIST_QUICKLIST, STREAM_2 = (
@@ -56,7 +57,7 @@ class Malformed(ValueError):
 
 
 def crc64(data: bytes, before: int = 0) -> int:
-    """Return Redis' checksum of data that follows data whose checksum is `before`."""
+    """Return Redis's CRC-64 of `data`, continuing from the checksum `before`."""
     found: int = _CRC.calc(data, before)
     return found
 
@@ -73,18 +74,18 @@ def length(n: int) -> bytes:
     return b"\x80" + n.to_bytes(4, "big") if n < 1 << 32 else b"\x81" + n.to_bytes(8, "big")
 
 
-def string(word: bytes) -> bytes:
+def string(item: bytes) -> bytes:
     """Encode a string; canonical integers of up to 32 bits are stored as integers."""
-    number = listpack.as_integer(word) if len(word) <= 11 else None
+    number = listpack.as_integer(item) if len(item) <= 11 else None
     if number is not None:
         for code, size in ((0xC0, 1), (0xC1, 2), (0xC2, 4)):
             if -(1 << 8 * size - 1) <= number < 1 << 8 * size - 1:
                 return bytes([code]) + number.to_bytes(size, "little", signed=True)
-    return length(len(word)) + word
+    return length(len(item)) + item
 
 
-def _strings(words: list[bytes]) -> bytes:
-    return b"".join(map(string, words))
+def _strings(items: list[bytes]) -> bytes:
+    return b"".join(map(string, items))
 
 
 def value(obj: Value) -> tuple[int, bytes]:
@@ -96,7 +97,7 @@ def value(obj: Value) -> tuple[int, bytes]:
     if isinstance(obj, Set):
         return SET, length(len(obj)) + _strings(list(obj))
     if isinstance(obj, Hash):
-        return HASH, length(len(obj)) + _strings([word for pair in obj.items() for word in pair])
+        return HASH, length(len(obj)) + _strings([item for pair in obj.items() for item in pair])
     if isinstance(obj, SortedSet):
         pairs = [string(member) + struct.pack("<d", score) for score, member in obj.order]
         return ZSET_2, length(len(pairs)) + b"".join(pairs)
@@ -111,9 +112,9 @@ def _stream(stream: Stream) -> bytes:
     entries = iter(stream.entries.items())
     parts = [length(len(stream.blocks))]
     for block in stream.blocks:
-        some = [next(entries) for _ in range(block.live)]
+        block_entries = [next(entries) for _ in range(block.live)]
         # The block's first entry may be deleted: the written one starts at its first live entry.
-        parts += [string(_id(some[0][0])), string(_block(some))]
+        parts += [string(_id(block_entries[0][0])), string(_block(block_entries))]
     parts += [length(n) for n in (
         len(stream), *stream.last_id, *stream.first_id, *stream.max_deleted, stream.added,
         len(stream.groups),
@@ -134,21 +135,21 @@ def _stream(stream: Stream) -> bytes:
 def _block(entries: list[tuple[StreamId, tuple[bytes, ...]]]) -> bytes:
     (ms, seq), first = entries[0]
     names = first[::2]
-    words: list[listpack.Element] = [len(entries), 0, len(names), *names, 0]
+    items: list[listpack.Element] = [len(entries), 0, len(names), *names, 0]
     for entry_id, fields in entries:
         at = [wrapped(entry_id[0] - ms), wrapped(entry_id[1] - seq)]
         if fields[::2] == names:
-            words += [2, *at, *fields[1::2], len(names) + 3]
+            items += [2, *at, *fields[1::2], len(names) + 3]
         else:
-            words += [0, *at, len(fields) // 2, *fields, len(fields) + 4]
-    return listpack.pack(words)
+            items += [0, *at, len(fields) // 2, *fields, len(fields) + 4]
+    return listpack.pack(items)
 
 
 # --- reading
 
 
 class Reader:
-    """Reads RDB data from a position on; raises `Malformed`."""
+    """A cursor over RDB data. Its methods raise `Malformed`."""
 
     def __init__(self, data: bytes, at: int = 0) -> None:
         self.data = data
@@ -171,10 +172,10 @@ class Reader:
             raise Malformed(f"not a length at byte {self.at - 1}")
         return n
 
-    def count(self, least: int = 1) -> int:
-        """Read a number of items of at least `least` bytes each."""
+    def count(self, min_bytes: int = 1) -> int:
+        """Read a count of items, each of which takes at least `min_bytes`."""
         n = self.length()
-        if n * least > len(self.data) - self.at:
+        if n * min_bytes > len(self.data) - self.at:
             raise Malformed(f"a count of {n} items exceeds the data left at byte {self.at}")
         return n
 
@@ -200,7 +201,7 @@ class Reader:
             return b"%d" % int.from_bytes(self.take(1 << n), "little", signed=True)
         if n == 3:
             packed, size = self.length(), self.length()
-            return _unpacked(self.take(packed), size)
+            return _lzf_decompress(self.take(packed), size)
         raise Malformed(f"an unknown string encoding at byte {self.at - 1}")
 
     def id(self) -> StreamId:
@@ -212,9 +213,9 @@ class Reader:
         return n
 
 
-def _unpacked(data: bytes, size: int) -> bytes:
+def _lzf_decompress(data: bytes, size: int) -> bytes:
     """Decompress LZF data to `size` bytes."""
-    made = bytearray()
+    result = bytearray()
     i = 0
     try:
         while i < len(data):
@@ -223,7 +224,7 @@ def _unpacked(data: bytes, size: int) -> bytes:
             if control < 32:
                 if i + control + 1 > len(data):
                     raise IndexError
-                made += data[i : i + control + 1]
+                result += data[i : i + control + 1]
                 i += control + 1
                 continue
             run = control >> 5
@@ -232,16 +233,16 @@ def _unpacked(data: bytes, size: int) -> bytes:
                 i += 1
             back = (control & 31) << 8 | data[i]
             i += 1
-            start = len(made) - back - 1
-            if start < 0 or len(made) + run + 2 > size:
+            start = len(result) - back - 1
+            if start < 0 or len(result) + run + 2 > size:
                 raise IndexError
             for k in range(run + 2):
-                made.append(made[start + k])
+                result.append(result[start + k])
     except IndexError:
         raise Malformed("a compressed string that is corrupt") from None
-    if len(made) != size:
-        raise Malformed(f"a compressed string has {len(made)} bytes instead of {size}")
-    return bytes(made)
+    if len(result) != size:
+        raise Malformed(f"a compressed string has {len(result)} bytes instead of {size}")
+    return bytes(result)
 
 
 def read_value(kind: int, source: Reader) -> Value:
@@ -263,15 +264,15 @@ def _read(kind: int, source: Reader) -> Value:
     if kind in (LIST, LIST_QUICKLIST):
         return deque(_list(kind, source))
     if kind in (SET, SET_INTSET, SET_LISTPACK):
-        words = list(_set(kind, source))
-        members = Set((word, None) for word in words)
-        _check_different(len(members), len(words), source)
+        items = list(_set(kind, source))
+        members = Set((item, None) for item in items)
+        _check_no_duplicates(len(members), len(items), source)
         return members
     if kind in (HASH, HASH_LISTPACK):
         flat = _flat(source, packed=kind == HASH_LISTPACK)
         pairs = list(zip(flat[::2], flat[1::2], strict=True))
         fields = Hash(pairs)
-        _check_different(len(fields), len(pairs), source)
+        _check_no_duplicates(len(fields), len(pairs), source)
         return fields
     if kind in (ZSET, ZSET_2, ZSET_LISTPACK):
         return _sorted_set(kind, source)
@@ -280,7 +281,7 @@ def _read(kind: int, source: Reader) -> Value:
     raise Malformed(f"a value of unsupported type {kind} before byte {source.at}")
 
 
-def _check_different(found: int, expected: int, source: Reader) -> None:
+def _check_no_duplicates(found: int, expected: int, source: Reader) -> None:
     if found != expected:
         raise Malformed(f"duplicate members before byte {source.at}")
 
@@ -315,17 +316,17 @@ def _flat(source: Reader, *, packed: bool) -> list[bytes]:
 
 
 def _sorted_set(kind: int, source: Reader) -> SortedSet:
-    made = SortedSet()
+    result = SortedSet()
     if kind == ZSET_LISTPACK:
         flat = listpack.unpack(source.string())
         pairs = [(m, float(s)) for m, s in zip(flat[::2], flat[1::2], strict=True)]
     else:
         pairs = [(source.string(), _score(kind, source)) for _ in range(source.count(2))]
     for member, score in pairs:
-        if math.isnan(score) or member in made.scores:
+        if math.isnan(score) or member in result.scores:
             raise Malformed(f"a NaN score or a duplicate member before byte {source.at}")
-        made.set(member, score)
-    return made
+        result.set(member, score)
+    return result
 
 
 def _score(kind: int, source: Reader) -> float:
@@ -338,47 +339,49 @@ def _score(kind: int, source: Reader) -> float:
 
 
 def _read_stream(kind: int, source: Reader) -> Stream:
-    made = Stream()
+    result = Stream()
     for _ in range(source.count()):
         first = Reader(source.string()).id()
-        _read_block(made, first, listpack.unpack(source.string()))
+        _read_block(result, first, listpack.unpack(source.string()))
     count = source.length()
     last_id = source.length(), source.length()
     added = count
     if kind != STREAM_1:
         source.length(), source.length()  # the first id
-        made.max_deleted = source.length(), source.length()
+        result.max_deleted = source.length(), source.length()
         added = source.length()
-    if count != len(made) or last_id < made.last_id:
+    if count != len(result) or last_id < result.last_id:
         raise Malformed(f"a stream with a wrong length or last id before byte {source.at}")
-    made.last_id, made.added = last_id, added
+    result.last_id, result.added = last_id, added
     for _ in range(source.count()):
         name = source.string()
         last_delivered = source.length(), source.length()
         read = (
-            source.length() if kind != STREAM_1 else entries_up_to(made, last_delivered, REFERENCE)
+            source.length()
+            if kind != STREAM_1
+            else entries_up_to(result, last_delivered, REFERENCE)
         )
-        group = made.groups[name] = Group(
+        group = result.groups[name] = Group(
             last_delivered, read - (1 << 64) if read >> 63 > 0 else read
         )
         _read_pending(kind, source, group)
-    return made
+    return result
 
 
-def _read_block(stream: Stream, master: StreamId, words: list[bytes]) -> None:
+def _read_block(stream: Stream, master: StreamId, items: list[bytes]) -> None:
     at = 0
 
     def number() -> int:
         nonlocal at
         at += 1
-        return int(words[at - 1])
+        return int(items[at - 1])
 
     def take(count: int) -> list[bytes]:
         nonlocal at
-        if not 0 <= count <= len(words) - at:
+        if not 0 <= count <= len(items) - at:
             raise Malformed("a truncated stream entry")
         at += count
-        return words[at - count : at]
+        return items[at - count : at]
 
     live, deleted = number(), number()
     names = take(number())
@@ -388,7 +391,7 @@ def _read_block(stream: Stream, master: StreamId, words: list[bytes]) -> None:
         flags = number()
         entry_id = (master[0] + number()) % UINT64, (master[1] + number()) % UINT64
         if flags & 2:
-            fields = [word for pair in zip(names, take(len(names)), strict=True) for word in pair]
+            fields = [item for pair in zip(names, take(len(names)), strict=True) for item in pair]
         else:
             fields = take(2 * number())
         number()
@@ -424,24 +427,24 @@ def _read_pending(kind: int, source: Reader, group: Group) -> None:
         raise Malformed(f"pending entries without a consumer, before byte {source.at}")
 
 
-# --- payloads of DUMP: a single value
+# --- DUMP payloads, which hold a single value
 
 
 def dump(obj: Value) -> bytes:
     """Return the payload of DUMP for a value."""
     kind, data = value(obj)
-    return sealed(bytes([kind]) + data)
+    return with_footer(bytes([kind]) + data)
 
 
-def sealed(data: bytes) -> bytes:
-    """Return data followed by the version and a checksum, as `is_dump` wants them."""
+def with_footer(data: bytes) -> bytes:
+    """Append the RDB version and a checksum, the footer that `is_dump` verifies."""
     payload = data + VERSION.to_bytes(2, "little")
     return payload + crc64(payload).to_bytes(8, "little")
 
 
 def is_dump(payload: bytes, *, any_version: bool = False) -> bool:
     """Return whether a payload of DUMP has a supported version and a valid checksum."""
-    is_newer = int.from_bytes(payload[-10:-8], "little") > READABLE
+    is_newer = int.from_bytes(payload[-10:-8], "little") > MAX_READABLE_VERSION
     if len(payload) < 10 or (is_newer and not any_version):
         return False
     return int.from_bytes(payload[-8:], "little") == crc64(payload[:-8])

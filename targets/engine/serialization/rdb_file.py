@@ -1,4 +1,4 @@
-"""A whole state as an RDB file, compatible with Redis."""
+"""Reads and writes an engine's whole state as a Redis-compatible RDB file."""
 
 from __future__ import annotations
 
@@ -19,32 +19,32 @@ _CHUNK_BYTES: Final = 1 << 20
 
 def body(state: State) -> Iterator[bytes]:
     """Yield functions, keys and the end marker in chunks of about a megabyte."""
-    made = bytearray(functions.encoded(state.libraries))
+    chunk = bytearray(functions.encoded(state.libraries))
     if state.values:
-        made += bytes([_SELECT, 0, _RESIZE])
-        made += rdb.length(len(state.values)) + rdb.length(len(state.expires))
+        chunk += bytes([_SELECT, 0, _RESIZE])
+        chunk += rdb.length(len(state.values)) + rdb.length(len(state.expires))
     expires = state.expires
     for key, value in state.values.items():
         kind, data = rdb.value(value)
         if key in expires:
-            made += bytes([_EXPIRES_MS]) + expires[key].to_bytes(8, "little", signed=True)
-        made.append(kind)
-        made += rdb.string(key)
-        made += data
-        if len(made) >= _CHUNK_BYTES:
-            yield bytes(made)
-            made.clear()
-    made.append(_END)
-    yield bytes(made)
+            chunk += bytes([_EXPIRES_MS]) + expires[key].to_bytes(8, "little", signed=True)
+        chunk.append(kind)
+        chunk += rdb.string(key)
+        chunk += data
+        if len(chunk) >= _CHUNK_BYTES:
+            yield bytes(chunk)
+            chunk.clear()
+    chunk.append(_END)
+    yield bytes(chunk)
 
 
 def has_functions(body: bytes) -> bool:
-    """Return whether what `body` has yielded has libraries."""
-    return body[0] == functions.IN_RDB
+    """Return whether an RDB body contains function libraries."""
+    return body[0] == functions.RDB_OPCODE
 
 
 def assemble(body: bytes, auxiliary: Mapping[bytes, bytes]) -> bytes:
-    """Return a file made of auxiliary fields, of which Redis skips unknown ones, and a body."""
+    """Build an RDB file from auxiliary fields and a body. Redis skips unknown fields."""
     head = bytearray(_MAGIC + b"%04d" % rdb.VERSION)
     for name, text in auxiliary.items():
         head += bytes([_AUX]) + rdb.string(name) + rdb.string(text)
@@ -58,28 +58,31 @@ def write(state: State, auxiliary: Mapping[bytes, bytes]) -> bytes:
 
 
 def is_damaged(data: bytes) -> bool:
-    """Return whether a file of any version differs from its checksum, if it has one."""
-    announced = int.from_bytes(data[-8:], "little")
-    return announced != 0 and announced != rdb.crc64(data[:-8])
+    """Return whether a file of any RDB version has a checksum that does not match."""
+    stored = int.from_bytes(data[-8:], "little")
+    return stored != 0 and stored != rdb.crc64(data[:-8])
 
 
 class Loader:
-    """Loads a file. The constructor checks the file's checksum and reads the
-    leading auxiliary fields, `steps` reads the rest; both raise `Malformed`. Only database 0 is
-    supported."""
+    """Loads an RDB file incrementally. Only database 0 is supported.
+
+    The constructor verifies the checksum and reads the leading auxiliary fields, and `steps` reads
+    the rest. Both raise `Malformed`.
+    """
 
     def __init__(self, data: bytes) -> None:
         head = data[:9]
-        if head[:5] != _MAGIC or not head[5:].isdigit() or int(head[5:]) > rdb.READABLE:
+        if head[:5] != _MAGIC or not head[5:].isdigit() or int(head[5:]) > rdb.MAX_READABLE_VERSION:
             raise Malformed(
-                f"not an RDB file of version {rdb.READABLE} or older: it begins with {head!r}"
+                f"not an RDB file of version {rdb.MAX_READABLE_VERSION} or older: "
+                f"it begins with {head!r}"
             )
         self.auxiliary: dict[bytes, bytes] = {}
         self._data = data
         self._source = Reader(data, 9)
         self._check()
         while self._source.at < len(data) and data[self._source.at] == _AUX:
-            self._other(self._source.byte(), self._source)
+            self._read_metadata(self._source.byte(), self._source)
         self._body_at = self._source.at
 
     @property
@@ -91,9 +94,8 @@ class Loader:
         if is_damaged(self._data):
             raise Malformed("the checksum does not match the data")
 
-    def steps(self, state: State, most: int) -> Iterator[None]:
-        """Load the keys into an empty state; yields after every `most` keys, so that other work can
-        be done."""
+    def steps(self, state: State, batch_size: int) -> Iterator[None]:
+        """Load the keys into an empty state, yielding after every `batch_size` keys."""
         source = self._source
         expires: int | None = None
         count = 0
@@ -102,9 +104,9 @@ class Loader:
                 expires = source.millis()
             elif kind == _EXPIRES_S:
                 expires = 1000 * int.from_bytes(source.take(4), "little", signed=True)
-            elif kind == functions.IN_RDB:
+            elif kind == functions.RDB_OPCODE:
                 _add_library(state, source.string())
-            elif kind < functions.IN_RDB:
+            elif kind < functions.RDB_OPCODE:
                 key = source.string()
                 if key in state.values:
                     raise Malformed(f"a duplicate key before byte {source.at}")
@@ -113,14 +115,14 @@ class Loader:
                     state.expire(key, expires)
                     expires = None
                 count += 1
-                if count % most == 0:
+                if count % batch_size == 0:
                     yield
             else:
-                self._other(kind, source)
+                self._read_metadata(kind, source)
         if source.at != len(self._data) - 8:
             raise Malformed(f"the data ends at byte {source.at}, not at the checksum")
 
-    def _other(self, kind: int, source: Reader) -> None:
+    def _read_metadata(self, kind: int, source: Reader) -> None:
         if kind == _AUX:
             name = source.string()
             self.auxiliary[name] = source.string()
@@ -147,7 +149,7 @@ def _add_library(state: State, code: bytes) -> None:
 def read(data: bytes) -> tuple[State, dict[bytes, bytes]]:
     """Return (state, auxiliary fields) of a file; raises `Malformed`."""
     state = State()
-    loading = Loader(data)
-    for _ in loading.steps(state, len(data) + 1):
+    loader = Loader(data)
+    for _ in loader.steps(state, len(data) + 1):
         pass
-    return state, loading.auxiliary
+    return state, loader.auxiliary

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from targets.engine.estimate import ANY
-from targets.engine.lua.interpreter import SOURCE_BYTES_MAX
+from targets.engine.estimate import UNBOUNDED
+from targets.engine.lua.interpreter import MAX_SOURCE_BYTES
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.table import find
@@ -85,8 +85,8 @@ def test_commands_on_single_elements_need_no_estimate(engine: PythonEngine) -> N
     [
         ("return redis.call('GET', KEYS[1])", 2),
         ("local v = redis.pcall('GET', KEYS[1]) return server.pcall('GET', KEYS[1])", 3),
-        ("return pcall(redis.call, 'GET', KEYS[1])", ANY),
-        ("for i = 1, 9 do redis.pcall('GET', KEYS[1]) end", ANY),
+        ("return pcall(redis.call, 'GET', KEYS[1])", UNBOUNDED),
+        ("for i = 1, 9 do redis.pcall('GET', KEYS[1]) end", UNBOUNDED),
     ],
 )
 def test_a_script_without_loops_takes_as_long_as_its_commands(
@@ -98,6 +98,6 @@ def test_a_script_without_loops_takes_as_long_as_its_commands(
 
 def test_a_script_that_is_refused_for_its_length_is_not_read(engine: PythonEngine) -> None:
     spec = engine.commands[b"EVAL"]
-    assert engine.work((b"EVAL", b"return 1 -- for", b"0"), spec) == ANY
+    assert engine.work((b"EVAL", b"return 1 -- for", b"0"), spec) == UNBOUNDED
     assert engine.work((b"EVAL", b"return 1", b"0"), spec) == 1
-    assert engine.work((b"EVAL", b"t[1]=1 " * SOURCE_BYTES_MAX, b"0"), spec) == 0
+    assert engine.work((b"EVAL", b"t[1]=1 " * MAX_SOURCE_BYTES, b"0"), spec) == 0

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from harness.redis.resp import Error
-from targets.engine.lua.interpreter import MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, forget
-from targets.engine.lua.scripts import SECONDS_MAX, UNITS_MAX
+from targets.engine.lua.interpreter import MAX_MEMORY_BYTES, MAX_SOURCE_BYTES, forget
+from targets.engine.lua.scripts import MAX_SECONDS, MAX_UNITS
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.served import served_by
@@ -50,7 +50,7 @@ BOMBS = {
     "sha1hex": "local s=string.rep('x',2^26) for i=1,1e6 do redis.sha1hex(s) end return 1",
     "reply": "local t={} for i=1,4e6 do t[i]='x' end return t",
     "reply, repeated": "local s=string.rep('x',2^20) local t={} for i=1,5e3 do t[i]=s end return t",
-    "source": "local t = {} " + "t[1]=1 " * (SOURCE_BYTES_MAX // 7),
+    "source": "local t = {} " + "t[1]=1 " * (MAX_SOURCE_BYTES // 7),
     "gfind": "return string.gfind(string.rep('a', 20000), '.-.-.-.-b')()",
     "find, class": "return string.find(('a'):rep(1e7), '[' .. ('z'):rep(2e6) .. ']')",
     "find, plain": "local a = ('a'):rep(4e6) return string.find(a, a:sub(1, 2e6)..'b', 1, true)",
@@ -105,14 +105,14 @@ def test_a_script_ends_within_its_bounds(
     engine: PythonEngine, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     divisor = 10 if name in IMMEDIATE and not EXPLORING else 1
-    monkeypatch.setattr("targets.engine.lua.scripts.UNITS_MAX", UNITS_MAX // divisor)
-    monkeypatch.setattr("targets.engine.lua.scripts.SECONDS_MAX", SECONDS_MAX / divisor)
+    monkeypatch.setattr("targets.engine.lua.scripts.MAX_UNITS", MAX_UNITS // divisor)
+    monkeypatch.setattr("targets.engine.lua.scripts.MAX_SECONDS", MAX_SECONDS / divisor)
     began = time.process_time()
     reply = run(engine, BOMBS[name])
     assert isinstance(reply, Error), reply
     assert any(text in str(reply) for text in LONG), reply
     # Some scripts end at a limit on sizes, whose cost the divisor does not reduce.
-    assert time.process_time() - began < SECONDS_MAX + 1
+    assert time.process_time() - began < MAX_SECONDS + 1
     monkeypatch.undo()
     # Its garbage does not count against the next one.
     assert run(engine, "local t={} for i=1,1e5 do t[i]={i} end return #t") == 100_000
@@ -128,7 +128,7 @@ def test_a_script_ends_by_its_time_too() -> None:
 
 def test_memory_is_bounded_only_while_a_script_runs(engine: PythonEngine) -> None:
     """Elsewhere Lua would end the process, as it can't raise an error there."""
-    big = "x" * (MEMORY_BYTES_MAX // 2 + 1)
+    big = "x" * (MAX_MEMORY_BYTES // 2 + 1)
     assert run(engine, "return #ARGV[1]", big) == len(big)
     run(engine, "return #ARGV", big, big)  # an error or not
     assert run(engine, "return 1") == 1
@@ -157,7 +157,7 @@ def test_patterns_on_long_texts_give_what_they_give_on_short_ones(
     expected = run(engine, short + script)
     assert not isinstance(expected, Error)
     forget()
-    monkeypatch.setattr("targets.engine.lua.interpreter.STEPS_MAX", 0)
+    monkeypatch.setattr("targets.engine.lua.interpreter.MAX_PATTERN_STEPS", 0)
     try:
         assert run(PythonEngine(), short + script) == expected
     finally:

@@ -7,7 +7,7 @@ from typing import Any, Literal, NamedTuple
 
 from harness.redis.resp import Command
 from targets.engine.datatypes.keys import matches
-from targets.engine.introspection.permissions import CATEGORIES, categories_of, uses
+from targets.engine.introspection.permissions import CATEGORIES, categories_of, key_flags
 from targets.engine.table import CommandSpec
 
 Table = Mapping[bytes, CommandSpec[Any]]
@@ -137,7 +137,7 @@ class Selector:
         with_first = b"%s|%s" % (name, command[1].upper()) if len(command) > 1 else name
         if "no_auth" not in spec.flags and self._commands.isdisjoint((name, with_first)):
             return Denial("command", name.lower())
-        for key, flags in () if self._has_all_keys else uses(spec, command):
+        for key, flags in () if self._has_all_keys else key_flags(spec, command):
             needed = {"R" if flag == "access" else "W" for flag in flags[1:]}
             if not any(needed <= its and matches(key, p) for p, its in self.keys.items()):
                 return Denial("key", key)

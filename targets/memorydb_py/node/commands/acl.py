@@ -8,7 +8,7 @@ from typing import Any
 from harness.redis.resp import OK, Command, Double, Error, Map, Members
 from targets.engine.introspection.permissions import CATEGORIES, categories_of
 from targets.engine.parsing import integer, printable
-from targets.engine.table import find, wrong_number, wrong_words
+from targets.engine.table import find, wrong_number, wrong_subcommand_args
 from targets.memorydb_py.node.access.selector import Selector
 from targets.memorydb_py.node.access.users import DEFAULT
 from targets.memorydb_py.node.commands.table import Commands, add_container, disconnect, replying
@@ -136,7 +136,7 @@ def _deluser(node: Node, session: Connection, command: Command) -> None:
 def _cat(node: Node, session: Connection, command: Command) -> list[bytes]:
     """[<category>]: return the categories, or the commands of one."""
     if len(command) > 3:
-        raise wrong_words(command)
+        raise wrong_subcommand_args(command)
     if len(command) == 2:
         return [each.encode() for each in CATEGORIES]
     wanted = command[2].lower().decode("latin-1")
@@ -150,7 +150,7 @@ def _cat(node: Node, session: Connection, command: Command) -> list[bytes]:
 def _genpass(node: Node, session: Connection, command: Command) -> bytes:
     """[<bits>]: return a random password, of 256 bits by default."""
     if len(command) > 3:
-        raise wrong_words(command)
+        raise wrong_subcommand_args(command)
     bits = integer(command[2]) if len(command) == 3 else 256
     if not 0 < bits <= 4096:
         raise Error(
@@ -186,7 +186,7 @@ def _log(node: Node, session: Connection, command: Command) -> Any:
     """[<count>|RESET]: return what was refused, the newest first."""
     log = node.guard.log
     if len(command) > 3:
-        raise wrong_words(command)
+        raise wrong_subcommand_args(command)
     if len(command) == 3 and command[2].upper() == b"RESET":
         log.clear()
         return OK

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, pack
 from targets.engine.parsing import integer
-from targets.engine.table import wrong_words
+from targets.engine.table import wrong_subcommand_args
 from targets.memorydb_py.node.commands.table import Commands, add_container, disconnect, replying
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -185,7 +185,7 @@ def _pause(node: Node, session: Connection, command: Command) -> bytes:
     """<ms> [WRITE|ALL]: let commands wait, all or those that may write."""
     mode = command[3].upper() if len(command) > 3 else b"ALL"
     if len(command) > 4:
-        raise wrong_words(command)
+        raise wrong_subcommand_args(command)
     if mode not in (b"WRITE", b"ALL"):
         raise Error("ERR CLIENT PAUSE mode must be WRITE or ALL")
     ms = integer(command[2], "ERR timeout is not an integer or out of range")
@@ -207,7 +207,7 @@ def _unblock(node: Node, session: Connection, command: Command) -> None:
     """<id> [TIMEOUT|ERROR]: unblock a client with its reply at the time-out, or with an error."""
     how = command[3].upper() if len(command) > 3 else b"TIMEOUT"
     if len(command) > 4:
-        session.reply(wrong_words(command))
+        session.reply(wrong_subcommand_args(command))
         return
     if how not in (b"TIMEOUT", b"ERROR"):
         session.reply(Error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"))

@@ -13,7 +13,7 @@ from targets.engine.introspection.descriptions import (
     information,
     names_of,
 )
-from targets.engine.introspection.permissions import categories_of, uses
+from targets.engine.introspection.permissions import categories_of, key_flags
 from targets.engine.table import find
 from targets.memorydb_py.node.commands.table import Commands, add_container, replying
 from targets.memorydb_py.node.connection import Connection
@@ -93,7 +93,7 @@ def _keys_of(table: Table, command: Command) -> list[tuple[bytes, Sequence[str]]
         raise Error("ERR Invalid command specified")
     if not spec.fits(command):
         raise Error("ERR Invalid number of arguments specified for command")
-    keys = uses(spec, command)
+    keys = key_flags(spec, command)
     if not keys and not spec.nested:
         raise Error("ERR The command has no key arguments")
     return keys

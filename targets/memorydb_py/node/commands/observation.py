@@ -6,7 +6,7 @@ from typing import Any
 
 from harness.redis.resp import OK, Command, Error, Map
 from targets.engine.parsing import integer, printable
-from targets.engine.table import wrong_words
+from targets.engine.table import wrong_subcommand_args
 from targets.memorydb_py.node.commands.table import Commands, add_container, replying
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -40,7 +40,7 @@ def _monitor(node: Node, session: Connection, command: Command) -> bytes:
 def _slowlog(node: Node, session: Connection, command: Command) -> list[Any]:
     """[<count>]: return the last slow commands, 10 by default, all for -1."""
     if len(command) > 3:
-        raise wrong_words(command)
+        raise wrong_subcommand_args(command)
     count = integer(command[2], _WRONG_COUNT) if len(command) == 3 else 10
     if count < -1:
         raise Error(_WRONG_COUNT)

@@ -6,7 +6,7 @@ import asyncio
 
 from harness.redis.resp import Command, Push
 from targets.engine.datatypes.keys import matches
-from targets.engine.table import wrong_words
+from targets.engine.table import wrong_subcommand_args
 from targets.memorydb_py.node.admission import CROSSSLOT
 from targets.memorydb_py.node.channels import Listeners
 from targets.memorydb_py.node.commands.table import Commands, add_container
@@ -82,7 +82,7 @@ def _listeners(node: Node, command: Command) -> Listeners:
 def _channels(node: Node, session: Connection, command: Command) -> None:
     """[<pattern>]: return the channels that have subscribers."""
     if len(command) > 3:
-        session.reply(wrong_words(command))
+        session.reply(wrong_subcommand_args(command))
         return
     names = _listeners(node, command)
     session.reply([n for n in names if len(command) == 2 or matches(n, command[2])])

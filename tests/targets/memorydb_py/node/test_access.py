@@ -8,7 +8,7 @@ import shlex
 import hiredis
 import pytest
 
-from targets.engine.introspection.permissions import CATEGORIES, categories_of, uses
+from targets.engine.introspection.permissions import CATEGORIES, categories_of, key_flags
 from targets.engine.served import served_by
 from targets.engine.table import find
 from targets.engine.version import REFERENCE
@@ -64,7 +64,7 @@ def test_what_commands_do_to_their_keys_is_as_in_redis(port):
     redis, wrong = Redis(port), {}
     for spec, command in commands(random.Random(1), 3000):
         theirs = asked(redis, "COMMAND", "GETKEYSANDFLAGS", *command) if len(command) > 1 else []
-        ours = [[key, [flag.encode() for flag in flags]] for key, flags in uses(spec, command)]
+        ours = [[key, [flag.encode() for flag in flags]] for key, flags in key_flags(spec, command)]
         if isinstance(theirs, list) and sorted(theirs) != sorted(ours):
             wrong[spec.name] = command, theirs, ours
     redis.close()
