@@ -21,7 +21,7 @@ from harness.checkers.isolation.levels import implied
 from harness.checkers.isolation.observed import Transaction, transaction
 from harness.checkers.isolation.table import Table
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.prefixes import told
+from harness.checkers.linearizability.prefixes import state_text
 from harness.checkers.linearizability.problem import ColumnKeys
 from harness.checkers.witness import Order, Witness
 from harness.errors import UsageError
@@ -146,7 +146,7 @@ def _found(its: Sequence[Taken], model: Model, kept: int, key: Hashable = None) 
         fewer = [j for j in found if j != i]
         found = fewer if run.states(fewer) else found
     states = run.states(found)
-    texts = [told(model, state).removeprefix(f"{operations.ONLY}: ") for state in states]
+    texts = [state_text(model, state).removeprefix(f"{operations.ONLY}: ") for state in states]
     taken = [its[i] for i in found]
     order = Order(order=[one.call for one in taken], leaves=texts[-1], next=[], words="",
                   states=texts)  # fmt: skip
@@ -205,7 +205,7 @@ class Snapshots:
         return INCONSISTENT if after is INCONSISTENT else (after, others)
 
     def told(self, state: Any) -> str:
-        return told(self._model, state[0])
+        return state_text(self._model, state[0])
 
 
 def _parted(its: Sequence[Taken]) -> list[Taken]:

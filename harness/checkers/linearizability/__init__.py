@@ -1,12 +1,12 @@
-"""Linearizability of a history against a sequential model.
+"""Checks a history for linearizability against a sequential model.
 
     from harness.checkers import linearizability
-
     verdict = linearizability.check(history, Register())
 
-`checker` is the entry point. `deciders` lists the algorithms, of which `search` is the last;
-`problem` is what each gets, and `entry` and `outcome` define its operations and results.
-`shrink` minimizes a violation, which `witness`, `diagnosis` and `prefixes` describe.
+`checker` is the entry point. `deciders` lists the algorithms; the last one is the general `search`.
+`problem` and `entry` define their input, and `outcome` their result. `shrink` minimizes a violation
+to a *core*, a small set of operations that is still not linearizable. `witness`, `diagnosis` and
+`prefixes` turn the core into a readable counterexample.
 """
 
 from harness.checkers.linearizability.checker import Linearizable, check

@@ -1,7 +1,7 @@
-"""What one operation did, in words: `client 1 wrote 3 at n1`.
+"""Describes an operation in English, such as `client 1 wrote 3 at n1`.
 
-A witness has less than what was recorded: values that do not matter are removed. What was returned
-is told as it was recorded.
+Shrinking removes irrelevant values from the operations of a counterexample. The descriptions of
+reads use the recorded result instead, so that they match the history.
 """
 
 from __future__ import annotations
@@ -19,20 +19,21 @@ from harness.models.lease import Lease
 from harness.models.semaphore import Semaphore
 from harness.models.transactions import READS, in_group
 
-PAST: Final = {
+PAST_TENSE: Final = {
     "write": "wrote", "put": "put", "get": "got", "append": "appended", "add": "added",
     "remove": "removed", "enqueue": "enqueued", "dequeue": "dequeued", "push": "pushed",
     "pop": "popped", "insert": "inserted", "acquire": "acquired", "release": "released",
     "set": "set", "delete": "deleted", "contains": "checked for", "expire": "saw the expiry of",
     "remove-min": "removed", "pop-min": "popped", "publish": "published",
 }  # fmt: skip
-REMOVALS: Final = frozenset({"dequeue", "pop", "remove-min", "pop-min"})  # of what they return
+# operations that return the element they remove
+REMOVALS: Final = frozenset({"dequeue", "pop", "remove-min", "pop-min"})
 LOCKS: Final = frozenset({"acquire", "release"})  # operations whose key is a lock
-WHOLE_MAX: Final = 6  # values that are told one by one
+MAX_LISTED_VALUES: Final = 6  # longer collections are abbreviated
 
 
 def noun_of_key(fs: Iterable[str], model: Model | None = None) -> str:
-    """Return what the key of such operations is called."""
+    """Return `lock` or `key`: the noun for the object of the operations named in `fs`."""
     return "key" if LOCKS.isdisjoint(fs) or isinstance(model, Semaphore) else "lock"
 
 
@@ -51,15 +52,18 @@ def node_suffix(e: Entry) -> str:
 
 
 def recorded_value(e: Entry) -> Any:
-    """Return the value recorded in the history, without the key if keys are independent; those of a
-    transaction have the name of their group."""
+    """Return the value of an operation as the history recorded it.
+
+    If keys are independent, the key is stripped. The keys within a transaction are prefixed with
+    the name of their group.
+    """
     assert e.pair is not None
     value = e.pair.value
     return in_group(*value) if e.keyed else value
 
 
 def shown_value(e: Entry) -> Any:
-    """Return the recorded value, unless a claim checks the operation as another one."""
+    """Return the recorded value, or the entry's own value if a checker rewrote the operation."""
     assert e.pair is not None
     return recorded_value(e) if e.f == e.pair.invoke.f else e.value
 
@@ -70,7 +74,7 @@ def brief(state: Any) -> str:
         return "nothing"
     if isinstance(state, (tuple, frozenset)):
         items = sorted(state, key=repr) if isinstance(state, frozenset) else list(state)
-        if len(items) > WHOLE_MAX:
+        if len(items) > MAX_LISTED_VALUES:
             return f"[… {len(items) - 3} more, {', '.join(str(v) for v in items[-3:])}]"
         return "[" + ", ".join(brief(v) for v in items) + "]"
     text = str(state)
@@ -90,7 +94,7 @@ def action_text(e: Entry) -> str:
     if e.pair is not None and (recorded := freeze(shown_value(e))) == value:
         value = recorded
     if is_command(value):
-        sent = f"sent {words_text(value[0])}"
+        sent = f"sent {command_text(value[0])}"
         return f"{sent} and got {_reply_text(value[1])}" if e.known else sent
     if _is_transaction(value):
         return _steps_text(e, value)
@@ -103,15 +107,15 @@ def action_text(e: Entry) -> str:
             return f"compared with {brief(value[0])} and saw {brief(value[2])}"
         return f"compared and set {brief(value[0])} to {value[1]}"
     if e.f in TRANSFERS and isinstance(e.model, Bank | None):
-        asked = dict(value)
-        between = f"{asked['from']} to {asked['to']}"
-        after = asked.get("balances") or ()
+        transfer = dict(value)
+        between = f"{transfer['from']} to {transfer['to']}"
+        after = transfer.get("balances") or ()
         left = f", which left {' and '.join(map(str, after))}" if after else ""
-        if asked["amount"] == 0:
+        if transfer["amount"] == 0:
             return (
                 f"found insufficient funds to transfer from {between}{left.replace('left', 'had')}"
             )
-        return f"transferred {asked['amount']} from {between}{left}"
+        return f"transferred {transfer['amount']} from {between}{left}"
     if e.f == "contains" and e.known and isinstance(value, tuple) and len(value) == 2:
         return f"found {value[0]} {'present' if value[1] else 'absent'}"
     if (
@@ -120,7 +124,7 @@ def action_text(e: Entry) -> str:
         and isinstance(value, tuple)
         and len(value) == 2
     ):
-        return f"{PAST[e.f]} {value[0]}{_result(e.f, value[1])}"
+        return f"{PAST_TENSE[e.f]} {value[0]}{_result_suffix(e.f, value[1])}"
     is_pair = isinstance(value, tuple) and len(value) == 2
     if e.f in LOCKS and e.known and is_pair and isinstance(e.model, Lease | None):
         owner, result = value
@@ -140,7 +144,7 @@ def action_text(e: Entry) -> str:
         return "saw the value expire"
     if e.f == "push" and e.known and isinstance(value, tuple) and len(value) == 2:
         return f"pushed {value[0]} (length {value[1]})"
-    verb = PAST.get(e.f, e.f)
+    verb = PAST_TENSE.get(e.f, e.f)
     if value is None and e.f in LOCKS:
         return verb
     if value is None and not e.known and e.f in REMOVALS:
@@ -148,18 +152,22 @@ def action_text(e: Entry) -> str:
     return f"{verb} {brief(value)}"
 
 
-def _result(f: str, result: Any) -> str:
-    """Return what else an operation was answered. Whether it changed anything is a boolean."""
+def _result_suffix(f: str, result: Any) -> str:
+    """Return the suffix that describes a result. A boolean means that the collection changed."""
     if isinstance(result, bool):
         return "" if result else f", which was already {'absent' if f == 'remove' else 'present'}"
     return "" if result is None else f" (result {result})"
 
 
 def _read_text(e: Entry) -> str:
-    if e.pair is not None and isinstance(whole := recorded_value(e), dict):
-        return "read " + ", ".join(f"{key}: {brief(freeze(v))}" for key, v in whole.items())
+    if e.pair is not None and isinstance(mapping := recorded_value(e), dict):
+        return "read " + ", ".join(f"{key}: {brief(freeze(v))}" for key, v in mapping.items())
     recorded = freeze(recorded_value(e)) if e.pair is not None and e.known else e.value
-    if isinstance(e.value, tuple) and isinstance(recorded, tuple) and len(recorded) > WHOLE_MAX:
+    if (
+        isinstance(e.value, tuple)
+        and isinstance(recorded, tuple)
+        and len(recorded) > MAX_LISTED_VALUES
+    ):
         among = f", {brief(e.value)} among them" if e.value and len(e.value) < len(recorded) else ""
         return f"read {counted(len(recorded), 'value')}{among}"
     return f"read {brief(recorded)}"
@@ -169,33 +177,44 @@ def _is_transaction(value: Any) -> bool:
     return (
         isinstance(value, tuple)
         and bool(value)
-        and all(isinstance(s, tuple) and len(s) == 3 and s[0] in (*READS, *_DID) for s in value)
+        and all(
+            isinstance(s, tuple) and len(s) == 3 and s[0] in (*READS, *_WRITE_TEMPLATES)
+            for s in value
+        )
     )
 
 
-_DID: Final = {"w": "wrote {} to {}", "write": "wrote {} to {}", "append": "appended {} to {}"}
+_WRITE_TEMPLATES: Final = {
+    "w": "wrote {} to {}",
+    "write": "wrote {} to {}",
+    "append": "appended {} to {}",
+}
 
 
 def _steps_text(e: Entry, steps: Sequence[Any]) -> str:
-    """Return `read nothing from x and wrote 1 to y`: the steps on keys that matter, as they were
-    recorded."""
+    """Describe a transaction, such as `read nothing from x and wrote 1 to y`.
+
+    The text has the recorded micro-operations on the keys that remain in `steps`.
+    """
     keys = {key for _, key, _ in steps}
     if e.pair is not None:
-        whole: Any = freeze(e.pair.value[1] if e.keyed else e.pair.value)
-        steps = [step for step in whole if step[1] in keys]
+        recorded_steps: Any = freeze(e.pair.value[1] if e.keyed else e.pair.value)
+        steps = [step for step in recorded_steps if step[1] in keys]
         steps = in_group(e.pair.value[0], steps) if e.keyed else steps
     done = []
-    for what, key, value in steps:
-        if what not in READS:
-            done.append(_DID[what].format(brief(value), key))
+    for kind, key, value in steps:
+        if kind not in READS:
+            done.append(_WRITE_TEMPLATES[kind].format(brief(value), key))
         elif e.known:
             done.append(f"read {brief(value)} from {key}")
     return " and ".join([", ".join(done[:-1]), done[-1]] if len(done) > 1 else done) or "read"
 
 
 def is_command(value: Any) -> bool:
-    """Return whether a value is that of the workload `commands`: [words, reply], perhaps with
-    times."""
+    """Return whether a value has the shape of a Redis command: [arguments, reply].
+
+    The `commands` workload records such values, optionally followed by two timestamps.
+    """
     return (
         isinstance(value, tuple)
         and len(value) in (2, 4)
@@ -207,22 +226,25 @@ def is_command(value: Any) -> bool:
     )
 
 
-def _is_nested(word: Any) -> bool:
-    return isinstance(word, tuple) and bool(word) and isinstance(word[0], str)
+def _is_nested(argument: Any) -> bool:
+    return isinstance(argument, tuple) and bool(argument) and isinstance(argument[0], str)
 
 
-def words_text(words: Sequence[Any]) -> str:
-    """Return a command as people type it. A word may be [bytes], [a text, the size to which it is
-    repeated], or a command within a transaction."""
+def command_text(arguments: Sequence[Any]) -> str:
+    """Format a command as a user would type it.
 
-    def text(word: Any) -> str:
-        if not isinstance(word, tuple | list):
-            return str(word)
-        if len(word) == 2 and isinstance(word[1], int):
-            return f"({word[1]} bytes)"
-        return str(word[0]) if len(word) == 1 else f"[{words_text(word)}]"
+    An argument may be a list: [bytes], [text, size to which the text is repeated], or a command
+    within a transaction.
+    """
 
-    return " ".join(map(text, words))
+    def text(argument: Any) -> str:
+        if not isinstance(argument, tuple | list):
+            return str(argument)
+        if len(argument) == 2 and isinstance(argument[1], int):
+            return f"({argument[1]} bytes)"
+        return str(argument[0]) if len(argument) == 1 else f"[{command_text(argument)}]"
+
+    return " ".join(map(text, arguments))
 
 
 def _reply_text(reply: Any) -> str:

@@ -1,8 +1,9 @@
-"""Distinct operations of a history as numbers, the input of the native core.
+"""Encodes a model's operations and states as integers for the native search.
 
-A letter is a distinct (f, value, known). For each the core needs the one state that it requires and
-the state that it installs, where the model can name them; else it calls the model's `step`, once
-for each (state, letter).
+Operations with the same (f, value, known) behave identically, so each *distinct operation* is
+encoded once. Where possible, it is encoded as the one state that it requires and the state that it
+installs: on a register, `cas 1 2` requires 1 and installs 2. Other operations are *opaque*: the
+search calls back into the model's `step`, once per (state, distinct operation).
 """
 
 from __future__ import annotations
@@ -28,54 +29,60 @@ from harness.models.base import (
     recurs,
 )
 
-Letter = tuple[str, Hashable, bool]
+DistinctOp = tuple[str, Hashable, bool]
 _ANY, _OPAQUE, _KEEP = -1, -2, -1  # as in native/history.hpp
-_STATES_MAX: Final = 64  # models with more are not explored
+_MAX_EXPLORED_STATES: Final = 64  # models with more states are not explored exhaustively
 
 
 class OutOfMemory(Exception):
     """The states of a model need more memory than the budget allows."""
 
 
-class Letters:
-    """Numbers the letters and states of a model. `requires` and `installs` are arrays by letter,
-    encoded as in native/history.hpp; state 0 is the initial one."""
+class EncodedModel:
+    """A model whose states and distinct operations are numbered. State 0 is the initial state.
+
+    Attributes:
+        requires: The required state of each distinct operation, encoded as in native/history.hpp.
+        installs: The resulting state of each distinct operation, encoded in the same way.
+        needs_step: Whether any operation is opaque, so that the search must call `step`.
+    """
 
     def __init__(
-        self, model: Model, letters: Sequence[Letter], operations: int, budget: Budget
+        self, model: Model, distinct_ops: Sequence[DistinctOp], operations: int, budget: Budget
     ) -> None:
-        """`operations`: the number of those in the history. Raises `OutOfMemory` if the states need
-        more than the budget has, and what the model raises."""
+        """Encode the distinct operations of a history that has `operations` operations in total.
+
+        Raises `OutOfMemory` if the states exceed the budget. Errors of the model propagate.
+        """
         self._model = model
-        self._joins = cast(Versioned, model) if offers(model, Versioned) else None
-        self._letters = letters
+        self._versioned = cast(Versioned, model) if offers(model, Versioned) else None
+        self._distinct_ops = distinct_ops
         self._states: dict[Hashable, int] = {}
         self._by_id: list[Hashable] = []
         self._bytes_left = budget.bytes
-        self._kept = 0  # bytes that the model keeps beside its states
+        self._model_bytes = 0  # memory that the model holds outside its states
         self._meter = budget.meter
-        self._state(model.init())
+        self._intern(model.init())
         self.requires, self.installs = array("i"), array("i")
-        for letter in range(len(letters)):
-            requires, installs = self._versions(letter)
+        for op in range(len(distinct_ops)):
+            requires, installs = self._versions(op)
             self.requires.append(requires)
             self.installs.append(installs)
         finite = recurs(model) and not offers(model, Texts)
         finite = finite and not any(isinstance(s, Marker) for s in self._by_id)  # such as NEVER
         if _OPAQUE in self.requires and getattr(model, "cost", 1) == 1 and finite:
             self._explore(4 * operations)
-        self.asks = _OPAQUE in self.requires
+        self.needs_step = _OPAQUE in self.requires
 
     @property
     def states(self) -> int:
         return len(self._by_id)
 
-    def step(self, state: int, letter: int) -> int:
-        """Return the state after the letter, -1 if it is not legal, or -2 if there is no room for
-        another state."""
-        after = self._model.step(self._by_id[state], *self._letters[letter])
+    def step(self, state: int, op: int) -> int:
+        """Return the next state: -1 if the operation is illegal, -2 if memory is exhausted."""
+        after = self._model.step(self._by_id[state], *self._distinct_ops[op])
         try:
-            return -1 if after is INCONSISTENT else self._state(after)
+            return -1 if after is INCONSISTENT else self._intern(after)
         except OutOfMemory:
             return -2
 
@@ -83,7 +90,7 @@ class Letters:
         assert isinstance(self._model, Growing)
         return self._model.reaches(self._by_id[state], self._by_id[later])
 
-    def joined(self, requires: int, installs: int) -> tuple[Any, Any] | None:
+    def decode(self, requires: int, installs: int) -> tuple[Any, Any] | None:
         """Decode (requires, installs) to what `Versioned.versions` returns."""
         if requires == _OPAQUE:
             return None
@@ -96,77 +103,85 @@ class Letters:
         )
 
     def texts(self) -> tuple[list[str], list[str]] | None:
-        """Return (states, the string that each letter appends) for a model of a string, so that the
-        core need not call `step`; None for other models."""
+        """Return (states, suffix that each operation appends) for a string model, or None.
+
+        With these, the native search appends strings itself and does not call `step`.
+        """
         if not offers(self._model, Texts):
             return None
         model = cast(Texts, self._model)
         states = self._by_id
-        suffixes = [model.appended(f, value) for f, value, _ in self._letters]
+        suffixes = [model.appended(f, value) for f, value, _ in self._distinct_ops]
         if not all(type(s) is str for s in (*states, *suffixes)):
             return None
         return list(map(str, states)), suffixes
 
-    def _versions(self, letter: int) -> tuple[int, int]:
-        f, value, known = self._letters[letter]
-        versions = self._joins.versions(f, value, known) if self._joins is not None else None
+    def _versions(self, op: int) -> tuple[int, int]:
+        f, value, known = self._distinct_ops[op]
+        versions = (
+            self._versioned.versions(f, value, known) if self._versioned is not None else None
+        )
         if versions is None:
             if not known and only_reads(self._model, f, value, known):  # constrains nothing
                 return _ANY, _KEEP
-            return _OPAQUE, letter
+            return _OPAQUE, op
         requires, installs = versions
-        return self._required(requires), _KEEP if installs is KEEP else self._state(installs)
+        return self._required(requires), _KEEP if installs is KEEP else self._intern(installs)
 
     def _required(self, requires: Any) -> int:
         if isinstance(requires, AllBut):
-            return -3 - self._state(requires.state)
-        return _ANY if requires is ANY else self._state(requires)
+            return -3 - self._intern(requires.state)
+        return _ANY if requires is ANY else self._intern(requires)
 
-    def _state(self, state: Hashable) -> int:
-        known = self._states.get(state)
-        if known is None:
-            known = self._states[state] = len(self._by_id)
+    def _intern(self, state: Hashable) -> int:
+        state_id = self._states.get(state)
+        if state_id is None:
+            state_id = self._states[state] = len(self._by_id)
             self._by_id.append(state)
-            kept = getattr(self._model, "bytes_kept", 0)  # beside the states
-            self._bytes_left -= _size(state) + 100 + kept - self._kept
-            self._kept = kept
-            spent = self._bytes_left < 0
-            if spent or (self._meter is not None and self._meter.over() == "memory"):
+            model_bytes = getattr(self._model, "bytes_kept", 0)
+            self._bytes_left -= _size_bytes(state) + 100 + model_bytes - self._model_bytes
+            self._model_bytes = model_bytes
+            exhausted = self._bytes_left < 0
+            if exhausted or (self._meter is not None and self._meter.over() == "memory"):
                 raise OutOfMemory
-        return known
+        return state_id
 
-    def _explore(self, steps_max: int) -> None:
-        """Find what letters require and install by applying each in every reachable state, if there
-        are few."""
+    def _explore(self, max_steps: int) -> None:
+        """Resolve opaque operations by applying each one in every reachable state.
+
+        Gives up after `max_steps` steps, or if the model has too many states.
+        """
         after: list[list[int]] = []
-        letters = range(len(self._letters))
+        distinct_ops = range(len(self._distinct_ops))
         steps = 0
         while len(after) < len(self._by_id):
-            steps += len(letters)
-            if steps > steps_max or len(self._by_id) > _STATES_MAX:
+            steps += len(distinct_ops)
+            if steps > max_steps or len(self._by_id) > _MAX_EXPLORED_STATES:
                 return
             state = len(after)
-            after.append([self.step(state, letter) for letter in letters])
+            after.append([self.step(state, op) for op in distinct_ops])
             if -2 in after[-1]:
                 raise OutOfMemory
-        for letter in letters:
-            if self.requires[letter] == _OPAQUE:
-                joined = _joined([of_state[letter] for of_state in after])
-                if joined is not None:
-                    self.requires[letter], self.installs[letter] = joined
+        for op in distinct_ops:
+            if self.requires[op] == _OPAQUE:
+                summary = _summarize([of_state[op] for of_state in after])
+                if summary is not None:
+                    self.requires[op], self.installs[op] = summary
 
 
-def _size(state: Hashable) -> int:
-    """Return the bytes that a state takes, with the tuples in it; values are shared."""
+def _size_bytes(state: Hashable) -> int:
+    """Return the memory of a state and its nested collections. Their values are shared."""
     size = sys.getsizeof(state)
     if isinstance(state, tuple | frozenset):
-        size += sum(_size(each) for each in state if isinstance(each, tuple | frozenset))
+        size += sum(_size_bytes(each) for each in state if isinstance(each, tuple | frozenset))
     return size
 
 
-def _joined(after: Sequence[int]) -> tuple[int, int] | None:
-    """Return (requires, installs) of a letter, given the state after it for each state before it
-    (-1: not legal); None if no such pair describes it."""
+def _summarize(after: Sequence[int]) -> tuple[int, int] | None:
+    """Return the (requires, installs) pair that summarizes an operation, or None if none does.
+
+    `after[state]` is the result of the operation in that state, or -1 if it is illegal there.
+    """
     legal = [state for state, to in enumerate(after) if to >= 0]
     if not legal:
         return None

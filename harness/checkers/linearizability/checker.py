@@ -1,9 +1,11 @@
-"""Linearizability of a history against a sequential model.
+"""Checks a history for linearizability and builds the verdict.
 
-Every operation must appear to take effect at one instant between its invocation and its
-completion (Herlihy & Wing 1990). Operations that failed did not happen; those of unknown outcome
-may take effect at any later instant or never. Independent keys are checked separately, all of
-them, in rounds of growing budget, so that one hard key does not hide an easy violation in another.
+Every operation must appear to take effect at one instant between its invocation and its completion
+(Herlihy & Wing 1990). Failed operations did not happen. Operations of unknown outcome may take
+effect at any time after their invocation, or never.
+
+Independent keys are checked separately, in rounds of growing budget, so that one hard key does not
+hide an easy violation on another key.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from harness.checkers.linearizability.outcome import (
     Outcome,
     budget_of,
     hardness,
-    hardness_words,
+    hardness_text,
     with_indices_mapped,
 )
 from harness.checkers.linearizability.problem import ColumnKeys, Keys, Problem
@@ -57,8 +59,8 @@ __all__ = [
 ]
 
 BUDGETS: Final = ("configurations", "memory", "time")
-WITNESS_KEYS_MAX: Final = 8  # shrinking takes longer than deciding
-HARD_KEYS_MAX: Final = 3
+MAX_SHRUNK_KEYS: Final = 8  # invalid keys that are shrunk, which takes longer than deciding
+MAX_DESCRIBED_KEYS: Final = 3  # undecided keys that the evidence describes
 NOT_EXTRACTED: Final = "no counterexample could be extracted"
 
 _log = logging.getLogger(__name__)
@@ -67,7 +69,7 @@ _log = logging.getLogger(__name__)
 def decide_entries(
     entries: Sequence[Entry], model: Model, budget: Budget, *, zones: bool = True
 ) -> Outcome:
-    """Return the outcome of one partition. `zones` False forces the general search."""
+    """Return the outcome of one key. `zones=False` forces the general search."""
     model = suited(model, {e.f for e in entries})
     return decide_keys([entries], model, budget, zones=zones, orders=True)[0]
 
@@ -75,10 +77,10 @@ def decide_entries(
 def decide_by_key(
     by_key: dict[Hashable, list[Entry]], model: Model, budget: Budget
 ) -> dict[Hashable, Outcome]:
-    """Return the outcome of each key, decided in rounds: a small budget for each key first, then
-    the rest of it for the hard ones.
+    """Return the outcome of each key.
 
-    Once a key is refuted, the hard ones stay undecided.
+    Every key gets a small budget first, and the hard keys share the rest. Once a key is found
+    invalid, the hard keys stay undecided.
     """
     model = suited(model, {e.f for entries in by_key.values() for e in entries})
     outcomes = decide_keys(list(by_key.values()), model, budget, zones=True, orders=False)
@@ -88,48 +90,51 @@ def decide_by_key(
 def decide_columns(
     columns: Columns, model: Model, budget: Budget, *, zones: bool = True, orders: bool = False
 ) -> tuple[int, list[Outcome]]:
-    """Return (number of operations, without those that the core found to constrain nothing; one
-    outcome per key). In outcomes `order`, `core` and `stuck` are rows. `orders`: include a
-    linearization of each valid key that the search decided."""
-    keys, operations, outcomes = _decided(columns, model, budget, zones, orders)
+    """Return the number of operations and the outcome of each key.
+
+    The number excludes operations that the native search dropped because they constrain nothing.
+    `order`, `core` and `stuck` of an outcome are row numbers. With `orders`, each valid key that
+    the search decided includes a linearization.
+    """
+    keys, operations, outcomes = _decide_all(columns, model, budget, zones, orders)
     return operations, [
         with_indices_mapped(o, keys.rows[k].__getitem__) if o.names_operations else o
         for k, o in enumerate(outcomes)
     ]
 
 
-def _decided_separately(
+def _decide_with_model_per_key(
     columns: Columns, models: Sequence[Model], budget: Budget
 ) -> tuple[Keys, int, list[Outcome]]:
-    """Return the same as `_decided` for keys that each have a model of their own."""
-    _try_operations(columns, models[0])
+    """Like `_decide_all`, but with a separate model for each key."""
+    _reject_unsupported(columns, models[0])
     keys = ColumnKeys(columns)
     outcomes = [decide(Problem(Keys([keys.of(k)]), m, budget))[0] for k, m in enumerate(models)]
     return keys, len(columns), outcomes
 
 
-def _decided(
+def _decide_all(
     columns: Columns, model: Model, budget: Budget, zones: bool = True, orders: bool = False
 ) -> tuple[Keys, int, list[Outcome]]:
     """Return (the keys, the number of operations, one outcome per key), see `decide_columns`."""
-    _try_operations(columns, model)
+    _reject_unsupported(columns, model)
     model = suited(model, columns.names)
     keys = ColumnKeys(columns)
     outcomes = decide(Problem(keys, model, budget, zones, orders))
     return keys, keys.operations if needs_search(model) else len(columns), outcomes
 
 
-def _try_operations(columns: Columns, model: Model) -> None:
-    """Let the model raise its error for operations that it does not support."""
+def _reject_unsupported(columns: Columns, model: Model) -> None:
+    """Step the model once per operation name, so that it rejects unsupported operations early."""
     for f in range(len(columns.names)):
         row = columns.f.index(f)
         model.step(model.init(), columns.names[f], columns.value(row), columns.ret[row] != OPEN)
 
 
 class Linearizable:
-    """The claim that operations on independent keys are linearizable on the primary.
+    """Checks that operations on independent keys are linearizable on the primary.
 
-    Replies of nodes that reported the role of a replica are left out: other claims cover them.
+    Replies from nodes that reported the replica role are excluded: other checks cover them.
     """
 
     def __init__(
@@ -141,9 +146,15 @@ class Linearizable:
         by_name: bool = False,
         operations: Callable[[Recorded], Sequence[Pair]] | None = None,
     ) -> None:
-        """`of_reads`: prefer witnesses in which reads contradict each other. `budget`: None for the
-        default one. `by_name`: with reads that were sent to a node by its name, if it was the only
-        primary of the run. `operations`: returns those to judge, None for all on the primary."""
+        """Configure the check.
+
+        Args:
+            model: The sequential specification of one key.
+            of_reads: Prefer counterexamples in which reads contradict each other.
+            budget: The limits of the search, or None for the default.
+            by_name: Include reads addressed to a named node, if it was the run's only primary.
+            operations: Selects the operations to check. The default is all on the primary.
+        """
         self._model = model
         self._budget = budget
         self._of_reads = of_reads
@@ -166,9 +177,11 @@ class Linearizable:
 def if_observed(
     verdict: Verdict, columns: Columns, model: Model, *, besides: str | None = None
 ) -> Verdict:
-    """Return a verdict of a run, unknown in place of valid if no operation returned anything that
-    the initial state would not: such a run can't have shown a violation. `besides`: the kind of
-    operations that no client made."""
+    """Downgrade a valid verdict to unknown if no operation observed the effect of a write.
+
+    If every result is also legal in the initial state, the run could not have shown a violation.
+    `besides` names a synthetic operation to ignore, which no client issued.
+    """
     model = suited(model, columns.names)
     initial = model.init()
     if verdict.valid is not True or any(
@@ -196,12 +209,20 @@ def check(
     of_reads: bool = False,
     observe_differed: bool = False,
 ) -> Verdict:
-    """Return the verdict on a history; if it is invalid, with at most `witnesses` witnesses, one
-    per key.
+    """Check a history for linearizability.
 
-    `independent`: values are [key, value]. `of_reads`: prefer witnesses in which reads contradict
-    each other. `observe_differed`: a `cas` that failed without an error observed another value
-    than its old one. Raises ValueError for operations that the model does not know.
+    Args:
+        history: The history to check.
+        model: The sequential specification.
+        independent: Values are [key, value], and each key is checked separately.
+        budget: The limits of the search. The default grows with the history.
+        witnesses: The maximum number of counterexamples, at most one per key.
+        of_reads: Prefer counterexamples in which reads contradict each other.
+        observe_differed: A `cas` that failed without an error observed that the value differed from
+            the expected one.
+
+    Raises:
+        ValueError: The model does not support an operation.
     """
     recorded = Recorded(history)
     columns = recorded.columns(independent=independent, observe_differed=observe_differed)
@@ -220,42 +241,47 @@ def check_columns(
     of_reads: bool = False,
     models: Sequence[Model] = (),
 ) -> Verdict:
-    """Return the verdict on columns; `pairs`, called only to describe witnesses, returns them by
-    the position of their invocation. `models`: one for each key, if their initial values differ."""
+    """Check a history in columnar form. See `check`.
+
+    `pairs` returns the operations by the position of their invocation, and is called only to
+    describe counterexamples. `models` has one model per key, if the initial values differ.
+    """
     model = suited(model, columns.names)
     budget = budget or budget_of(len(columns))
     names = columns.keys or [None]
     models = [suited(each, columns.names) for each in models]
     keys, operations, outcomes = (
-        _decided_separately(columns, models, budget) if models else _decided(columns, model, budget)
+        _decide_with_model_per_key(columns, models, budget)
+        if models
+        else _decide_all(columns, model, budget)
     )
-    bad = [k for k, o in enumerate(outcomes) if o.valid is False]
+    invalid = [k for k, o in enumerate(outcomes) if o.valid is False]
     undecided = [k for k, o in enumerate(outcomes) if o.valid is None]
     evidence: dict[str, Any] = {
         "operations": operations,
         "keys": sum(o.how != "nothing to check" for o in outcomes),
-        "invalid_keys": len(bad),
+        "invalid_keys": len(invalid),
         "undecided_keys": [str(names[k]) for k in undecided],
         "configurations": sum(o.configurations for o in outcomes),
         "decided_by": sorted({o.how for o in outcomes if o.how != "nothing to check"}),
     }
-    if bad:
+    if invalid:
         try:
-            shown = {k: outcomes[k] for k in bad[: max(WITNESS_KEYS_MAX, witnesses)]}
+            shown = {k: outcomes[k] for k in invalid[: max(MAX_SHRUNK_KEYS, witnesses)]}
             models = models or [model] * len(names)
-            found = _witnesses(keys, columns.keys, models, shown, pairs, of_reads=of_reads)
+            found = _counterexamples(keys, columns.keys, models, shown, pairs, of_reads=of_reads)
         except _core.Unusual:
             raise  # the file must be read again without the native scanner
         except (Exception, BudgetExceeded) as e:
-            where = f"key {names[bad[0]]}: " if columns.keys else ""
-            why = f"{where}not linearizable; {_without_witness(e)}"
+            where = f"key {names[invalid[0]]}: " if columns.keys else ""
+            why = f"{where}not linearizable; {_why_no_counterexample(e)}"
             return Verdict(valid=False, why=why, evidence=evidence)
         evidence["witnesses"] = [w.as_json() for w in found[:witnesses]]
         return Verdict(valid=False, why=found[0].sentence, evidence=evidence)
     if undecided:
         how = sorted({outcomes[k].how for k in undecided})
         reasons = [f"the checker exceeded its {h} budget" if h in BUDGETS else h for h in how]
-        first = undecided[:HARD_KEYS_MAX]
+        first = undecided[:MAX_DESCRIBED_KEYS]
         hard = {str(names[k]): hardness(columns, keys.rows[k], outcomes[k]) for k in first}
         evidence["hard"] = hard
         return Verdict(
@@ -265,7 +291,7 @@ def check_columns(
                 f"linearizability was not decided for {len(undecided)} of "
                 f"{counted(len(outcomes), 'key')}: {', '.join(reasons)}; "
                 f"{'key ' + next(iter(hard)) + ': ' if columns.keys else ''}"
-                f"{hardness_words(next(iter(hard.values())))}"
+                f"{hardness_text(next(iter(hard.values())))}"
             ),
         )
     if all(ret == OPEN for ret in columns.ret):
@@ -276,16 +302,15 @@ def check_columns(
     return Verdict(valid=True, why=why, evidence=evidence)
 
 
-def _without_witness(error: BaseException) -> str:
-    """Return why an invalid verdict has no counterexample. The search has decided, so the verdict
-    stands."""
+def _why_no_counterexample(error: BaseException) -> str:
+    """Explain why an invalid verdict has no counterexample. The verdict itself still stands."""
     if isinstance(error, BudgetExceeded):
         return f"the checker exceeded its {error} budget before it could extract a counterexample"
     _log.debug("extracting a counterexample failed", exc_info=error)  # such as a wrong type
     return NOT_EXTRACTED
 
 
-def _witnesses(
+def _counterexamples(
     keys: Keys,
     names: Sequence[Hashable],
     models: Sequence[Model],
@@ -294,16 +319,18 @@ def _witnesses(
     *,
     of_reads: bool,
 ) -> list[Witness]:
-    """Return one witness per outcome of a refuted key, those that are easiest to explain first.
-    `names`: of the keys, none if there is only one without a name."""
+    """Return one counterexample per invalid key, the easiest to understand first.
+
+    `names` has the names of the keys, and is empty if the history has no keys.
+    """
     from harness.checkers.linearizability.key_history import KeyHistory
-    from harness.checkers.linearizability.shrink import shrunk
+    from harness.checkers.linearizability.shrink import shrink_to_core
     from harness.checkers.linearizability.witness import witness_of, witness_of_transactions
 
     keyed = bool(names)
     of_key = {k: keys.of(k) for k in outcomes}
     cores = {
-        k: shrunk(of_key[k], models[k], outcome, of_reads=of_reads)
+        k: shrink_to_core(of_key[k], models[k], outcome, of_reads=of_reads)
         for k, outcome in outcomes.items()
         if outcome.how != "dependencies"
     }
@@ -314,7 +341,7 @@ def _witnesses(
         core = cores.get(k)
         shown = of_key[k] if core is None else core.entries
         entries = [replace(e, pair=by_call[e.call], model=model) for e in shown]
-        attempts = partial(_of_key, by_call.values(), key, keyed)
+        attempts = partial(_operations_on_key, by_call.values(), key, keyed)
         history = KeyHistory(of_key[k], by_call, model, attempts)
         if core is not None:
             found.append(witness_of(replace(core, entries=entries), model, key, history))
@@ -324,8 +351,8 @@ def _witnesses(
     return [explained.witness for explained in found]
 
 
-def _of_key(pairs: Iterable[Pair], key: Hashable, keyed: bool) -> list[Pair]:
-    """Return the operations on a key; those that failed may have a value without one."""
+def _operations_on_key(pairs: Iterable[Pair], key: Hashable, keyed: bool) -> list[Pair]:
+    """Return the operations on a key. The value of a failed operation may lack its key."""
     if not keyed:
         return list(pairs)
     return [p for p in pairs if isinstance(p.value, list | tuple) and freeze(p.value[0]) == key]

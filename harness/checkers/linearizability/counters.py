@@ -1,8 +1,12 @@
-"""Counters whose additions are all equal, some of them of unknown outcome, as registers.
+"""Reduces a counter with equal increments to a compare-and-set register.
 
-The result of an addition names the value that it installed, so the completed ones form a chain of
-compare-and-sets. Gaps in it were filled by additions of unknown outcome. Filling the earliest gap
-with the addition invoked earliest is optimal, since these never return.
+A completed addition returns the value that it installed, so it is a compare-and-set: `add 1` that
+returned 3 is `cas 2 3`. Gaps in this chain must have been filled by additions of unknown outcome.
+These have no completion time to respect, so it is optimal to fill the earliest gap with the
+addition that was invoked first.
+
+For example, if additions returned 1 and 3 and two others timed out, the earlier of those two
+becomes `cas 1 2`, and the later one is treated as never having taken effect.
 """
 
 from __future__ import annotations
@@ -16,9 +20,11 @@ from harness.history.columns import OPEN
 
 
 def as_register(entries: Sequence[Entry]) -> list[Entry] | None:
-    """Return a counter's operations as those of a `CasRegister(0)`, in order. None where the
-    amounts differ or are 0, all outcomes are known, a completed addition has no result, or a read
-    returned something other than an integer."""
+    """Translate a counter's operations, one for one, to operations on a `CasRegister(0)`.
+
+    Returns None if the reduction does not apply: the amounts differ or are 0, all outcomes are
+    known, a completed addition has no result, or a read returned something other than an integer.
+    """
     amounts: set[int] = set()
     seen: set[int] = set()
     unknown: list[int] = []
@@ -29,31 +35,31 @@ def as_register(entries: Sequence[Entry]) -> list[Entry] | None:
                     return None
                 seen.add(e.value)
             continue
-        by, after = e.value if isinstance(e.value, tuple) else (e.value, None)
-        if type(by) is not int or (e.known and type(after) is not int):
+        amount, after = e.value if isinstance(e.value, tuple) else (e.value, None)
+        if type(amount) is not int or (e.known and type(after) is not int):
             return None
         if e.known and e.ret == OPEN:  # its result is known, but not whether it happened
             return None
-        amounts.add(by)
+        amounts.add(amount)
         if e.known:
             seen.add(after)
         else:
             unknown.append(i)
     if len(amounts) != 1 or not unknown or 0 in amounts:
         return None
-    (by,) = amounts
+    (amount,) = amounts
     completed = {e.value[1] for e in entries if e.f == "add" and e.known}  # type: ignore[index]
-    furthest = max((v // by for v in seen if v % by == 0), default=0)
-    gaps = (n * by for n in range(1, furthest + 1) if n * by not in completed)
-    fills = dict(zip(sorted(unknown, key=lambda i: entries[i].call), gaps, strict=False))
+    furthest = max((v // amount for v in seen if v % amount == 0), default=0)
+    gaps = (n * amount for n in range(1, furthest + 1) if n * amount not in completed)
+    gap_of = dict(zip(sorted(unknown, key=lambda i: entries[i].call), gaps, strict=False))
     register = []
     for i, e in enumerate(entries):
         if e.f != "add":
             register.append(e)
             continue
-        after = fills.get(i) if not e.known else e.value[1]  # type: ignore[index]
+        after = gap_of.get(i) if not e.known else e.value[1]  # type: ignore[index]
         if after is None:
             register.append(replace(e, f="read", value=None))  # it never took effect
         else:
-            register.append(replace(e, f="cas", value=(after - by, after)))
+            register.append(replace(e, f="cas", value=(after - amount, after)))
     return register

@@ -1,6 +1,7 @@
-"""Transactions whose values tell who wrote them: their dependencies decide without a search.
+"""Decides transactions that write unique values from their dependency graph.
 
-A history of transactions is linearizable if it is strictly serializable.
+A history of transactions is linearizable if and only if it is strictly serializable, so the
+isolation checker can decide it without the general search.
 """
 
 from __future__ import annotations
@@ -22,33 +23,38 @@ from harness.models.transactions import Transactions, in_group
 STRICT: Final = "strict-serializable"
 
 
-def decided(entries: Sequence[Entry], model: Transactions) -> Outcome | None:
-    """Return the outcome of one partition, or None where only a search can tell: a value was
-    written twice, or registers leave too many orders open."""
+def decide(entries: Sequence[Entry], model: Transactions) -> Outcome | None:
+    """Return the outcome of one key, or None if it needs the general search.
+
+    That happens if a value was written twice, or if registers leave too many version orders open.
+    """
     try:
-        judged = _levels(entries, model).judge(STRICT)
+        result = _levels(entries, model).judge(STRICT)
     except ValueError:
         return None
-    if judged.valid == UNKNOWN:
+    if result.valid == UNKNOWN:
         return None
-    place = {e.call: i for i, e in enumerate(entries)}
-    core = [place[call] for call in judged.operations]
-    return Outcome(judged.valid is True, "dependencies", core=core)
+    index_by_call = {e.call: i for i, e in enumerate(entries)}
+    core = [index_by_call[call] for call in result.operations]
+    return Outcome(result.valid is True, "dependencies", core=core)
 
 
-def noticed(entries: Sequence[Entry]) -> list[int]:
-    """Return the indices of the transactions that matter: all but those of unknown outcome whose
-    values nobody read. Every value must be written once."""
+def relevant_indices(entries: Sequence[Entry]) -> list[int]:
+    """Return the indices of the transactions that completed or whose writes were read.
+
+    Any other transaction can be assumed not to have happened. If a value was written twice, reads
+    do not identify their writer, and all indices are returned.
+    """
     steps = [plain(e.value or ()) for e in entries]  # type: ignore[arg-type]
     seen = {
         (key, each)
-        for e, its in zip(entries, steps, strict=True)
-        for what, key, value in its
-        if what == "r" and e.ret != OPEN
+        for e, own_steps in zip(entries, steps, strict=True)
+        for kind, key, value in own_steps
+        if kind == "r" and e.ret != OPEN
         for each in (value if isinstance(value, tuple) else (value,))
     }
-    written = [[step[1:] for step in its if step[0] != "r"] for its in steps]
-    if len({each for its in written for each in its}) < sum(map(len, written)):
+    written = [[step[1:] for step in own_steps if step[0] != "r"] for own_steps in steps]
+    if len({each for own_steps in written for each in own_steps}) < sum(map(len, written)):
         return list(range(len(entries)))
     return [
         i
@@ -58,25 +64,28 @@ def noticed(entries: Sequence[Entry]) -> list[int]:
 
 
 def contradicting(entries: Sequence[Entry], model: Transactions) -> tuple[list[Entry], Judged]:
-    """Return a few transactions that contradict each other, and what is said of them. `entries` are
-    not linearizable and have their pairs. Keys have the name of their group, if they have one."""
+    """Return a few transactions that contradict each other, and the anomaly that they show.
+
+    `entries` must be non-linearizable and have their pairs. In the anomaly, keys are prefixed with
+    the name of their group, if they have one.
+    """
     named = [
         replace(e, value=freeze(in_group(e.pair.value[0], e.value)))
         if e.keyed and e.pair is not None
         else e
         for e in entries
     ]
-    judged = _levels(named, model).named(STRICT)
-    return [e for e in entries if e.call in judged.operations], judged
+    result = _levels(named, model).named(STRICT)
+    return [e for e in entries if e.call in result.operations], result
 
 
 def _levels(entries: Sequence[Entry], model: Transactions) -> Levels:
-    """Raises ValueError where a value is written twice."""
-    done = []
+    """Return an isolation checker. Raises ValueError if a value is written twice."""
+    transactions = []
     for i, e in enumerate(entries):
         steps: Any = e.value or ()
         process, at = (i, "") if e.pair is None else (e.pair.invoke.process, when(e.pair.invoke))
         returned = e.ret != OPEN
         ended = e.ret if returned else None
-        done.append(Transaction(process, plain(steps), returned, e.call, ended, at))
-    return Levels(done, model.initial)
+        transactions.append(Transaction(process, plain(steps), returned, e.call, ended, at))
+    return Levels(transactions, model.initial)

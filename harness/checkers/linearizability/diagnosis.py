@@ -36,13 +36,13 @@ from harness.models.base import ANY, KEEP, Versioned
 from harness.violations import TYPES
 from harness.violations.wording import render, subject
 
-LISTED_MAX: Final = 4  # operations of a prefix that are listed
-LINES_MAX: Final = 60
-OPEN_MAX: Final = 8  # operations of unknown outcome; of more, all but four are left out
+MAX_LISTED_OPS: Final = 4  # operations listed per prefix
+MAX_LINES: Final = 60
+MAX_OPEN_OPS: Final = 8  # with more operations of unknown outcome, only four are listed
 
 
-class Explanation:
-    """Describes a core in lines. If the history has no timestamps, times are positions in it."""
+class Timeline:
+    """Formats a core as a timeline. Without timestamps, times are positions in the history."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -52,15 +52,15 @@ class Explanation:
         self._decimals = decimals(op.time for op in shown)
 
     def lines(self) -> list[str]:
-        """Return one line per operation; if there are many, some in the middle are left out."""
+        """Return one line per operation. A long timeline is abbreviated in the middle."""
         core = self._core.entries
         lines = []
         if self._core.initial is not None:
             lines.append(f"before {self.call_time(core[0])}: any initial state")
         unknown = [e for e in core if e.ret == OPEN]
-        left_out = unknown[3:-1] if len(unknown) > OPEN_MAX else []
-        if len(core) > LINES_MAX:
-            left_out = core[3 : 3 - LINES_MAX]
+        left_out = unknown[3:-1] if len(unknown) > MAX_OPEN_OPS else []
+        if len(core) > MAX_LINES:
+            left_out = core[3 : 3 - MAX_LINES]
         hidden = {id(e) for e in left_out}
         for e in core:
             if left_out and e is left_out[0]:
@@ -88,27 +88,29 @@ class Explanation:
         return f"{nanos / 1e9:.{self._decimals}f} s" if self._timed else f"event {position}"
 
 
-def prefix_words(prefix: Prefix) -> str:
+def prefix_text(prefix: Prefix) -> str:
     """Return `client 1 wrote 3; cannot be extended by client 2 read 2, because …`."""
     done = [f"{process_text(e)} {action_text(e)}" for e in prefix.order]
-    if len(done) > LISTED_MAX:
-        done = [f"{len(done) - LISTED_MAX} operations", *done[-LISTED_MAX:]]
+    if len(done) > MAX_LISTED_OPS:
+        done = [f"{len(done) - MAX_LISTED_OPS} operations", *done[-MAX_LISTED_OPS:]]
     then = "; ".join(
         f"{process_text(e)} {action_text(e)}, because {why}"
-        for e, why in prefix.rejected[:LISTED_MAX]
+        for e, why in prefix.rejected[:MAX_LISTED_OPS]
     )
     return f"{', '.join(done) or 'empty'}; cannot be extended by {then}"
 
 
-READING: Final = READS | {"contains"}
+READ_ONLY_OPS: Final = READS | {"contains"}
 MAX_OPS_OF_A_PAIR: Final = 3  # in a larger core, two operations rarely contradict each other alone
 
-Diagnosed = tuple[Diagnosis, str]  # with its sentence
+Diagnosed = tuple[Diagnosis, str]  # the diagnosis and its one-sentence explanation
 
 
 class Diagnoser:
-    """Diagnoses one counterexample, whose entries have their pairs. `key`: None if the history has
-    no keys."""
+    """Classifies the violation that one counterexample shows, such as a stale read.
+
+    The entries of the core must have their pairs. `key` is None if the history has no keys.
+    """
 
     def __init__(
         self,
@@ -120,10 +122,10 @@ class Diagnoser:
         self._model: Any = history.model
         self._key = key
         self._history = history
-        self._times = Explanation(core)
+        self._times = Timeline(core)
 
     def diagnose(self, stuck: Entry) -> Diagnosed:
-        """`stuck`: the completed operation that was invoked last."""
+        """Return the most specific diagnosis. `stuck` is the completed operation invoked last."""
         return (
             self.duplicate() or self.missing() or self._unwritten(stuck) or self.unexplained(stuck)
         )
@@ -132,17 +134,17 @@ class Diagnoser:
         found = duplicate(self._history, self._core)
         if found is None:
             return None
-        return self._named(
+        return self._build(
             "duplicated-write", found.wrong, found.first, found.value, found.part, times=found.times
         )
 
     def missing(self, prefer: Sequence[Any] = ()) -> Diagnosed | None:
-        """`prefer`: see `missing_value`."""
+        """Diagnose a stale or lost value, if there is one. See `missing_value` for `prefer`."""
         found = missing_value(self._history, self._core, prefer)
         if found is None:
             return None
         later = found.returned_by
-        return self._named(
+        return self._build(
             _type_of(found), found.wrong, found.first, found.known.value, found.known.part,
             was_read=found.known.read, may_be_lost=found.may_be_lost, removed=found.known.removed,
             saw=found.seen.value, collection=found.seen.collection, later=later and later.pair,
@@ -150,21 +152,22 @@ class Diagnoser:
         )  # fmt: skip
 
     def unexplained(self, stuck: Entry) -> Diagnosed:
+        """Return the generic `not-linearizable` diagnosis, for when no specific one applies."""
         model = self._model
         versions = (
             model.versions(stuck.f, stuck.value, True) if isinstance(model, Versioned) else None
         )
         impossible = versions is not None and isinstance(versions[0], Marker)
         impossible = impossible and versions is not None and versions[0] is not ANY
-        writes = [e for e in self._core if e.ret < stuck.call and e.f not in READING]
+        writes = [e for e in self._core if e.ret < stuck.call and e.f not in READ_ONLY_OPS]
         last = max(writes, key=lambda e: e.ret, default=None)
         if impossible or (last is not None and not self._contradict(last, stuck)):
             last = None
         value: Any = stuck.value
-        return self._named(
+        return self._build(
             "not-linearizable", stuck, last, impossible=impossible, size=len(self._core),
             did=action_text(stuck), command=value[0][0] if is_command(value) else None,
-            # A synthetic operation such as an expiry was not the doing of a client.
+            # A synthetic operation, such as an expiry, was not issued by a client.
             by_client=stuck.pair is not None and stuck.f != "expire",
         )  # fmt: skip
 
@@ -174,21 +177,20 @@ class Diagnoser:
             return None
         write, collection = found.write, found.is_element
         if write is None:
-            return self._named(
+            return self._build(
                 "value-never-written", stuck, value=found.value, collection=collection
             )
         assert stuck.pair is not None
         assert stuck.pair.done is not None
         is_later = write.invoke.index > stuck.pair.done.index
-        return self._named(
+        return self._build(
             "read-before-write" if is_later else "aborted-read", stuck, value=found.value,
             write=write, write_start=self._times.time(write.invoke.time, write.invoke.index),
             collection=collection,
         )  # fmt: skip
 
     def _contradict(self, e: Entry, stuck: Entry) -> bool:
-        """Return whether an operation and `stuck`, which came after it, contradict each other, and
-        not only together with others."""
+        """Return whether `e` and the later `stuck` contradict each other on their own."""
         model = self._model
         if sum(each.ret != OPEN for each in self._core) == 2:
             return True
@@ -200,7 +202,7 @@ class Diagnoser:
             return False
         return before[1] is not KEEP and before[1] != after[0]
 
-    def _named(
+    def _build(
         self,
         id: str,
         wrong: Entry,
@@ -212,6 +214,7 @@ class Diagnoser:
         may_be_lost: bool = False,
         **fields: Any,
     ) -> Diagnosed:
+        """Build the diagnosis of violation type `id`, and render its texts."""
         assert wrong.pair is not None
         type, noun = TYPES[id], noun_of_key((e.f for e in self._core), self._model)
         keys = [key for key in (part, self._key) if key is not None][:1]
@@ -239,7 +242,7 @@ class Diagnoser:
 
 
 def stored_diagnosis(witness: Witness, recorded: Recorded) -> Diagnosis | None:
-    """Return the missing value of a witness that an earlier release stored without a diagnosis."""
+    """Diagnose a missing value in a counterexample that an older release stored undiagnosed."""
 
     def entry(pair: Pair) -> Entry:
         known = pair.type == "ok" and pair.done is not None

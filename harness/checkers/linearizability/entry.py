@@ -1,4 +1,4 @@
-"""An operation as the search sees it."""
+"""The representation of an operation in the linearizability checker."""
 
 from __future__ import annotations
 
@@ -12,12 +12,19 @@ from harness.models.base import Model
 
 
 class Entry(Struct, frozen=True, gc=False):
-    """One operation as the search sees it.
+    """One operation: an invocation merged with its completion.
 
-    `call`, `ret`: positions in the history, whose order is that of real time even where timestamps
-    are equal. `ret` is OPEN and `known` False where the outcome is unknown; an entry that is open
-    but known may have happened, at an unknown time, with that result. `keyed`: the pair's values
-    are [key, value]. `model`: set in a witness, so that the operation is worded in its terms.
+    Attributes:
+        f: The name of the operation.
+        value: Its argument, and its result if `known`.
+        known: Whether the result is known. An entry that is known but open may have taken effect at
+            any time after `call`, with that result.
+        call: The position of the invocation in the history. Positions follow real time, even where
+            timestamps are equal.
+        ret: The position of the completion, or OPEN if the outcome is unknown.
+        pair: The recorded events, if they have been looked up.
+        keyed: Whether the pair's values are [key, value].
+        model: Set in a counterexample, so that the operation is described in the model's terms.
     """
 
     f: str

@@ -25,10 +25,10 @@ class KeyHistory:
     """The operations on one key.
 
     Attributes:
-        entries: Those that did not fail, in order of invocation. They have no pairs, which are
-            costly to make for a large file; `pairs` has those by `Entry.call`.
-        attempts: Returns all operations, including those that failed.
-        model: None if it is not known, as for a stored result.
+        entries: The operations that did not fail, in order of invocation. They lack their pairs,
+            which are costly to build for a large file; `with_pair` adds them.
+        attempts: Returns all operations, including failed ones.
+        model: The model, or None if it is unknown, as for a stored result.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class KeyHistory:
     def accesses(self, e: Entry) -> Iterator[Access]:
         """Yield the accesses of an entry that has its pair."""
         if isinstance(self.model, Hash | SortedSet):
-            return  # their operations have the names of others, but values of another shape
+            return  # these share operation names with other models, but not the shape of values
         value = _as_lists(shown_value(e))
         for each in accesses(e.f, value):
             if self.is_text:  # it is treated as a collection of the strings that it contains
@@ -87,9 +87,11 @@ class KeyHistory:
         return replace(e, pair=self._pairs[e.call], model=self.model)
 
     def mentioning(self, value: Any, reader: Entry, after: int = -1) -> Iterator[Entry]:
-        """Yield with their pairs the operations that may have to do with a value. `reader`: an
-        operation that reads the key. `after`: a position before their invocation."""
-        # The model of a bank does not get the list of transfers that a read returns.
+        """Yield, with their pairs, the operations invoked after `after` that may involve a value.
+
+        `reader` is any operation that reads the key.
+        """
+        # Bank entries omit the list of transfers that a read returns, so they cannot be filtered.
         every = isinstance(shown_value(reader), dict) or self.is_text
         frozen = freeze(value)
         for e in self.entries:
@@ -119,7 +121,7 @@ def as_text(value: Any) -> str:
 
 
 def _as_lists(value: Any) -> Any:
-    """Return a value as a history has it, if a claim has frozen it."""
+    """Convert the tuples of a frozen value back to lists, as the history has them."""
     return [_as_lists(each) for each in value] if isinstance(value, tuple) else value
 
 

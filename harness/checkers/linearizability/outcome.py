@@ -1,4 +1,4 @@
-"""What a check may use, and what comes out of it."""
+"""The resource budget of a linearizability check, and its outcome for one key."""
 
 from __future__ import annotations
 
@@ -13,8 +13,13 @@ from harness.history.columns import OPEN, Columns
 
 
 class Budget(Struct, frozen=True):
-    """Limits of one check. `bytes`: for the configurations and states that it keeps. Both keep a
-    verdict reproducible. `meter`: measures what the process uses, which is not reproducible."""
+    """The limits of one check. The first two are deterministic, so verdicts are reproducible.
+
+    Attributes:
+        configurations: The maximum number of configurations that the search visits.
+        bytes: The maximum memory for stored configurations and states.
+        meter: Limits the actual time and memory of the process, which are not reproducible.
+    """
 
     configurations: int = 5_000_000
     bytes: int = 1 << 30
@@ -27,13 +32,19 @@ def budget_of(operations: int) -> Budget:
 
 
 class Outcome(Struct):
-    """The outcome of one partition. `how`: the algorithm that decided it; where `valid` is None
-    (undecided), the reason, such as the limit that was reached.
+    """The result of checking one key.
 
-    `order`: indices of a linearization, if asked for. `core`: indices of entries that suffice for
-    the violation, where the algorithm names them. `stuck`: index of the entry whose return could
-    not be linearized, or -1. `about`: values of which every trace suffices for the violation.
-    `counted`: a number of values is wrong, and `core` has just those that count: it is not shrunk.
+    Attributes:
+        valid: Whether the key is linearizable, or None if that is undecided.
+        how: The algorithm that decided, or the reason for no decision, such as an exhausted limit.
+        configurations: The number of configurations visited.
+        bytes: The memory used.
+        order: The indices of a linearization, if one was requested.
+        core: The indices of entries that suffice for the violation, if the algorithm finds them.
+        stuck: The index of the entry whose completion could not be linearized, or -1.
+        about: Values such that the history restricted to them is still a violation.
+        counted: A size is wrong, and `core` has exactly the operations that it must count. Such a
+            core is not shrunk.
     """
 
     valid: bool | None
@@ -62,20 +73,23 @@ def with_indices_mapped(outcome: Outcome, to: Callable[[int], int]) -> Outcome:
 
 
 def hardness(columns: Columns, rows: Sequence[int], outcome: Outcome) -> dict[str, Any]:
-    """Return the size of a key's problem: the number of `operations`, of completed ones that were
-    concurrent `at_once` at most, of those of `unknown` outcome, of completed ones that a partial
-    linearization `explained`, and what was spent."""
+    """Return statistics that explain why a key was hard to decide.
+
+    `at_once` is the peak concurrency of completed operations, `unknown` counts operations of
+    unknown outcome, `explained` counts the completed operations that a partial linearization
+    covers, and `spent` names the exhausted limit.
+    """
     returned = sorted(columns.ret[row] for row in rows if columns.ret[row] != OPEN)
     called = sorted(columns.call[row] for row in rows if columns.ret[row] != OPEN)
-    most = ended = 0
+    peak = ended = 0
     for begun, call in enumerate(called, 1):
         while returned[ended] < call:
             ended += 1
-        most = max(most, begun - ended)
+        peak = max(peak, begun - ended)
     stuck = columns.ret[rows[outcome.stuck]] if outcome.stuck >= 0 else 0
     return {
         "operations": len(rows),
-        "at_once": most,
+        "at_once": peak,
         "unknown": len(rows) - len(returned),
         "explained": sum(ret < stuck for ret in returned),
         "configurations": outcome.configurations,
@@ -84,8 +98,8 @@ def hardness(columns: Columns, rows: Sequence[int], outcome: Outcome) -> dict[st
     }
 
 
-def hardness_words(hard: dict[str, Any]) -> str:
-    """Return `hardness` in words: `200 operations, 14 concurrent, 9 of unknown outcome; …`."""
+def hardness_text(hard: dict[str, Any]) -> str:
+    """Format the statistics that `hardness` returns."""
     unknown = f", {hard['unknown']} with unknown outcome" if hard["unknown"] else ""
     return (
         f"{hard['operations']} operations, up to {hard['at_once']} concurrent{unknown}; a "

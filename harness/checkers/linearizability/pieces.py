@@ -1,9 +1,12 @@
-"""A short piece of a history of a set, put in another order.
+"""Reorders a short segment of a set's history until every query has a legal position.
 
-The search makes a change only where something is due, and answers each question as soon as its
-answer fits: an answer changes nothing, so that is never too early. Then what was done so far is all
-that the rest depends on, and a change that makes a later answer impossible is seen at once. So it
-tries far fewer orders than a search for any model, which knows none of this.
+The search branches only on changes (additions and removals). It linearizes each query as soon as
+its result matches the set, which is never too early because a query changes nothing. So the set of
+linearized operations identifies a search node, and a change that makes a pending query impossible
+is rejected immediately. This visits far fewer orders than the general search.
+
+For example, `add 1`, `remove 1` and `size 1` all overlap, and the set starts empty. The only
+possible first change is `add 1`. Then `size 1` matches and is linearized, and `remove 1` follows.
 """
 
 from __future__ import annotations
@@ -12,15 +15,24 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.stays import MEMBERS, SIZE, fits, question
+from harness.checkers.linearizability.stays import MEMBERS, SIZE, as_query, result_matches
 from harness.models.presence import split
 
-CHANGES_MAX: Final = 2_000  # that are tried
+MAX_CHANGES: Final = 2_000  # tried before the search gives up
 
 
 class _Change(NamedTuple):
-    """An addition, or a removal. `bit`: its own; the others are sets of bits. `spoils`: what can't
-    be answered after it, except if one of `unless` is still to come. `after`: what must be done."""
+    """An addition or a removal. Sets of operations are bit masks.
+
+    Attributes:
+        bit: The bit of this operation.
+        call: The position of its invocation.
+        element: The element that it adds or removes.
+        adds: Whether it is an addition.
+        spoils: The queries whose results are impossible after it.
+        unless: The removal that would make those queries possible again.
+        after: The addition that must precede it.
+    """
 
     bit: int
     call: int
@@ -32,65 +44,67 @@ class _Change(NamedTuple):
 
 
 class _State(NamedTuple):
-    """What was done, as a set of bits, and the members. `operations`: how many that were."""
+    """A search node: the bit mask of linearized operations, the members, and the order's length."""
 
     done: int
-    inside: frozenset[Any]
+    members: frozenset[Any]
     operations: int
 
 
-def rearranged(entries: Sequence[Entry], inside: frozenset[Any]) -> list[Entry] | None:
-    """Return a linearization of operations that all took effect, from these members on; None if
-    there is none, or none was found. Each element is added and removed once at most."""
-    return _Piece(entries).run(inside)
+def linearize_segment(entries: Sequence[Entry], members: frozenset[Any]) -> list[Entry] | None:
+    """Return a linearization that starts from the given members, or None if none was found.
+
+    All the operations must have taken effect. Each element is added and removed at most once.
+    """
+    return _SegmentSearch(entries).run(members)
 
 
-class _Piece:
+class _SegmentSearch:
     def __init__(self, entries: Sequence[Entry]) -> None:
         self._entries = sorted(entries, key=lambda e: e.ret)
         self._all = (1 << len(entries)) - 1
-        self._questions: dict[int, tuple[Hashable, Any]] = {}  # by bit
-        made: dict[tuple[Hashable, bool], int] = {}  # bits by element, and whether it is added
+        self._queries: dict[int, tuple[Hashable, Any]] = {}  # by bit
+        change_bits: dict[tuple[Hashable, bool], int] = {}  # by (element, is addition)
         for i, e in enumerate(self._entries):
-            asked = question(e)
-            if asked is None:
-                made[split(e.value)[0], e.f == "add"] = 1 << i
+            query = as_query(e)
+            if query is None:
+                change_bits[split(e.value)[0], e.f == "add"] = 1 << i
             else:
-                self._questions[1 << i] = asked
-        self._asked = sum(self._questions)
+                self._queries[1 << i] = query
+        self._query_mask = sum(self._queries)
         self._changes = [
             _Change(
                 bit, self._entry(bit).call, element, adds, self._needing(element, not adds),
-                made.get((element, False), 0) if adds else 0,
-                0 if adds else made.get((element, True), 0),
+                change_bits.get((element, False), 0) if adds else 0,
+                0 if adds else change_bits.get((element, True), 0),
             )
-            for (element, adds), bit in made.items()
+            for (element, adds), bit in change_bits.items()
         ]  # fmt: skip
         self._order: list[int] = []
 
     def _entry(self, bit: int) -> Entry:
         return self._entries[bit.bit_length() - 1]
 
-    def _needing(self, element: Hashable, inside: bool) -> int:
-        """Return the questions that need an element to be inside, or not to be."""
+    def _needing(self, element: Hashable, present: bool) -> int:
+        """Return the queries that require an element to be present, or to be absent."""
         found = 0
-        for bit, (what, answer) in self._questions.items():
-            if what is MEMBERS:
-                needed = element in answer
-            elif what == element:
-                needed = bool(answer)
+        for bit, (subject, result) in self._queries.items():
+            if subject is MEMBERS:
+                needed = element in result
+            elif subject == element:
+                needed = bool(result)
             else:
                 continue
-            if needed == inside:
+            if needed == present:
                 found |= bit
         return found
 
-    def run(self, inside: frozenset[Any]) -> list[Entry] | None:
-        state = self._answered(0, inside)
-        path = [(state, self._next(state))]
+    def run(self, members: frozenset[Any]) -> list[Entry] | None:
+        state = self._linearize_queries(0, members)
+        path = [(state, self._next_changes(state))]
         seen = {state.done}
         tried = 0
-        while path and state.done != self._all and tried < CHANGES_MAX:
+        while path and state.done != self._all and tried < MAX_CHANGES:
             before, changes = path[-1]
             del self._order[before.operations :]
             change = next(changes, None)
@@ -99,50 +113,50 @@ class _Piece:
                 continue
             tried += 1
             self._order.append(change.bit)
-            inside = before.inside ^ {change.element}
-            state = self._answered(before.done | change.bit, inside)
+            members = before.members ^ {change.element}
+            state = self._linearize_queries(before.done | change.bit, members)
             if state.done not in seen:
                 seen.add(state.done)
-                path.append((state, self._next(state)))
+                path.append((state, self._next_changes(state)))
         return [*map(self._entry, self._order)] if state.done == self._all else None
 
-    def _answered(self, done: int, inside: frozenset[Any]) -> _State:
-        """Answer all questions that may be asked now and whose answer fits."""
+    def _linearize_queries(self, done: int, members: frozenset[Any]) -> _State:
+        """Linearize every query that real time allows next and whose result matches the members."""
         before = -1
         while before != done != self._all:
             before, due = done, self._due(done)
-            left = self._asked & ~done
-            while left:
-                bit = left & -left
-                left ^= bit
-                if self._entry(bit).call <= due and fits(*self._questions[bit], inside):
+            pending = self._query_mask & ~done
+            while pending:
+                bit = pending & -pending
+                pending ^= bit
+                if self._entry(bit).call <= due and result_matches(*self._queries[bit], members):
                     done |= bit
                     self._order.append(bit)
-        return _State(done, inside, len(self._order))
+        return _State(done, members, len(self._order))
 
     def _due(self, done: int) -> int:
-        left = self._all & ~done
-        return self._entry(left & -left).ret
+        """Return the earliest completion among the operations that are not linearized yet."""
+        pending = self._all & ~done
+        return self._entry(pending & -pending).ret
 
-    def _next(self, state: _State) -> Iterator[_Change]:
-        """Yield the changes that may come next, first those that the question needs that is due
-        first."""
+    def _next_changes(self, state: _State) -> Iterator[_Change]:
+        """Yield the possible next changes, starting with those that help the most urgent query."""
         if state.done == self._all:
             return
-        due, left = self._due(state.done), self._all & ~state.done
+        due, pending = self._due(state.done), self._all & ~state.done
         possible = [
             c
             for c in self._changes
-            if c.bit & left and c.call <= due and not c.after & left
-            and (not c.spoils & left or c.unless & left)
+            if c.bit & pending and c.call <= due and not c.after & pending
+            and (not c.spoils & pending or c.unless & pending)
         ]  # fmt: skip
-        asked = left & self._asked
-        what, answer = self._questions.get(asked & -asked, (None, None))
-        if what is SIZE:
-            more = answer > len(state.inside)
+        pending_queries = pending & self._query_mask
+        subject, result = self._queries.get(pending_queries & -pending_queries, (None, None))
+        if subject is SIZE:
+            more = result > len(state.members)
             possible.sort(key=lambda c: c.adds != more)
-        elif what is MEMBERS:
-            possible.sort(key=lambda c: (c.element in answer) != c.adds)
+        elif subject is MEMBERS:
+            possible.sort(key=lambda c: (c.element in result) != c.adds)
         else:
-            possible.sort(key=lambda c: c.element != what)
+            possible.sort(key=lambda c: c.element != subject)
         yield from possible

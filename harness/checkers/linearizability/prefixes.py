@@ -1,5 +1,7 @@
-"""The longest linearizable prefixes of a core, and why no operation can extend them: Porcupine's
-partial linearizations, with reasons."""
+"""Finds the longest linearizable prefixes of a core, and why no operation can extend them.
+
+These are Porcupine's partial linearizations, with a reason for each rejected operation.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +17,22 @@ from harness.checkers.linearizability.shrink import OTHER, Core
 from harness.history.columns import OPEN, Marker
 from harness.models.base import ANY, INCONSISTENT, KEEP, AllBut, Model, Versioned, Worded
 
-CONFIGURATIONS_MAX: Final = 20_000
-KEPT: Final = 3  # prefixes that are returned
-ENTRIES_MAX: Final = 64  # of a core; longer prefixes would not be readable
+MAX_CONFIGURATIONS: Final = 20_000
+MAX_PREFIXES: Final = 3
+MAX_CORE_OPS: Final = 64  # the prefixes of a larger core would not be readable
 
 
 @dataclass(frozen=True, slots=True)
 class Prefix:
-    """An order of operations that no completed operation can extend. `states`: the state after each
-    of them, as text; `leaves`: the last of these. `rejected`: the completed operations that real
-    time allows next, each with the reason why the model does not allow it."""
+    """A partial linearization that no completed operation can extend.
+
+    Attributes:
+        order: The linearized operations.
+        states: The state after each operation, as text.
+        leaves: The final state, as text.
+        rejected: The completed operations that real time allows next, each with the reason why the
+            model rejects it.
+    """
 
     order: list[Entry]
     states: list[str]
@@ -33,28 +41,30 @@ class Prefix:
 
 
 def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
-    """Return at most three prefixes with the most completed operations; none for a large core. At
-    most CONFIGURATIONS_MAX configurations are tried."""
+    """Return up to `MAX_PREFIXES` prefixes with the most completed operations.
+
+    The result is empty for a large core. The search stops after `MAX_CONFIGURATIONS`.
+    """
     entries = [as_recorded(e) for e in core.entries]
-    if len(entries) > ENTRIES_MAX:
+    if len(entries) > MAX_CORE_OPS:
         return []
     completed = sum(1 << i for i, e in enumerate(entries) if e.ret != OPEN)
-    all_but_one = completed.bit_count() - 1  # the most that is possible: the core is a violation
-    longest = 0  # prefixes found with so many completed operations
+    all_but_one = completed.bit_count() - 1  # the upper bound, as the core is a violation
+    longest = 0  # the number of prefixes found that reach this bound
     ends: list[tuple[int, int, list[int], Any]] = []
     tried = 0
     for first in core.initial if core.initial is not None else [model.init()]:
         seen: set[tuple[int, Hashable]] = set()
         stack: list[tuple[int, Any, list[int]]] = [(0, first, [])]
-        while stack and tried < CONFIGURATIONS_MAX and longest < KEPT:
+        while stack and tried < MAX_CONFIGURATIONS and longest < MAX_PREFIXES:
             done, state, order = stack.pop()
             if (done, state) in seen:
                 continue
             seen.add((done, state))
             tried += 1
             extended = False
-            # The last one is tried first: completed operations before others.
-            for i in sorted(_next(entries, done), key=lambda i: (entries[i].ret != OPEN, -i)):
+            # Push completed operations last, so that they are tried first.
+            for i in sorted(_enabled(entries, done), key=lambda i: (entries[i].ret != OPEN, -i)):
                 e = entries[i]
                 after = _step(model, state, e)
                 if after is not INCONSISTENT:
@@ -65,27 +75,29 @@ def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
                 ends.append((count, -len(order), order, first))
                 longest += count == all_but_one
     ends.sort(key=lambda end: end[:2], reverse=True)
-    kept: list[Prefix] = []
-    most = ends[0][0] if ends else 0
+    prefixes: list[Prefix] = []
+    best_count = ends[0][0] if ends else 0
     for count, _, order, first in ends:
-        if count < most or len(kept) == KEPT:
+        if count < best_count or len(prefixes) == MAX_PREFIXES:
             break
         states = _states(model, first, [entries[i] for i in order])
         state = states[-1]
-        rejected = [i for i in _next(entries, sum(1 << i for i in order)) if entries[i].ret != OPEN]
+        rejected = [
+            i for i in _enabled(entries, sum(1 << i for i in order)) if entries[i].ret != OPEN
+        ]
         prefix = Prefix(
             [entries[i] for i in order],
-            [told(model, each) for each in states[1:]],
-            told(model, state),
-            [(entries[i], _why(model, state, entries[i])) for i in rejected],
+            [state_text(model, each) for each in states[1:]],
+            state_text(model, state),
+            [(entries[i], _rejection_reason(model, state, entries[i])) for i in rejected],
         )
-        if all(other.order != prefix.order or other.leaves != prefix.leaves for other in kept):
-            kept.append(prefix)
-    return kept
+        if all(other.order != prefix.order or other.leaves != prefix.leaves for other in prefixes):
+            prefixes.append(prefix)
+    return prefixes
 
 
 def _states(model: Model, first: Any, order: Sequence[Entry]) -> list[Any]:
-    """Return the first state, and that after each operation of an order that is legal."""
+    """Return the initial state, and the state after each operation of a legal order."""
     states = [first]
     for e in order:
         states.append(_step(model, states[-1], e))
@@ -93,14 +105,14 @@ def _states(model: Model, first: Any, order: Sequence[Entry]) -> list[Any]:
 
 
 def as_recorded(e: Entry) -> Entry:
-    """Return an operation with its own return, which a core leaves out where it does not matter."""
+    """Restore the completion of an operation, which shrinking may have removed."""
     pair = e.pair
     if pair is None or pair.done is None or pair.type != "ok" or pair.invoke.index != e.call:
         return e
     return replace(e, ret=pair.done.index)
 
 
-def _next(entries: list[Entry], done: int) -> list[int]:
+def _enabled(entries: list[Entry], done: int) -> list[int]:
     """Return the indices of the entries that real time allows next."""
     left = [i for i in range(len(entries)) if not done >> i & 1]
     deadline = min((entries[i].ret for i in left), default=OPEN)
@@ -116,39 +128,45 @@ def _step(model: Model, state: Any, e: Entry) -> Any:
     return state if versions[1] is KEEP else versions[1]
 
 
-def _why(model: Model, state: Any, e: Entry) -> str:
+def _rejection_reason(model: Model, state: Any, e: Entry) -> str:
     versions = model.versions(e.f, e.value, e.known) if isinstance(model, Versioned) else None
     if versions is None or versions[0] is ANY:
-        return f"the operation is impossible in the state {told(model, state)}"
+        return f"the operation is impossible in the state {state_text(model, state)}"
     required = versions[0]
     if isinstance(required, AllBut):
-        return f"the operation requires a state other than {told(model, required.state)}"
+        return f"the operation requires a state other than {state_text(model, required.state)}"
     if isinstance(required, Marker) and required is not OTHER:
         return "the operation is impossible in every state"
     if isinstance(required, tuple | frozenset) and isinstance(state, tuple | frozenset):
-        return _differ(required, state)
-    return f"the state would have to be {told(model, required)}, but is {told(model, state)}"
+        return _difference_text(required, state)
+    return (
+        f"the state would have to be {state_text(model, required)}, "
+        f"but is {state_text(model, state)}"
+    )
 
 
-def _differ(required: Any, state: Any) -> str:
-    """Return why a required collection is not the present one. A read that returned more than what
-    matters here is not told as if it had returned only that."""
+def _difference_text(required: Any, state: Any) -> str:
+    """Explain how a required collection differs from the current one.
+
+    Shrinking may have dropped elements from a read, so the text names only the difference and does
+    not quote the read's result.
+    """
     absent = [v for v in required if v not in state]
     lacks = [v for v in state if v not in required]
     if absent:
-        return f"the state does not contain {_told_values(absent[:3])}"
+        return f"the state does not contain {_values_text(absent[:3])}"
     if lacks:
-        return f"the result is missing {_told_values(lacks[:3])}"
-    return f"the elements are in the order {_told_values(state)}"
+        return f"the result is missing {_values_text(lacks[:3])}"
+    return f"the elements are in the order {_values_text(state)}"
 
 
-def told(model: Model, state: Any) -> str:
+def state_text(model: Model, state: Any) -> str:
     if state is OTHER:
         return "some other value"
     if isinstance(model, Worded):
         return model.told(state)
-    return _told_values(state) if isinstance(state, tuple) else brief(state)
+    return _values_text(state) if isinstance(state, tuple) else brief(state)
 
 
-def _told_values(values: Sequence[Any]) -> str:
+def _values_text(values: Sequence[Any]) -> str:
     return brief(values[0] if len(values) == 1 else tuple(values))

@@ -1,9 +1,9 @@
-"""What a decider gets: the operations of some keys, and what is asked about them.
+"""The input of a decider: the operations on some keys, with a model and a budget.
 
-Algorithms in Python look at single operations: `Keys.entries`, an object each. The native core
-takes rows of numbers: it decides a million operations in less time than Python needs to make as
-many objects. `Keys` has both forms and makes one from the other when somebody asks for it, so that
-a history which only the core looks at never becomes objects. All conversions are here.
+Python algorithms work on `Entry` objects. The native code works on columns of integers, and decides
+a million operations faster than Python can create that many objects. `Keys` offers both forms and
+converts lazily, so a history that only the native code reads never becomes objects. All conversions
+are in this module.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from harness.checkers.linearizability.alphabet import Letter
+from harness.checkers.linearizability.alphabet import DistinctOp
 from harness.checkers.linearizability.entry import Entry, entry_of
 from harness.checkers.linearizability.outcome import Budget, Outcome, with_indices_mapped
 from harness.history.columns import DIFFERED, OPEN, WHOLE, Columns, rows_by_key
@@ -26,9 +26,14 @@ from harness.native import _core
 
 
 class Keys:
-    """The operations of some keys. `entries`: of each key. `rows`: of each key, the numbers by
-    which the core names them. `operations`: how many there are, without those that the core left
-    out as they can't change anything."""
+    """The operations on some keys, available both as entries and as columns.
+
+    Attributes:
+        entries: The operations of each key.
+        rows: The row numbers of each key's operations in the columns.
+        operations: The number of operations, excluding those that the native search dropped because
+            they have no effect.
+    """
 
     def __init__(self, entries: Iterable[Sequence[Entry]]) -> None:
         self._entries = list(entries)
@@ -45,9 +50,9 @@ class Keys:
         """Return the operations of one key."""
         return self._entries[key]
 
-    def only(self, some: Sequence[int]) -> Keys:
-        """Return some of the keys."""
-        return self if len(some) == len(self) else Keys(map(self.of, some))
+    def only(self, key_numbers: Sequence[int]) -> Keys:
+        """Return the subset with the given key numbers."""
+        return self if len(key_numbers) == len(self) else Keys(map(self.of, key_numbers))
 
     @cached_property
     def rows(self) -> Sequence[Sequence[int]]:
@@ -55,18 +60,18 @@ class Keys:
 
     def times(self) -> tuple[Any, Any]:
         """Return the call and the return of each row."""
-        every = [e for entries in self.entries for e in entries]
-        return array("q", [e.call for e in every]), array("q", [e.ret for e in every])
+        all_rows = [e for entries in self.entries for e in entries]
+        return array("q", [e.call for e in all_rows]), array("q", [e.ret for e in all_rows])
 
     def numbers(self) -> Any:
-        """Return the number of each row's key; None where there is one."""
+        """Return the key number of each row, or None if there is only one key."""
         if len(self) == 1:
             return None
         return array("i", [k for k, entries in enumerate(self.entries) for _ in entries])
 
-    def letters(self) -> tuple[Any, list[Letter]]:
-        """Return (the letter of each row, by its number; the letters)."""
-        found: dict[Letter, int] = {}
+    def letters(self) -> tuple[Any, list[DistinctOp]]:
+        """Return the number of each row's distinct operation, and the distinct operations."""
+        found: dict[DistinctOp, int] = {}
         numbers = [
             found.setdefault((e.f, e.value, e.known), len(found))
             for entries in self.entries
@@ -75,21 +80,23 @@ class Keys:
         return array("i", numbers), list(found)
 
     def states(self, model: Registers) -> tuple[Any, Any, int] | None:
-        """Return (the state that each row requires, the one that it installs, the number of
-        states), where the core can tell them without letters."""
+        """Return (required state per row, installed state per row, number of states) of a register.
+
+        Returns None if the native code cannot compute them directly from the columns.
+        """
         return None
 
     def contents(self, model: Container) -> tuple[Any, Any]:
         """Return (INSERT or REMOVE, the number of the value) of each row. See `_numbered`."""
-        every = [e for entries in self.entries for e in entries]
-        kinds = array("i", [model.container_roles[e.f] for e in every])
+        all_rows = [e for entries in self.entries for e in entries]
+        kinds = array("i", [model.container_roles[e.f] for e in all_rows])
         values = array("i")
         for entries in self.entries:
             values.extend(_numbered([e.value for e in entries], model))
         return kinds, values
 
     def placed(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
-        """Return outcomes that name rows, one a key, as those that name places in the key."""
+        """Convert the row numbers in each key's outcome to indices within that key."""
         return [
             with_indices_mapped(o, partial(bisect_left, self.rows[k])) if o.names_operations else o
             for k, o in enumerate(outcomes)
@@ -97,7 +104,7 @@ class Keys:
 
 
 class ColumnKeys(Keys):
-    """The operations of all keys of a history, as it was recorded."""
+    """`Keys` backed by the columns of a recorded history."""
 
     def __init__(self, columns: Columns) -> None:
         self._columns = columns
@@ -111,9 +118,9 @@ class ColumnKeys(Keys):
         return [[entry_of(self._columns, row) for row in rows] for rows in self.rows]
 
     def of(self, key: int) -> Sequence[Entry]:
-        """Return the operations of one key, which are made when they are looked at."""
-        made = self.__dict__.get("entries")
-        return _Rows(self._columns, self.rows[key]) if made is None else made[key]
+        """Return the operations of one key. Entries are created on access."""
+        cached = self.__dict__.get("entries")
+        return _Rows(self._columns, self.rows[key]) if cached is None else cached[key]
 
     @cached_property
     def rows(self) -> Sequence[Sequence[int]]:
@@ -125,15 +132,15 @@ class ColumnKeys(Keys):
     def numbers(self) -> Any:
         return self._columns.key if len(self) > 1 else None
 
-    def letters(self) -> tuple[Any, list[Letter]]:
+    def letters(self) -> tuple[Any, list[DistinctOp]]:
         columns = self._columns
         values = columns.f, columns.shape, columns.a, columns.b, columns.c
         numbers, first_rows = _core.letters(*values, columns.ret)
-        letters = [
+        distinct_ops = [
             (columns.names[columns.f[row]], columns.value(row), columns.ret[row] != OPEN)
             for row in first_rows
         ]
-        return memoryview(numbers).cast("i"), letters
+        return memoryview(numbers).cast("i"), distinct_ops
 
     def states(self, model: Registers) -> tuple[Any, Any, int] | None:
         columns = self._columns
@@ -153,7 +160,7 @@ class ColumnKeys(Keys):
         columns = self._columns
         roles = [model.container_roles[name] for name in columns.names]
         kinds = array("i", [roles[f] for f in columns.f])
-        if model.discipline == LEAST and columns.keys:  # ranks are those in the key
+        if model.discipline == LEAST and columns.keys:  # values are ranked within each key
             values = array("i", bytes(4 * len(columns)))
             for rows in self.rows:
                 ranks = _numbered([columns.value(row) for row in rows], model)
@@ -163,8 +170,8 @@ class ColumnKeys(Keys):
         if all(shape == WHOLE for shape in columns.shape):
             numbers = _numbered(columns.values, model)
             return kinds, array("i", [numbers[a] for a in columns.a])
-        every = [columns.value(row) for row in range(len(columns))]
-        return kinds, array("i", _numbered(every, model))
+        all_rows = [columns.value(row) for row in range(len(columns))]
+        return kinds, array("i", _numbered(all_rows, model))
 
 
 def _numbered(values: Sequence[Any], model: Container) -> list[int]:
@@ -199,9 +206,15 @@ class _Rows(Sequence[Entry]):
 
 
 class Problem(Struct, frozen=True):
-    """Whether each of some keys is linearizable, which a decider may tell for some of them.
-    `zones` False: by the search alone. `orders`: with a linearization of each valid key, which only
-    the search finds."""
+    """A request to decide whether each of some keys is linearizable.
+
+    Attributes:
+        keys: The operations of each key.
+        model: The sequential specification.
+        budget: The limits, shared by all keys.
+        zones: Whether the zone algorithm and other shortcuts may be used. False forces the search.
+        orders: Whether to return a linearization of each valid key, which only the search finds.
+    """
 
     keys: Keys
     model: Model

@@ -1,4 +1,4 @@
-"""Calls the zones and the search of the native core."""
+"""The interface to the native zone algorithm and depth-first search."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from harness.checkers.linearizability.alphabet import Letter, Letters, OutOfMemory
+from harness.checkers.linearizability.alphabet import DistinctOp, EncodedModel, OutOfMemory
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.checkers.linearizability.problem import Keys, Problem
@@ -23,34 +23,34 @@ _ret = attrgetter("ret")
 
 
 def search(problem: Problem) -> list[Outcome]:
-    """Return the outcome of each key, by the core: zones if they are wanted, then the search."""
+    """Decide each key natively: by the zone algorithm if it applies, or else by search."""
     keys, model, budget = problem.keys, problem.model, problem.budget
     if not len(keys):
         return []
     if offers(model, Growing) and offers(model, Projectable):
-        keys = Keys(_merged(entries, model) for entries in keys.entries)
+        keys = Keys(_merge_unobserved(entries, model) for entries in keys.entries)
     call, ret = keys.times()
-    letter = step = reaches = texts = None
+    op_numbers = step = reaches = texts = None
     states = None
-    if offers(model, Registers) and model.init() is None:  # as for the core
+    if offers(model, Registers) and model.init() is None:  # the native encoding starts from None
         states = keys.states(cast(Registers, model))
     if states is None:
-        letter, distinct = keys.letters()
+        op_numbers, distinct = keys.letters()
         try:
-            letters = Letters(model, distinct, len(call), budget)
+            encoded = EncodedModel(model, distinct, len(call), budget)
         except OutOfMemory:
             return [Outcome(None, "memory", bytes=budget.bytes) for _ in range(len(keys))]
-        states = letters.requires, letters.installs, letters.states
-        if letters.asks:
-            step, texts = letters.step, letters.texts()
+        states = encoded.requires, encoded.installs, encoded.states
+        if encoded.needs_step:
+            step, texts = encoded.step, encoded.texts()
         if offers(model, Growing):
-            reaches = letters.reaches
+            reaches = encoded.reaches
     requires, installs, count = states
     keys.operations, decided = _core.check(
         call,
         ret,
         keys.numbers(),
-        letter,
+        op_numbers,
         requires,
         installs,
         count,
@@ -66,14 +66,16 @@ def search(problem: Problem) -> list[Outcome]:
         os.cpu_count() or 1,
     )
     outcomes = [outcome_of(*result) for result in decided]
-    while len(outcomes) < len(keys):  # the core stops at the last key that has rows
+    while len(outcomes) < len(keys):  # the native code omits trailing keys without rows
         outcomes.append(Outcome(True, "nothing to check"))
     return keys.placed(outcomes)
 
 
-def _merged(entries: Sequence[Entry], model: Any) -> Sequence[Entry]:
-    """Return entries in which operations of unknown outcome are equal if they are on elements that
-    were never observed: nothing distinguishes these in a collection that only grows."""
+def _merge_unobserved(entries: Sequence[Entry], model: Any) -> Sequence[Entry]:
+    """Give the unobserved operations of unknown outcome one shared value per operation name.
+
+    In a collection that only grows they are interchangeable, so the search need not try each one.
+    """
     observed = {
         v
         for e in entries
@@ -92,7 +94,7 @@ def _merged(entries: Sequence[Entry], model: Any) -> Sequence[Entry]:
 def outcome_of(
     valid: int, how: str, rows: list[int], configurations: int, size: int, stuck: int
 ) -> Outcome:
-    """Return the outcome of one key, given the tuple that the core returns for it."""
+    """Convert the native result for one key to an `Outcome`."""
     outcome = Outcome(None if valid < 0 else bool(valid), how, configurations, size, stuck=stuck)
     if valid > 0:
         outcome.order = rows
@@ -102,40 +104,46 @@ def outcome_of(
 
 
 class Subsets:
-    """Decides subsets of the operations of one key, some of them without their returns."""
+    """Decides subsets of one key's operations, for shrinking, without encoding them again.
+
+    An operation in a subset may have lost its completion.
+    """
 
     def __init__(self, entries: Sequence[Entry], model: Model) -> None:
-        """`entries`: of a model for which `needs_search` is true. Raises `OutOfMemory`."""
-        numbers: dict[Letter, int] = {}
-        letter = array("i", [numbers.setdefault((e.f, e.value, e.known), len(numbers))
+        """Encode the entries. The model must satisfy `needs_search`. Raises `OutOfMemory`."""
+        numbers: dict[DistinctOp, int] = {}
+        op_numbers = array("i", [numbers.setdefault((e.f, e.value, e.known), len(numbers))
                              for e in entries])  # fmt: skip
-        letters = Letters(model, list(numbers), len(entries), Budget())
-        texts = letters.texts() if letters.asks else None
-        # Shrinking changes the values of operations of these models only.
+        encoded = EncodedModel(model, list(numbers), len(entries), Budget())
+        texts = encoded.texts() if encoded.needs_step else None
+        # Shrinking changes operation values only for projectable models.
         names = ("call", "f", "value") if offers(model, Projectable) else ("call",)
         self._identity = attrgetter(*names)
         self._rows = {identity: i for i, identity in enumerate(map(self._identity, entries))}
         self._distinct = len(self._rows) == len(entries)
-        self._few = _core.Few(
+        self._native = _core.Few(
             array("q", [e.call for e in entries]),
             array("q", [e.ret for e in entries]),
-            letter,
-            letters.requires,
-            letters.installs,
-            letters.states,
+            op_numbers,
+            encoded.requires,
+            encoded.installs,
+            encoded.states,
             recurs(model),
-            letters.step if letters.asks and texts is None else None,
-            letters.reaches if texts is None and offers(model, Growing) else None,
+            encoded.step if encoded.needs_step and texts is None else None,
+            encoded.reaches if texts is None and offers(model, Growing) else None,
             texts,
         )
 
-    def decide(self, some: Sequence[Entry], budget: Budget) -> tuple[bool | None, int] | None:
-        """Return (whether they are linearizable, configurations); None if one was changed."""
-        rows = array("i", map(self._rows.get, map(self._identity, some), repeat(-1)))
-        if -1 in rows or not some or not self._distinct:
+    def decide(self, subset: Sequence[Entry], budget: Budget) -> tuple[bool | None, int] | None:
+        """Return (whether the subset is linearizable, configurations visited).
+
+        Returns None if the entries cannot be matched to the encoded ones, as after a value changed.
+        """
+        rows = array("i", map(self._rows.get, map(self._identity, subset), repeat(-1)))
+        if -1 in rows or not subset or not self._distinct:
             return None
-        is_open = bytes(map(OPEN.__eq__, map(_ret, some)))
-        valid, configurations = self._few.check(
+        is_open = bytes(map(OPEN.__eq__, map(_ret, subset)))
+        valid, configurations = self._native.check(
             rows, memoryview(is_open), budget.configurations, budget.bytes
         )
         return (None if valid < 0 else bool(valid)), configurations

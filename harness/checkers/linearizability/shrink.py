@@ -1,19 +1,33 @@
-"""The fewest operations that still show a violation.
+"""Minimizes a non-linearizable history to a *core*: a few operations that still show it.
 
-Shrinking only relaxes, so it can't create a violation: drop a read, open an operation (it may then
-take effect at any later time), forget a result, remove every trace of one value, begin later with
-any initial state. Every step is re-checked. The result is 1-minimal: no single relaxation leaves a
-violation. The work is limited; beyond the limit the result is a violation, but may not be minimal.
+Every step is a relaxation, which can only make a history easier to linearize, so a violation that
+survives it is real. The relaxations are:
 
-This is delta debugging with other steps. To drop an operation is no relaxation if it writes: a read
-of its value would seem to come from nowhere. So a write is opened first, and dropped only if
-nothing needs what it installs. The smallest core of all is not looked for: that takes a check of
-each subset, and readers do well with a minimal one.
+- drop a read;
+- *open* an operation: remove its completion, so that it may take effect later or never;
+- forget the result of a write;
+- remove every trace of one value;
+- drop a prefix of the history, and allow any initial state.
 
-In a long history the last operations before the failure are tried first, beginning with any state,
-so that the rest need not be looked at; with a model of many keys, those that `slicing` finds. Steps
-are tried on many operations at once, and on half of them where that is too much. One that takes far
-more work than it took to refute the core is put off, so that little is spent on those that fail.
+Example, on a register, with no overlapping operations:
+
+    write 1, read 1, write 2, write 3, read 3, read 2
+
+Both earlier reads are dropped, and the violation remains. Nothing requires the value 1 then, so
+`write 1` goes too. Opening `write 2` would let it follow `write 3`, and opening `write 3` would let
+it never happen. Either makes the history linearizable, so the core is `write 2, write 3, read 2`.
+
+This is delta debugging with different steps. Simply dropping `write 2` would not be a relaxation:
+the read of 2 would seem to come from nowhere. So a write is opened, and is dropped only if nothing
+needs the state that it installs.
+
+Each candidate is checked again. The result is 1-minimal (no single relaxation leaves a violation)
+unless the work limit is reached. It may not be the smallest core, which would take a check of every
+subset.
+
+In a long history, shrinking starts from a window before the failure, or from a backward slice if
+the model has many keys (see `slicing`). Relaxations are tried in batches, which are halved on
+failure. A candidate that costs far more to check than the current core is postponed.
 """
 
 from __future__ import annotations
@@ -27,12 +41,12 @@ from typing import Any, cast
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.checkers.linearizability.alphabet import Letters, OutOfMemory
+from harness.checkers.linearizability.alphabet import EncodedModel, OutOfMemory
 from harness.checkers.linearizability.deciders import decide_keys, needs_search, suited
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.checkers.linearizability.search import Subsets
-from harness.checkers.linearizability.slicing import depended_on
+from harness.checkers.linearizability.slicing import backward_slice
 from harness.history.columns import OPEN, Marker
 from harness.models.base import (
     ANY,
@@ -53,19 +67,27 @@ from harness.models.base import (
     only_reads,
 )
 
-# Limits of one re-check: a core that takes more work to refute would not be easier to understand.
-CONFIGURATIONS_MAX = 200_000
-BYTES_MAX = 1 << 28
+# Limits of one check of a candidate. A core that is harder to refute would not be easier to read.
+MAX_CONFIGURATIONS = 200_000
+MAX_BYTES = 1 << 28
 STEP_COST = 20  # of a model that is not Versioned, relative to one that is
 OTHER = Marker("OTHER")  # a state that no operation requires
-WINDOWS = (32, 128, 512, 2048)  # sizes, in operations, of the windows tried first in a long history
+WINDOW_SIZES = (
+    32,
+    128,
+    512,
+    2048,
+)  # sizes, in operations, of the windows tried first in a long history
 
 
 class Core(Struct, frozen=True):
-    """Operations, in order of invocation, that are not linearizable.
+    """A set of operations that is not linearizable.
 
-    `initial`: the possible initial states, where earlier operations are left out; None: the model's
-    initial state. `minimal`: whether no single relaxation leaves a violation.
+    Attributes:
+        entries: The operations, in order of invocation.
+        initial: The possible initial states if earlier operations were dropped, or None for the
+            model's initial state.
+        minimal: Whether every single relaxation would remove the violation.
     """
 
     entries: list[Entry]
@@ -73,7 +95,7 @@ class Core(Struct, frozen=True):
     minimal: bool
 
 
-def shrunk(
+def shrink_to_core(
     entries: Sequence[Entry],
     model: Model,
     outcome: Outcome,
@@ -81,10 +103,14 @@ def shrunk(
     of_reads: bool = False,
     work: int = 1_000_000,
 ) -> Core:
-    """Return a core of a refuted partition. `entries`: in order of invocation.
+    """Minimize the operations of an invalid key.
 
-    `of_reads`: prefer a core in which reads contradict each other over one with an acknowledged
-    write. `work`: the limit of all re-checks together, in entries plus configurations.
+    Args:
+        entries: The operations, in order of invocation.
+        model: The sequential specification.
+        outcome: The invalid outcome, which suggests where to start.
+        of_reads: Prefer reads that contradict each other to a core with an acknowledged write.
+        work: The limit for all checks together, in entries plus configurations.
     """
     if offers(model, Suited):
         model = suited(model, {e.f for e in entries})
@@ -94,19 +120,19 @@ def shrunk(
     if _steps_in_python(entries, model):
         shrinker.weight = STEP_COST
     if offers(model, Touching) and outcome.stuck >= 0 and shrinker.slice(entries, outcome.stuck):
-        return shrinker.shrunk()
-    short = len(entries) <= WINDOWS[-1]
+        return shrinker.run()
+    short = len(entries) <= WINDOW_SIZES[-1]
     if short:
         shrinker.core = entries = list(entries)
         shrinker.prepare()
     of_reads = of_reads and not shrinker.cumulative
     if not (short and of_reads and shrinker.open_all()) and not (short and shrinker.forget_all()):
         shrinker.start(entries, outcome)
-    return shrinker.shrunk()
+    return shrinker.run()
 
 
 def _steps_in_python(entries: Sequence[Entry], model: Model) -> bool:
-    """Return whether a model names versions, but not those of all operations, as one of sets."""
+    """Return whether a `Versioned` model needs `step` for some operations, as a set does."""
     if not offers(model, Versioned) or offers(model, Texts):
         return False
     return any(cast(Versioned, model).versions(e.f, e.value, e.known) is None for e in entries)
@@ -121,19 +147,21 @@ class _Shrinker:
         self.initial: Sequence[Hashable] | None = None
         self.cumulative: bool = getattr(model, "cumulative", False)
         self.versioned = offers(model, Versioned)
-        self.forgets = self.versioned and not (offers(model, Growing) or offers(model, Parted))
+        self.supports_windows = self.versioned and not (
+            offers(model, Growing) or offers(model, Parted)
+        )
         self.projectable = cast(Any, model) if offers(model, Projectable) else None
         self.needed = _needed_for(model)
         step_cost = 1 if self.versioned else STEP_COST
         self.work_left = work // (getattr(model, "cost", 1) * step_cost)
-        self.weight = 1  # of a configuration, in that work
-        self.quickly = False  # whether a re-check may take only about what refuted the core
-        self.undecided = False  # whether a re-check reached its limit
-        self.core_cost = CONFIGURATIONS_MAX  # configurations it took to refute the core
+        self.weight = 1  # units of work per configuration
+        self.cheap_checks = False  # limit each check to about twice the cost of refuting the core
+        self.undecided = False  # whether a check reached its limit
+        self.core_cost = MAX_CONFIGURATIONS  # configurations it took to refute the core
         self._subsets: Subsets | None = None
 
     @property
-    def spent(self) -> bool:
+    def exhausted(self) -> bool:
         return self.work_left <= 0
 
     def refuted(self, candidate: list[Entry], initial: Sequence[Hashable] | None) -> bool:
@@ -143,11 +171,13 @@ class _Shrinker:
             models = [beginning_with(self.model, state) for state in initial]
         cost = 0
         for model in models:
-            if self.spent:
+            if self.exhausted:
                 return False
-            most = 2 * self.core_cost + 100 if self.quickly else CONFIGURATIONS_MAX
+            max_configurations = (
+                2 * self.core_cost + 100 if self.cheap_checks else MAX_CONFIGURATIONS
+            )
             left = max(1, self.work_left // self.weight)
-            budget = Budget(min(most, CONFIGURATIONS_MAX, left), BYTES_MAX)
+            budget = Budget(min(max_configurations, MAX_CONFIGURATIONS, left), MAX_BYTES)
             valid, configurations = self._decide(candidate, model, budget)
             self.work_left -= len(candidate) + self.weight * configurations
             self.undecided = self.undecided or valid is None
@@ -179,145 +209,156 @@ class _Shrinker:
         return True
 
     def start(self, entries: Sequence[Entry], outcome: Outcome) -> None:
-        """Begin with the core that the algorithm named, or with all operations up to the return
-        that can't be linearized; in a long history with only the last of these, if they suffice."""
-        if outcome.about and self._only(entries, outcome.about):
+        """Choose the first core.
+
+        This is the core that the decider reported, or else the operations up to the completion that
+        could not be linearized. In a long history, a final window of those is used if it suffices.
+        """
+        if outcome.about and self._restrict_to(entries, outcome.about):
             return
-        named = sorted((entries[i] for i in outcome.core), key=lambda e: e.call)
+        reported = sorted((entries[i] for i in outcome.core), key=lambda e: e.call)
         if self.cumulative:
-            named = []
-        if named and len(named) <= WINDOWS[0] and self.attempt(named):
+            reported = []
+        if reported and len(reported) <= WINDOW_SIZES[0] and self.attempt(reported):
             return
         stuck = entries[outcome.stuck] if outcome.stuck >= 0 else None
         if stuck is not None and stuck.ret != OPEN:
             end = stuck.ret
         else:
-            end = max((e.ret for e in named or entries if e.ret != OPEN), default=OPEN)
+            end = max((e.ret for e in reported or entries if e.ret != OPEN), default=OPEN)
         stop = bisect_right(range(len(entries)), end, key=lambda i: entries[i].call)
-        if self._find_window(entries, stop, end) or (named and self.attempt(named)):
+        if self._find_window(entries, stop, end) or (reported and self.attempt(reported)):
             return
         self.core = list(entries)
-        if self.attempt(self._until(self.core[:stop], end)):
+        if self.attempt(self._truncate(self.core[:stop], end)):
             return
         last = max((e.ret for e in entries if e.ret != OPEN), default=end)
         if end != last and self._find_window(entries, len(entries), last):
-            return  # the search had looked ahead, and given up before the violation
+            return  # the search looked ahead, and stopped before it reached the violation
         if outcome.how == "search":
             self.core_cost = outcome.configurations
 
     def slice(self, entries: Sequence[Entry], stuck: int) -> bool:
-        """Attempt a core of what an answer depends on: first of writes alone."""
+        """Try the backward slice of the stuck operation as the core, first without other reads."""
         last, model = entries[stuck], cast(Touching, self.model)
-        some = self._until([e for e in entries if e.call < last.ret], last.ret)
+        truncated = self._truncate([e for e in entries if e.call < last.ret], last.ret)
         return self.attempt(
-            depended_on(last, some, model, lambda e: not self._reads(e))
-        ) or self.attempt(depended_on(last, some, model, lambda e: True))
+            backward_slice(last, truncated, model, lambda e: not self._is_read_only(e))
+        ) or self.attempt(backward_slice(last, truncated, model, lambda e: True))
 
-    def _only(self, entries: Sequence[Entry], about: Sequence[Hashable]) -> bool:
-        """Attempt a core without every trace of other values."""
+    def _restrict_to(self, entries: Sequence[Entry], about: Sequence[Hashable]) -> bool:
+        """Try the history restricted to the values in `about` as the core."""
         model = self.projectable
         if model is None:
             return False
         others = {v for e in entries for v in model.mentions(e.f, e.value, e.known)} - {*about}
         return self.attempt(_project(list(entries), model, [*others]))
 
-    def _until(self, entries: Sequence[Entry], end: int) -> list[Entry]:
-        """Return the entries that had returned by `end`, and the other writing ones, as open."""
+    def _truncate(self, entries: Sequence[Entry], end: int) -> list[Entry]:
+        """Truncate the history at `end`: open the writes in flight, and drop such reads."""
         return [
             e if e.ret <= end else replace(e, ret=OPEN)
             for e in entries
-            if e.ret <= end or not self._reads(e)
+            if e.ret <= end or not self._is_read_only(e)
         ]
 
     def _find_window(self, entries: Sequence[Entry], stop: int, end: int) -> bool:
-        """Find the shortest suffix of `entries[:stop]`, within the largest window, that suffices,
-        and make it the core; return whether there is one."""
+        """Make the shortest violating suffix of `entries[:stop]` the core.
+
+        Returns False if no suffix within the largest window is a violation.
+        """
         fewest = 1
-        for size in WINDOWS:
+        for size in WINDOW_SIZES:
             if size >= stop:
                 return False
-            if self._suffices(entries, stop - size, stop, end):
+            if self._try_window(entries, stop - size, stop, end):
                 break
             fewest = size + 1
         else:
             return False
         while fewest < size:  # if a window suffices, so does every larger one
             half = (fewest + size) // 2
-            if self._suffices(entries, stop - half, stop, end):
+            if self._try_window(entries, stop - half, stop, end):
                 size = half
             else:
                 fewest = half + 1
         return True
 
-    def _suffices(self, entries: Sequence[Entry], begin: int, stop: int, end: int) -> bool:
-        """Make `entries[begin:stop]` the core if it is a violation from any initial state; return
-        whether it is. Writing operations that were open at `begin` are added, as open. Return
-        False for collections, whose states depend on everything inserted before."""
-        if not self.forgets:
+    def _try_window(self, entries: Sequence[Entry], begin: int, stop: int, end: int) -> bool:
+        """Make `entries[begin:stop]` the core if it is a violation from every initial state.
+
+        Writes in flight at `begin` are included as open operations. Always returns False for
+        collections, whose state depends on everything inserted before.
+        """
+        if not self.supports_windows:
             return False
         since = entries[begin].call
         straddling = [e for e in (entries[i] for i in range(begin)) if e.ret >= since]
-        opened = [replace(e, ret=OPEN) for e in straddling if not self._reads(e)]
+        opened = [replace(e, ret=OPEN) for e in straddling if not self._is_read_only(e)]
         candidate = [
-            *_few_of_each(opened, stop - begin),
-            *self._until(entries[begin:stop], end),
+            *_limit_copies(opened, stop - begin),
+            *self._truncate(entries[begin:stop], end),
         ]
-        states = _required(candidate, cast(Versioned, self.model))
+        states = _required_states(candidate, cast(Versioned, self.model))
         if states is None or not self.refuted(candidate, states):
             return False
         self.core, self.initial = candidate, states
         return True
 
     def prepare(self) -> None:
-        """Give the native core the operations, of which it decides subsets then."""
+        """Encode the core once, so that the native search can check its subsets quickly."""
         if needs_search(self.model):
             with contextlib.suppress(OutOfMemory):
                 self._subsets = Subsets(self.core, self.model)
 
-    def shrunk(self) -> Core:
+    def run(self) -> Core:
         self._shrink()
         core = sorted(self.core, key=lambda e: (e.call, e.ret))
-        return Core(core, self.initial, not self.spent and not self.undecided)
+        return Core(core, self.initial, not self.exhausted and not self.undecided)
 
     def _shrink(self) -> None:
-        """Relax as far as possible: first with re-checks limited to about twice the work that
-        refutes the core itself, then with the full limit."""
+        """Apply relaxations until none succeeds: first with cheap checks, then with full ones."""
         if self.initial is None and self._subsets is None:
             self.prepare()
-        if self.core_cost == CONFIGURATIONS_MAX:
+        if self.core_cost == MAX_CONFIGURATIONS:
             self.refuted(self.core, self.initial)
-        self.quickly = True
-        while not self.spent:
+        self.cheap_checks = True
+        while not self.exhausted:
             before = self.core
             self.undecided = False
             self._drop_reads()
-            self._forget_answers()
+            self._forget_results()
             self._drop_values()
             if not self.cumulative:
                 self._open_outcomes()
                 self._drop_unneeded()
             if self.core == before:
-                if not self.quickly or not self.undecided:
+                if not self.cheap_checks or not self.undecided:
                     return
-                self.quickly = False
+                self.cheap_checks = False
 
     def forget_all(self) -> bool:
-        """Attempt a core without the results of writing operations, the easiest to explain."""
+        """Try forgetting the results of all writes, which gives the simplest explanation."""
         model = self.projectable
         return model is not None and self.attempt(
             [replace(e, value=model.forget(e.f, e.value, e.known)) for e in self.core]
         )
 
     def open_all(self) -> bool:
-        """Attempt a core in which every writing operation is open."""
-        return self.attempt([e if self._reads(e) else replace(e, ret=OPEN) for e in self.core])
+        """Try opening all writes, so that only reads contradict each other."""
+        return self.attempt(
+            [e if self._is_read_only(e) else replace(e, ret=OPEN) for e in self.core]
+        )
 
     def _relax_all(self, items: Sequence[Any], relax: Callable[[Any], list[Entry] | None]) -> None:
-        """Relax every item without which the violation remains. From the first to the last, those
-        that it needs are found by halving; the others are relaxed many at once."""
+        """Relax every item that the violation does not need.
+
+        Items are relaxed in batches, from first to last. If a batch removes the violation,
+        bisection finds the needed item.
+        """
         pending = list(reversed(items))
         size = len(pending)
-        while pending and not self.spent:
+        while pending and not self.exhausted:
             size = min(size, len(pending))
             if self.attempt(relax(pending[-size:])):
                 del pending[-size:]
@@ -334,12 +375,12 @@ class _Shrinker:
             pending.pop()
             size = max(1, 2 * relaxed)
 
-    def _reads(self, e: Entry) -> bool:
+    def _is_read_only(self, e: Entry) -> bool:
         return only_reads(self.model, e.f, e.value, e.known)
 
     def _drop_reads(self) -> None:
-        reads = [e for e in self.core if self._reads(e)]
-        if not self.versioned:  # others may turn out to keep all states of this history
+        reads = [e for e in self.core if self._is_read_only(e)]
+        if not self.versioned:  # exploring the model's states may reveal more read-only operations
             versions_of = _versions_of(self.core, self.model)
             found = {id(e) for e in reads}
             reads += [
@@ -354,20 +395,20 @@ class _Shrinker:
         dropped = {id(e) for e in chunk}
         return [e for e in self.core if id(e) not in dropped]
 
-    def _forget_answers(self) -> None:
+    def _forget_results(self) -> None:
         model = self.projectable
         if model is None:
             return
 
         def forget(chunk: list[Entry]) -> list[Entry]:
-            answered = {id(e) for e in chunk}
+            with_result = {id(e) for e in chunk}
             return [
-                replace(e, value=model.forget(e.f, e.value, e.known)) if id(e) in answered else e
+                replace(e, value=model.forget(e.f, e.value, e.known)) if id(e) in with_result else e
                 for e in self.core
             ]
 
-        answered = [e for e in self.core if model.forget(e.f, e.value, e.known) != e.value]
-        self._relax_all(answered, forget)
+        with_result = [e for e in self.core if model.forget(e.f, e.value, e.known) != e.value]
+        self._relax_all(with_result, forget)
 
     def _drop_values(self) -> None:
         model = self.projectable
@@ -383,7 +424,7 @@ class _Shrinker:
     def _open_outcomes(self) -> None:
         """Open operations; drop those that could not make any other operation legal."""
         needed = self.needed(self.core, self.model)
-        returned = [e for e in self.core if e.ret != OPEN and not self._reads(e)]
+        returned = [e for e in self.core if e.ret != OPEN and not self._is_read_only(e)]
         opened = {id(e): replace(e, ret=OPEN) if needed(e) else None for e in returned}
 
         def open_some(chunk: list[Entry]) -> list[Entry]:
@@ -407,22 +448,27 @@ def beginning_with(model: Model, state: Hashable) -> Model:
     return other
 
 
-def _few_of_each(opened: list[Entry], most: int) -> list[Entry]:
-    """Return at most `most` of each set of identical operations, where `most` is the number of the
-    core's other operations: before each of them, at most one of a set has to take effect."""
-    kept: list[Entry] = []
+def _limit_copies(opened: list[Entry], limit: int) -> list[Entry]:
+    """Keep at most `limit` copies of each distinct open operation.
+
+    `limit` is the number of other operations in the core. At most one copy has to take effect
+    before each of those, so further copies cannot help.
+    """
+    retained: list[Entry] = []
     count: dict[Any, int] = {}
     for e in opened:
-        letter = (e.f, e.value, e.known)
-        count[letter] = count.get(letter, 0) + 1
-        if count[letter] <= most:
-            kept.append(e)
-    return kept
+        op = (e.f, e.value, e.known)
+        count[op] = count.get(op, 0) + 1
+        if count[op] <= limit:
+            retained.append(e)
+    return retained
 
 
-def _required(entries: Sequence[Entry], model: Versioned) -> list[Hashable] | None:
-    """Return the states that operations require, and OTHER in place of all other states; None if
-    the model can't name the state that some operation requires."""
+def _required_states(entries: Sequence[Entry], model: Versioned) -> list[Hashable] | None:
+    """Return the states that the operations require, plus OTHER to stand for all other states.
+
+    Returns None if the model cannot name the required state of some operation.
+    """
     required: dict[Hashable, None] = {}
     for e in entries:
         versions = model.versions(e.f, e.value, e.known)
@@ -434,31 +480,32 @@ def _required(entries: Sequence[Entry], model: Versioned) -> list[Hashable] | No
     return [*required, OTHER]
 
 
-Versions = tuple[Any, Any]  # (required state, installed state), as of `Versioned.versions`
+Versions = tuple[Any, Any]  # (required state, installed state); see `Versioned.versions`
 
 
 def _versions_of(core: Sequence[Entry], model: Model) -> Callable[[Entry], Versions | None]:
-    """Return a function that returns an entry's versions, as named by the model or found by
-    exploring its states, or None if they are not known."""
+    """Return a function that maps an entry to its `Versions`, or to None if they are unknown.
+
+    The versions come from the model, or from exploring its states.
+    """
     if isinstance(model, Versioned):
         versioned = model
         return lambda e: versioned.versions(e.f, e.value, e.known)
     distinct = list({(e.f, e.value, e.known): None for e in core})
     try:
-        letters = Letters(model, distinct, len(core), Budget(bytes=BYTES_MAX))
+        encoded = EncodedModel(model, distinct, len(core), Budget(bytes=MAX_BYTES))
     except OutOfMemory:
         return lambda e: None
     found: dict[Any, Versions | None] = {}
-    for letter, requires, installs in zip(
-        distinct, letters.requires, letters.installs, strict=True
-    ):
-        found[letter] = letters.joined(requires, installs)
+    for op, requires, installs in zip(distinct, encoded.requires, encoded.installs, strict=True):
+        found[op] = encoded.decode(requires, installs)
     return lambda e: found[e.f, e.value, e.known]
 
 
 def _project(
     core: list[Entry], model: Projectable, dropped: Sequence[Hashable]
 ) -> list[Entry] | None:
+    """Remove every trace of the dropped values. Return None if the model does not allow that."""
     entries = []
     values = frozenset(dropped)
     for e in core:
@@ -471,15 +518,14 @@ def _project(
 
 
 def _needed_for(model: Model) -> Callable[[Sequence[Entry], Any], Callable[[Entry], bool]]:
-    """Return the function that, given a core and the model, returns a predicate: whether an open
-    operation can make the history linearizable."""
+    """Choose the model's test for whether an open operation could help to linearize a core."""
     if offers(model, Projectable) and not offers(model, Registers):
         return _needed_in_a_collection
     return _needed_in_a_text if offers(model, Texts) else _needed_by_states
 
 
 def _needed_by_states(core: Sequence[Entry], model: Model) -> Callable[[Entry], bool]:
-    """An operation is not needed if no other one requires the state that it installs."""
+    """Return a predicate: whether another operation requires the state that an entry installs."""
     versions_of = _versions_of(core, model)
     required: dict[Any, int] = {}
     for e in core:
@@ -500,10 +546,9 @@ def _needed_by_states(core: Sequence[Entry], model: Model) -> Callable[[Entry], 
 
 
 def _needed_in_a_collection(core: Sequence[Entry], model: Any) -> Callable[[Entry], bool]:
-    """An operation is not needed if no other one mentions its element and no other result is
-    known."""
-    nobody = frozenset({object()})
-    if any(model.without(e.f, e.value, e.known, nobody) is REMOVED for e in core):
+    """Return a predicate: whether another operation mentions an entry's element or has a result."""
+    unused_value = frozenset({object()})
+    if any(model.without(e.f, e.value, e.known, unused_value) is REMOVED for e in core):
         return lambda e: True  # some result depends on every element, as a size does
     mentioned: dict[Hashable, int] = {}
     with_result = 0
@@ -521,7 +566,7 @@ def _needed_in_a_collection(core: Sequence[Entry], model: Any) -> Callable[[Entr
 
 
 def _needed_in_a_text(core: Sequence[Entry], model: Any) -> Callable[[Entry], bool]:
-    """An operation is not needed if no read returned what it puts or appends."""
+    """Return a predicate: whether a read returned the string that an entry puts or appends."""
     contents = []
     for e in core:
         versions = model.versions(e.f, e.value, e.known)

@@ -1,11 +1,11 @@
-"""The operations that one answer can depend on, where a model's state is that of many keys.
+"""Computes the backward slice of an operation (Weiser 1981), for models with many keys.
 
-This is a program's backward slice (Weiser 1981). An answer depends on what may have changed its
-keys before it returned, and that on what may have changed theirs. Any order of the whole history
-gives these operations the same answers, so a slice without an order is a violation.
+A result depends on the operations that may have changed its keys before it returned, and those
+depend in turn on the earlier writers of their keys. Any linearization of the whole history gives
+the slice the same results, so a slice that is not linearizable is a violation.
 
-Locality (Herlihy & Wing 1990) would keep all keys that operations have ever used together, which
-are soon all.
+Partitioning by locality (Herlihy & Wing 1990) is too coarse here: it joins all keys that operations
+ever used together, which soon means every key.
 """
 
 from __future__ import annotations
@@ -16,22 +16,26 @@ from harness.checkers.linearizability.entry import Entry
 from harness.models.base import Touching
 
 
-def depended_on(
-    last: Entry, entries: Sequence[Entry], model: Touching, counts: Callable[[Entry], bool]
+def backward_slice(
+    last: Entry, entries: Sequence[Entry], model: Touching, include: Callable[[Entry], bool]
 ) -> list[Entry] | None:
-    """Return an operation and what it depends on, in the order of `entries`; None if one of them
-    may use any key. `counts`: whether an operation is to be kept if it has a key of theirs; those
-    that may write must."""
-    left = [(e, model.touched(e.f, e.value)) for e in reversed(entries) if e == last or counts(e)]
-    until: dict[Hashable, int] = {}  # by key: the last return of an operation that is kept
-    kept: set[int] = set()
+    """Return `last` and the operations that it depends on, in the order of `entries`.
+
+    `include` selects the operations that may join the slice, and must accept every possible write.
+    Returns None if one of them may touch any key.
+    """
+    candidates = [
+        (e, model.touched(e.f, e.value)) for e in reversed(entries) if e == last or include(e)
+    ]
+    until: dict[Hashable, int] = {}  # the latest completion in the slice, by key
+    in_slice: set[int] = set()
     before = -1
-    while len(kept) > before:
-        before = len(kept)
-        for e, keys in left:
+    while len(in_slice) > before:
+        before = len(in_slice)
+        for e, keys in candidates:
             if keys is None:
                 return None
             if e == last or any(e.call < until.get(key, -1) for key in keys):
-                kept.add(id(e))
+                in_slice.add(id(e))
                 until.update({key: max(e.ret, until.get(key, -1)) for key in keys})
-    return [e for e in entries if id(e) in kept]
+    return [e for e in entries if id(e) in in_slice]

@@ -1,16 +1,17 @@
-"""The order in which snapshots of a set were taken, where each element is added once and removed
-once at most.
+"""Orders the snapshots of a set in which each element is added and removed at most once.
 
-Snapshots are put one after the other. The last one tells which elements are inside, and those that
-it lacks, but earlier ones had, are gone for ever. So the next one must take none away that a later
-one still shows. Changes are put as late as possible: then an order is possible if and only if
-nothing that is left had to be earlier than the latest beginning of what was put.
+A snapshot is a read of all members. An element that has disappeared never returns, so the snapshots
+that contain it must be consecutive. For example, the concurrent snapshots {a}, {b} and {a, b} must
+have {a, b} in the middle. Snapshots {a, b}, {b, c} and {a, c} have no such order.
 
-Of the snapshots that overlap, one must nearly always be first, so the search is short, whatever the
-number of clients. If it ends without an order, there is none: the elements for which the furthest
-attempts failed tell why. Without times this is the question whether a matrix has the consecutive
-ones property, which PQ-trees answer without a search (Booth & Lueker 1976), but they do not take
-the times of changes.
+The search appends one snapshot at a time, and places each change as late as possible. An order is
+then feasible if and only if no remaining operation had to take effect before the latest invocation
+placed so far. Among overlapping snapshots there is nearly always only one choice, so the search is
+short for any number of clients. If it is exhausted, no order exists, and the elements that blocked
+the deepest attempts explain why.
+
+Without real-time constraints this is the consecutive-ones property of a matrix, which PQ-trees
+decide without a search (Booth & Lueker 1976). They cannot express the times of the changes.
 """
 
 from __future__ import annotations
@@ -18,24 +19,28 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from harness.checkers.linearizability.stays import Snapshot, Stay
+from harness.checkers.linearizability.stays import Lifetime, Snapshot
 
-STEPS_EACH: Final = 4  # how often each snapshot is tried, on average, before the search gives up
-STEPS_MIN: Final = 5_000
-LOOK_AFTER: Final = 50  # failures, before it looks whether the elements that caused them suffice
+FAILURES_PER_SNAPSHOT: Final = 4  # average failed attempts allowed per snapshot
+MIN_FAILURE_LIMIT: Final = 5_000
+FAILURES_BEFORE_TEST: Final = 50  # before testing whether the blocking elements refute the history
 
 
 class Order(NamedTuple):
-    """`snapshots`: in order, each with the elements that began since the one before it; None if
-    there is no order, or none was found. `about`: elements that show that there is none; empty if
-    the search gave up."""
+    """The result of ordering the snapshots.
+
+    Attributes:
+        snapshots: The snapshots in order, each with the elements added since the previous one. None
+            if no order was found.
+        about: Elements that prove that no order exists. Empty if the search gave up.
+    """
 
     snapshots: list[tuple[Snapshot, list[Hashable]]] | None
     about: tuple[Hashable, ...] = ()
 
 
-class _First(NamedTuple):
-    """How many are over, from the beginning on, of several lists."""
+class _Cursors(NamedTuple):
+    """For each of the search's sorted lists, the index of the first item not yet processed."""
 
     guess: int = 0
     by_call: int = 0
@@ -45,83 +50,85 @@ class _First(NamedTuple):
 
 
 class _Step(NamedTuple):
-    """A snapshot that was put next, and what it was before."""
+    """A snapshot that was appended to the order, with the state to restore on backtracking."""
 
-    place: int
-    others: Iterator[int]  # that may be put instead
-    inside: frozenset[Hashable]
+    snapshot: int
+    others: Iterator[int]  # the untried alternatives
+    members: frozenset[Hashable]
     now: int
-    first: _First
-    begun: list[Hashable]  # elements that it shows first, or that came and went unseen before it
+    cursors: _Cursors
+    begun: list[Hashable]  # elements new in it, or added and removed unseen before it
 
 
-def ordered(guess: Sequence[Snapshot], stays: Mapping[Hashable, Stay]) -> Order:
-    """Return the order of the snapshots, given one that is nearly right."""
-    search = _Search(guess, stays)
-    left = max(STEPS_MIN, STEPS_EACH * len(guess))
-    look = LOOK_AFTER
+def order_snapshots(guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]) -> Order:
+    """Order the snapshots, starting from a guess that is nearly right."""
+    search = _Search(guess, lifetimes)
+    max_failures = max(MIN_FAILURE_LIMIT, FAILURES_PER_SNAPSHOT * len(guess))
+    next_test = FAILURES_BEFORE_TEST
     while search.advance():
-        if search.failures > left:
+        if search.failures > max_failures:
             return Order(None)
-        if search.failures > look:
+        if search.failures > next_test:
             about = search.blocking()
-            if _refuted(guess, stays, about):
+            if _refuted(guess, lifetimes, about):
                 return Order(None, about)
-            look *= 4
+            next_test *= 4
     if len(search.steps) < len(guess):
         return Order(None, search.blocking())
-    return Order([(guess[step.place], step.begun) for step in search.steps])
+    return Order([(guess[step.snapshot], step.begun) for step in search.steps])
 
 
 def _refuted(
-    guess: Sequence[Snapshot], stays: Mapping[Hashable, Stay], about: Collection[Hashable]
+    guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime], about: Collection[Hashable]
 ) -> bool:
-    """Return whether some elements alone show that there is no order. Where these do not change,
-    there is nothing to try."""
-    some = frozenset(about)
+    """Return whether the history restricted to the elements in `about` has no order.
+
+    This search is fast, because it does not branch where those elements do not change.
+    """
+    elements = frozenset(about)
     search = _Search(
-        [Snapshot(s.entry, s.members & some) for s in guess], {e: stays[e] for e in about}
+        [Snapshot(s.entry, s.members & elements) for s in guess], {e: lifetimes[e] for e in about}
     )
     while search.advance():
-        if search.failures > STEPS_MIN:
+        if search.failures > MIN_FAILURE_LIMIT:
             return False
     return len(search.steps) < len(guess)
 
 
 class _Search:
-    """The snapshots that were put so far, and what follows for the elements."""
+    """A backtracking search for the order of the snapshots."""
 
-    def __init__(self, guess: Sequence[Snapshot], stays: Mapping[Hashable, Stay]) -> None:
+    def __init__(self, guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]) -> None:
         self._guess = guess
-        self._stays = stays
+        self._lifetimes = lifetimes
         self._showing: dict[Hashable, list[int]] = {}  # by element: the snapshots that show it
         for i, s in enumerate(guess):
             for element in s.members:
                 self._showing.setdefault(element, []).append(i)
-        self._by_begun = sorted(stays, key=lambda element: stays[element].begun)
-        self._by_ended = sorted(stays, key=lambda element: stays[element].ended)
+        self._by_begun = sorted(lifetimes, key=lambda element: lifetimes[element].begun)
+        self._by_ended = sorted(lifetimes, key=lambda element: lifetimes[element].ended)
         self._by_call = sorted(range(len(guess)), key=lambda i: guess[i].entry.call)
         self._by_ret = sorted(range(len(guess)), key=lambda i: guess[i].entry.ret)
-        self._is_put = bytearray(len(guess))
+        self._is_placed = bytearray(len(guess))
         self._begun: set[Hashable] = set()
-        self._inside: frozenset[Hashable] = frozenset()
-        self._now = -1  # the latest beginning of what was put
-        self._first = _First()
+        self._members: frozenset[Hashable] = frozenset()
+        self._now = -1  # the latest invocation placed so far
+        self._cursors = _Cursors()
         self.steps: list[_Step] = []
         self.failures = 0
-        self._blocking: dict[Hashable, int] = {}  # by element: after how many steps one failed
-        self._failed: set[tuple[int, bytes, int]] = set()  # states that lead nowhere
+        self._blocking: dict[Hashable, int] = {}  # by element: the depth at which it last blocked
+        self._failed: set[tuple[int, bytes, int]] = set()  # memoized dead ends
         self._others = self.candidates()
 
     def advance(self) -> bool:
-        """Put one more snapshot, or take one back; return False if all are put, or none can be."""
-        place = next(self._others, None)
-        if place is not None:
-            step = self.put(place)
+        """Append a snapshot or backtrack. Return False when the search is complete or exhausted."""
+        index = next(self._others, None)
+        if index is not None:
+            step = self.append(index)
             if step is None:
                 self.failures += 1
-            elif self._failed and self.state(place) in self._failed:
-                self.take_back(step)
+            elif self._failed and self.state(index) in self._failed:
+                self.undo(step)
             else:
                 self.steps.append(step)
                 self._others = self.candidates()
@@ -129,111 +136,114 @@ class _Search:
             return False
         else:
             step = self.steps.pop()
-            self._failed.add(self.state(step.place))
+            self._failed.add(self.state(step.snapshot))
             self._others = step.others
-            self.take_back(step)
+            self.undo(step)
         return True
 
     def blocking(self) -> tuple[Hashable, ...]:
-        """Return the elements for which attempts failed that went further than the present one."""
+        """Return the elements that blocked attempts at the current depth or deeper."""
         return tuple(e for e, depth in self._blocking.items() if depth >= len(self.steps))
 
     def state(self, last: int) -> tuple[int, bytes, int]:
-        first = self._first.guess
-        return first, bytes(self._is_put[first:]).rstrip(b"\0"), last
+        first = self._cursors.guess
+        return first, bytes(self._is_placed[first:]).rstrip(b"\0"), last
 
     def candidates(self) -> Iterator[int]:
         """Yield the snapshots that may come next, the likeliest first."""
-        first, is_put, guess = self._first, self._is_put, self._guess
-        if first.guess == len(guess):
+        cursors, is_placed, guess = self._cursors, self._is_placed, self._guess
+        if cursors.guess == len(guess):
             return
-        likely = first.guess
+        likely = cursors.guess
         yield likely
-        if guess[likely].members == self._inside:
-            return  # nothing changes with it, so it may as well be the first
-        due = guess[self._by_ret[first.by_ret]].entry.ret
+        if guess[likely].members == self._members:
+            return  # it changes nothing, so placing it first is always safe
+        due = guess[self._by_ret[cursors.by_ret]].entry.ret
         others = []
-        for i in self._by_call[first.by_call :]:
+        for i in self._by_call[cursors.by_call :]:
             if guess[i].entry.call > due:
                 break
-            if not is_put[i] and i != likely:
+            if not is_placed[i] and i != likely:
                 others.append(i)
         yield from sorted(others)
 
-    def put(self, place: int) -> _Step | None:
-        """Put a snapshot next, or return None if that is impossible."""
-        entry, members = self._guess[place]
-        stays, is_put, first = self._stays, self._is_put, self._first
-        now, why = max(self._now, entry.call), None
-        for element in self._inside - members:
-            if not all(map(is_put.__getitem__, self._showing[element])):
+    def append(self, index: int) -> _Step | None:
+        """Append a snapshot to the order, or return None if it cannot come next."""
+        entry, members = self._guess[index]
+        lifetimes, is_placed, cursors = self._lifetimes, self._is_placed, self._cursors
+        now, cause = max(self._now, entry.call), None
+        for element in self._members - members:
+            if not all(map(is_placed.__getitem__, self._showing[element])):
                 return self._blocked(element)
-            if stays[element].ending > now:
-                now, why = stays[element].ending, element
-        begun = [*(members - self._inside)]
+            if lifetimes[element].ending > now:
+                now, cause = lifetimes[element].ending, element
+        begun = [*(members - self._members)]
         for element in begun:
-            if not all(map(is_put.__getitem__, self._earlier(element))):
+            if not all(map(is_placed.__getitem__, self._earlier(element))):
                 return self._blocked(element)
-            if stays[element].begins > now:
-                now, why = stays[element].begins, element
-        by_begun, at_begun = self._by_begun, first.by_begun
-        while at_begun < len(by_begun) and stays[by_begun[at_begun]].begun < now <= entry.ret:
+            if lifetimes[element].begins > now:
+                now, cause = lifetimes[element].begins, element
+        by_begun, at_begun = self._by_begun, cursors.by_begun
+        while at_begun < len(by_begun) and lifetimes[by_begun[at_begun]].begun < now <= entry.ret:
             element = by_begun[at_begun]
             at_begun += 1
             if element in self._begun or element in members:
                 continue
             if element in self._showing:
-                return self._blocked(element, why)
-            begun.append(element)  # and it is gone by now
-            if stays[element].ending > now:
-                now, why = stays[element].ending, element
+                return self._blocked(element, cause)
+            begun.append(element)  # added and removed without any snapshot seeing it
+            if lifetimes[element].ending > now:
+                now, cause = lifetimes[element].ending, element
         if now > entry.ret:
-            return self._blocked(why)
-        by_ended, at_ended = self._by_ended, first.by_ended
-        while at_ended < len(by_ended) and stays[by_ended[at_ended]].ended < now:
+            return self._blocked(cause)
+        by_ended, at_ended = self._by_ended, cursors.by_ended
+        while at_ended < len(by_ended) and lifetimes[by_ended[at_ended]].ended < now:
             if by_ended[at_ended] in members:
-                return self._blocked(by_ended[at_ended], why)
+                return self._blocked(by_ended[at_ended], cause)
             at_ended += 1
-        is_put[place] = True
-        at_ret = _next(self._by_ret, first.by_ret, is_put)
-        if at_ret < len(is_put) and self._guess[self._by_ret[at_ret]].entry.ret < now:
-            is_put[place] = False
-            return self._blocked(why)
-        step = _Step(place, self._others, self._inside, self._now, first, begun)
-        at_guess = is_put.find(0, first.guess)
-        self._first = _First(
-            len(is_put) if at_guess < 0 else at_guess,
-            _next(self._by_call, first.by_call, is_put), at_ret, at_begun, at_ended,
+        is_placed[index] = True
+        at_ret = _next_unplaced(self._by_ret, cursors.by_ret, is_placed)
+        if at_ret < len(is_placed) and self._guess[self._by_ret[at_ret]].entry.ret < now:
+            is_placed[index] = False
+            return self._blocked(cause)
+        step = _Step(index, self._others, self._members, self._now, cursors, begun)
+        at_guess = is_placed.find(0, cursors.guess)
+        self._cursors = _Cursors(
+            len(is_placed) if at_guess < 0 else at_guess,
+            _next_unplaced(self._by_call, cursors.by_call, is_placed), at_ret, at_begun, at_ended,
         )  # fmt: skip
         self._begun.update(begun)
-        self._inside, self._now = members, now
+        self._members, self._now = members, now
         return step
 
     def _earlier(self, element: Hashable) -> list[int]:
-        """Return the snapshots that lack an element and ended before it can have been removed."""
-        stay, found = self._stays[element], []
-        for i in self._by_call[self._first.by_call :]:
+        """Return the snapshots that must precede an element's addition.
+
+        They lack the element, and completed before it can have been removed.
+        """
+        lifetime, found = self._lifetimes[element], []
+        for i in self._by_call[self._cursors.by_call :]:
             entry, members = self._guess[i]
-            if entry.call > stay.begun:
+            if entry.call > lifetime.begun:
                 break
-            if entry.ret < stay.ending and element not in members:
+            if entry.ret < lifetime.ending and element not in members:
                 found.append(i)
         return found
 
     def _blocked(self, *elements: Hashable) -> _Step | None:
-        """Note for which elements a snapshot can't be next; return None."""
+        """Record the elements that prevent a snapshot from coming next, and return None."""
         for element in elements:
             if element is not None:
                 self._blocking[element] = len(self.steps)
         return None
 
-    def take_back(self, step: _Step) -> None:
-        self._is_put[step.place] = False
+    def undo(self, step: _Step) -> None:
+        self._is_placed[step.snapshot] = False
         self._begun.difference_update(step.begun)
-        self._inside, self._now, self._first = step.inside, step.now, step.first
+        self._members, self._now, self._cursors = step.members, step.now, step.cursors
 
 
-def _next(order: Sequence[int], first: int, is_put: bytearray) -> int:
-    while first < len(order) and is_put[order[first]]:
+def _next_unplaced(order: Sequence[int], first: int, is_placed: bytearray) -> int:
+    while first < len(order) and is_placed[order[first]]:
         first += 1
     return first

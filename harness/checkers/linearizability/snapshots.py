@@ -1,18 +1,22 @@
-"""Sets to which each element is added once, and from which it is removed once at most, such as the
-keys of a server: many clients at once need no search of the whole.
+"""Decides histories of a set in which each element is added and removed at most once.
 
-Such a set is a product of independent registers, each of which is `not yet`, `inside` and `gone` in
-turn, and a read of all members is a snapshot of them. Three steps make an order of all operations:
+The keys of a server are such a set. Each element is an independent register that goes from absent
+to present to removed, and a read of all members is a *snapshot* of these registers. A linearization
+is constructed in three steps, even with many concurrent clients:
 
-1. The snapshots are put in order, which times and members nearly always leave no choice in.
-2. Whatever changed between two snapshots goes between them; questions about one element, or about
-   the size, go where the answer fits.
-3. For a question that fits nowhere yet, the changes around it are put in another order. That takes
-   a search, but of a piece: the state before and after it stays as it was.
+1. Order the snapshots. Their times and members nearly always leave only one choice.
+2. Place each change between the two snapshots that it separates. Place each *query* (about one
+   element, or the size) where its result matches.
+3. If a query matches nowhere, reorder the changes around it. This is a search, but only of a short
+   segment, whose first and last states stay fixed.
 
-The order that results is checked by itself: it is a linearization if every operation fits. Where
-there is none, the history is refuted by what was seen of one element, of a few that snapshots show
-in different orders, or by a size that the set can't have had. Else only a search can tell.
+Example: `add a`, `add b`, `remove a`, `size 2` and the snapshots {a} and {b} all overlap. Steps 1
+and 2 may give `add a, {a}, remove a, add b, {b}`, in which the size is never 2. Step 3 changes the
+middle to `add b, size 2, remove a`.
+
+The resulting order is verified against the semantics of a set. A history is refuted by
+contradictory observations of one element, by a few elements that allow no order of the snapshots,
+or by an impossible size. All other histories are left to the general search.
 """
 
 from __future__ import annotations
@@ -25,84 +29,94 @@ from typing import Any, Final, NamedTuple, cast
 
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Outcome
-from harness.checkers.linearizability.pieces import rearranged
-from harness.checkers.linearizability.snapshot_order import ordered
+from harness.checkers.linearizability.pieces import linearize_segment
+from harness.checkers.linearizability.snapshot_order import order_snapshots
 from harness.checkers.linearizability.stays import (
     SIZE,
-    Questions,
+    Lifetime,
+    SetObservations,
     Snapshot,
-    Stay,
-    Unfit,
-    fits,
-    question,
+    UnsupportedHistory,
+    as_query,
+    result_matches,
 )
 from harness.history.columns import OPEN
 from harness.models.presence import split
 
-SHORT: Final = 12  # operations of a piece that is tried first
-MARGINS: Final = (8, 32, 128)  # operations around all places of a question, in longer pieces
+SHORT_SEGMENT_OPS: Final = 12  # the length of the segments that are tried first
+SEGMENT_MARGINS: Final = (8, 32, 128)  # operations added on both sides for longer segments
 
 
-def decided(entries: Sequence[Entry]) -> Outcome | None:
-    """Return the outcome of one key of a `Set`, or None where only a search can tell."""
+def decide(entries: Sequence[Entry]) -> Outcome | None:
+    """Return the outcome of one `Set` key, or None if it needs the general search."""
     try:
-        asked = Questions(entries)
-    except Unfit:
+        observations = SetObservations(entries)
+    except UnsupportedHistory:
         return None
-    contradicted = asked.contradicted()
+    contradicted = observations.contradicted()
     if contradicted:
         return Outcome(False, "element", about=contradicted)
-    miscounted = asked.miscounted()
+    miscounted = observations.miscounted()
     if miscounted:
         core = [entries.index(e) for e in miscounted]
         return Outcome(False, "size", core=core, stuck=core[-1], counted=len(core) > 1)
-    stays = {element: stay for element, stay in asked.stays.items() if stay.begun != OPEN}
-    order = ordered(_guess(asked.snapshots, asked.stays), stays)
+    lifetimes = {
+        element: lifetime
+        for element, lifetime in observations.lifetimes.items()
+        if lifetime.begun != OPEN
+    }
+    order = order_snapshots(_guess_order(observations.snapshots, observations.lifetimes), lifetimes)
     if order.snapshots is None:
         return Outcome(False, "snapshots", about=order.about) if order.about else None
-    line = _Line(_with_changes(order.snapshots, stays))
-    left = line.answer(asked.questions, asked.stays)
-    if all(map(line.insert, left)) and is_linearization(line.order, entries):
+    linearization = _Linearization(_with_changes(order.snapshots, lifetimes))
+    left = linearization.place_queries(observations.queries, observations.lifetimes)
+    if all(map(linearization.insert, left)) and is_linearization(linearization.order, entries):
         return Outcome(True, "snapshots")
     return None
 
 
-def _guess(snapshots: Sequence[Snapshot], stays: Mapping[Hashable, Stay]) -> list[Snapshot]:
-    """Return the snapshots by about how often elements had come and gone."""
-    begun = sorted(stay.begun for stay in stays.values())
+def _guess_order(
+    snapshots: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]
+) -> list[Snapshot]:
+    """Sort the snapshots by an estimate of the number of changes before each."""
+    begun = sorted(lifetime.begun for lifetime in lifetimes.values())
 
     def changes(s: Snapshot) -> tuple[int, int]:
         call = s.entry.call
-        gone = bisect_left(begun, call) - sum(stays[e].begun < call for e in s.members)
+        gone = bisect_left(begun, call) - sum(lifetimes[e].begun < call for e in s.members)
         return len(s.members) + 2 * gone, call + s.entry.ret
 
     return sorted(snapshots, key=changes)
 
 
 def _with_changes(
-    ordered: Sequence[tuple[Snapshot, list[Hashable]]], stays: Mapping[Hashable, Stay]
+    order_snapshots: Sequence[tuple[Snapshot, list[Hashable]]],
+    lifetimes: Mapping[Hashable, Lifetime],
 ) -> list[Entry]:
-    """Return the snapshots, and before each what had changed since the one before it."""
+    """Return the snapshots, each preceded by the changes since the previous snapshot."""
     order: list[Entry] = []
     begun: set[Hashable] = set()
     inside: frozenset[Hashable] = frozenset()
-    for s, began in ordered:
-        changes = [_addition(stays[element]) for element in began]
+    for s, began in order_snapshots:
+        changes = [_addition(lifetimes[element]) for element in began]
         gone = [*(inside - s.members), *(e for e in began if e not in s.members)]
-        changes += [_removal(stays[element]) for element in gone]
+        changes += [_removal(lifetimes[element]) for element in gone]
         order += _by_time(changes)
         order.append(s.entry)
         begun.update(began)
         inside = s.members
-    left = [stay for element, stay in stays.items() if element not in begun]
+    left = [lifetime for element, lifetime in lifetimes.items() if element not in begun]
     changes = [*map(_addition, left)]
-    left += [stays[element] for element in inside]
-    changes += [_removal(stay) for stay in left if stay.ended != OPEN]
+    left += [lifetimes[element] for element in inside]
+    changes += [_removal(lifetime) for lifetime in left if lifetime.ended != OPEN]
     return order + _by_time(changes)
 
 
 class _Change(NamedTuple):
-    """A change by about when it took effect. `order`: of the changes of an element."""
+    """An addition or a removal, sortable by the midpoint of the interval in which it took effect.
+
+    `order` breaks ties, so that an element's addition precedes its removal.
+    """
 
     middle: int
     order: int
@@ -114,122 +128,126 @@ def _by_time(changes: Iterable[_Change]) -> list[Entry]:
     return [change.entry for change in sorted(changes, key=lambda change: change[:3])]
 
 
-def _addition(stay: Stay) -> _Change:
-    return _Change(stay.begins + stay.begun, 0, stay.add.call, stay.add)
+def _addition(lifetime: Lifetime) -> _Change:
+    return _Change(lifetime.begins + lifetime.begun, 0, lifetime.add.call, lifetime.add)
 
 
-def _removal(stay: Stay) -> _Change:
-    assert stay.remove is not None
-    begin = max(stay.ending, stay.begins)
-    end = max(stay.ended, begin) if stay.ended != OPEN else begin
-    return _Change(begin + end, 1, stay.remove.call, stay.remove)
+def _removal(lifetime: Lifetime) -> _Change:
+    assert lifetime.remove is not None
+    begin = max(lifetime.ending, lifetime.begins)
+    end = max(lifetime.ended, begin) if lifetime.ended != OPEN else begin
+    return _Change(begin + end, 1, lifetime.remove.call, lifetime.remove)
 
 
-class _Line:
-    """An order of operations. For each place in it, before an operation or at the end, `_called` is
-    the latest call before, and `_due` the earliest return after it."""
+class _Linearization:
+    """A linearization under construction.
+
+    Index i is the gap before operation i, or the end. `_called[i]` is the latest invocation before
+    that gap, and `_due[i]` is the earliest completion after it.
+    """
 
     def __init__(self, order: list[Entry]) -> None:
         self.order = order
-        self._measure()
+        self._update_bounds()
 
-    def _measure(self) -> None:
+    def _update_bounds(self) -> None:
         self._called = [*accumulate((e.call for e in self.order), max, initial=-1)]
         backwards = accumulate((e.ret for e in reversed(self.order)), min, initial=OPEN)
         self._due = [*backwards][::-1]
 
-    def answer(
-        self, questions: Sequence[tuple[Entry, Hashable, Any]], stays: Mapping[Hashable, Stay]
+    def place_queries(
+        self, queries: Sequence[tuple[Entry, Hashable, Any]], lifetimes: Mapping[Hashable, Lifetime]
     ) -> list[Entry]:
-        """Put questions where their answers fit; return those that fit nowhere."""
+        """Insert each query where its result matches. Return the queries that match nowhere."""
         sizes, ends = [0], dict[Hashable, list[int]]()
         for i, e in enumerate(self.order):
             by = 0
-            if question(e) is None:
+            if as_query(e) is None:
                 by = 1 if e.f == "add" else -1
                 ends.setdefault(split(e.value)[0], []).append(i)
             sizes.append(sizes[-1] + by)
-        places: dict[int, list[int]] = {}
+        indices_by_size: dict[int, list[int]] = {}
         for i, size in enumerate(sizes):
-            places.setdefault(size, []).append(i)
+            indices_by_size.setdefault(size, []).append(i)
         here: list[list[Entry]] = [[] for _ in sizes]
-        answered: list[tuple[int, int]] = []  # a heap of the returns and places of questions
+        placed: list[tuple[int, int]] = []  # a heap of (completion, index) of placed queries
         least, left = 0, []
-        for e, what, answer in questions:
-            while answered and answered[0][0] < e.call:
-                least = max(least, heappop(answered)[1])
+        for e, subject, result in queries:
+            while placed and placed[0][0] < e.call:
+                least = max(least, heappop(placed)[1])
             first = max(least, bisect_left(self._due, e.call))
-            if what is SIZE:
-                fitting = places.get(answer, [])
+            if subject is SIZE:
+                fitting = indices_by_size.get(result, [])
                 at = next(iter(fitting[bisect_left(fitting, first) :][:1]), OPEN)
             else:
-                at = _fitting(first, ends.get(what, [OPEN]), inside=bool(answer))
+                at = _first_match(first, ends.get(subject, [OPEN]), present=bool(result))
             if at < len(here) and self._called[at] <= e.ret:
                 here[at].append(e)
-                heappush(answered, (e.ret, at))
+                heappush(placed, (e.ret, at))
             else:
                 left.append(e)
-        self.order = [e for i, asked in enumerate(here) for e in (*asked, *self.order[i : i + 1])]
-        self._measure()
+        self.order = [e for i, at_gap in enumerate(here) for e in (*at_gap, *self.order[i : i + 1])]
+        self._update_bounds()
         return left
 
     def insert(self, e: Entry) -> bool:
-        """Put a question where its answer fits once a piece has another order; return whether there
-        is such a piece."""
+        """Insert a query by reordering a segment around it. Return whether that succeeded."""
         first = bisect_left(self._due, e.call)
         last = bisect_right(self._called, e.ret) - 1
-        for begin, end in _pieces(first, last, len(self.order)):
-            inside = self._inside(begin)
-            piece = self.order[begin:end]
-            if e.f == "size" and not _possible(piece, len(inside), cast(int, e.value)):
+        for begin, end in _segments(first, last, len(self.order)):
+            inside = self._members_at(begin)
+            segment = self.order[begin:end]
+            if e.f == "size" and not _can_reach_size(segment, len(inside), cast(int, e.value)):
                 continue
-            found = rearranged([*piece, e], inside)
+            found = linearize_segment([*segment, e], inside)
             if found is not None:
                 self.order[begin:end] = found
-                self._measure()
+                self._update_bounds()
                 return True
         return False
 
-    def _inside(self, place: int) -> frozenset[Any]:
-        """Return the members at a place."""
-        begin = place
+    def _members_at(self, index: int) -> frozenset[Any]:
+        """Return the members of the set before the operation at `index`."""
+        begin = index
         while begin and self.order[begin - 1].f != "read":
             begin -= 1
         members: set[Any] = set(self.order[begin - 1].value) if begin else set()  # type: ignore[call-overload]
-        for e in self.order[begin:place]:
-            if question(e) is None:
+        for e in self.order[begin:index]:
+            if as_query(e) is None:
                 members ^= {split(e.value)[0]}
         return frozenset(members)
 
 
-def _pieces(first: int, last: int, most: int) -> Iterator[tuple[int, int]]:
-    """Yield pieces of an order in which to look for a place from `first` to `last`, the shortest
-    first."""
-    for begin in range(first, max(first, last - SHORT // 2) + 1, SHORT // 2):
-        yield begin, min(begin + SHORT, last)
-    for margin in MARGINS:
-        yield max(0, first - margin), min(most, last + margin)
+def _segments(first: int, last: int, length: int) -> Iterator[tuple[int, int]]:
+    """Yield the segments to reorder for a query between `first` and `last`, shortest first."""
+    for begin in range(
+        first, max(first, last - SHORT_SEGMENT_OPS // 2) + 1, SHORT_SEGMENT_OPS // 2
+    ):
+        yield begin, min(begin + SHORT_SEGMENT_OPS, last)
+    for margin in SEGMENT_MARGINS:
+        yield max(0, first - margin), min(length, last + margin)
 
 
-def _possible(piece: Sequence[Entry], size: int, wanted: int) -> bool:
-    """Return whether the changes of a piece may lead from one size to another."""
-    changes = [e.f == "add" for e in piece if question(e) is None]
+def _can_reach_size(segment: Sequence[Entry], size: int, wanted: int) -> bool:
+    """Return whether the changes in a segment can lead from `size` to `wanted`."""
+    changes = [e.f == "add" for e in segment if as_query(e) is None]
     return size - changes.count(False) <= wanted <= size + changes.count(True)
 
 
-def _fitting(first: int, stay: Sequence[int], *, inside: bool) -> int:
-    """Return the first place from `first` on at which an element is inside, or is not; OPEN if
-    there is none. `stay`: the places of its addition and its removal."""
-    begin, end = stay[0], stay[1] if len(stay) > 1 else OPEN
-    if inside:
+def _first_match(first: int, lifetime: Sequence[int], *, present: bool) -> int:
+    """Return the first index from `first` at which an element's presence equals `present`.
+
+    `lifetime` has the indices of its addition and removal. Returns OPEN if there is no such index.
+    """
+    begin, end = lifetime[0], lifetime[1] if len(lifetime) > 1 else OPEN
+    if present:
         first = max(first, begin + 1)
         return first if first <= end else OPEN
     return first if first <= begin or first > end else end + 1
 
 
 def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
-    """Return whether an order of operations has all that completed, respects real time, and gives
-    every answer."""
+    """Return whether an order has all completed operations, respects real time, and is legal."""
     if sum(e.ret != OPEN for e in order) != sum(e.ret != OPEN for e in entries):
         return False
     members: set[Any] = set()
@@ -238,12 +256,12 @@ def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
         now = max(now, e.call)
         if now > e.ret:
             return False
-        asked = question(e)
-        if asked is None:
+        query = as_query(e)
+        if query is None:
             element = split(e.value)[0]
             if (element in members) == (e.f == "add"):
                 return False
             members ^= {element}
-        elif asked[1] is not None and not fits(*asked, members):
+        elif query[1] is not None and not result_matches(*query, members):
             return False
     return True

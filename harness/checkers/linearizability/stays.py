@@ -1,5 +1,7 @@
-"""What operations tell of a set to which each element is added once, and from which it is removed
-once at most: between which positions each element came and went."""
+"""Infers when each element of a set was added and removed, from the operations that saw it.
+
+Each element must be added once, and removed at most once.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +17,12 @@ SIZE: Final = Marker("SIZE")
 MEMBERS: Final = Marker("MEMBERS")
 
 
-def question(e: Entry) -> tuple[Hashable, Any] | None:
-    """Return what an operation asked, and the answer: `MEMBERS` and all of them, `SIZE` and their
-    number, an element and whether it was inside; None for a change. What was told that it changed
-    nothing is a question, too."""
+def as_query(e: Entry) -> tuple[Hashable, Any] | None:
+    """Return the (subject, result) of a query, or None if the operation is a change.
+
+    The pair is (`MEMBERS`, all members), (`SIZE`, their number) or (element, whether it was
+    present). An addition or removal that reported no change also counts as a query.
+    """
     value: Any = e.value
     if e.f == "read" or (e.f == "any" and value is None):
         return MEMBERS, frozenset(value or ())
@@ -32,23 +36,28 @@ def question(e: Entry) -> tuple[Hashable, Any] | None:
     return (element, e.f == "add") if result is not None and not result else None
 
 
-def fits(what: Hashable, answer: Any, inside: Set[Any]) -> bool:
-    """Return whether an answer is right, given the members."""
-    if what is MEMBERS:
-        return bool(answer == inside)
-    return bool(answer == (len(inside) if what is SIZE else what in inside))
+def result_matches(subject: Hashable, result: Any, members: Set[Any]) -> bool:
+    """Return whether the result of a query is correct for the given members."""
+    if subject is MEMBERS:
+        return bool(result == members)
+    return bool(result == (len(members) if subject is SIZE else subject in members))
 
 
 class Snapshot(NamedTuple):
-    """A read of all members, or a question that found none."""
+    """A read of all members, or an `any` that found the set empty."""
 
     entry: Entry
     members: frozenset[Any]
 
 
-class Stay:
-    """The one stay of an element: the positions between which it began (`begins`, `begun`) and
-    ended (`ending`, `ended`)."""
+class Lifetime:
+    """The period in which an element was in the set, as bounds on positions in the history.
+
+    Attributes:
+        add, remove: The operations that added and removed it.
+        begins, begun: The earliest and the latest position of the addition.
+        ending, ended: The earliest and the latest position of the removal.
+    """
 
     __slots__ = ("add", "begins", "begun", "ended", "ending", "remove")
 
@@ -59,121 +68,130 @@ class Stay:
         self.ending = self.ended = OPEN
 
 
-class Unfit(Exception):
-    """The operations are others than these."""
+class UnsupportedHistory(Exception):
+    """The history does not meet this module's assumptions, as when an element is added twice."""
 
 
-class Questions:
-    """The operations of one key, by what they ask or do."""
+class SetObservations:
+    """The operations on one set, grouped into element lifetimes, snapshots and other queries."""
 
     def __init__(self, entries: Sequence[Entry]) -> None:
-        """Raises `Unfit`."""
-        self.stays: dict[Hashable, Stay] = {}
+        """Raises `UnsupportedHistory` if the history needs another decider."""
+        self.lifetimes: dict[Hashable, Lifetime] = {}
         self.snapshots: list[Snapshot] = []
-        # By call: an element, and whether it is inside; or SIZE, and how many there are.
-        self.questions: list[tuple[Entry, Hashable, int]] = []
+        # In order of invocation: (entry, element, whether it is present) or (entry, SIZE, size).
+        self.queries: list[tuple[Entry, Hashable, int]] = []
         removes = []
         for e in entries:
-            asked = question(e)
-            if asked is not None:
-                if e.ret != OPEN and asked[1] is not None:
-                    self._ask(e, *asked)
+            query = as_query(e)
+            if query is not None:
+                if e.ret != OPEN and query[1] is not None:
+                    self._add_query(e, *query)
             elif e.f == "remove":
                 removes.append(e)
             else:
                 element = split(e.value)[0]
-                if element in self.stays:
-                    raise Unfit
-                self.stays[element] = Stay(e)
+                if element in self.lifetimes:
+                    raise UnsupportedHistory
+                self.lifetimes[element] = Lifetime(e)
         for e in removes:
             self._remove(e)
-        self.questions.sort(key=lambda question: question[0].call)
+        self.queries.sort(key=lambda as_query: as_query[0].call)
         self._narrow()
 
     def _remove(self, e: Entry) -> None:
         element, removed = split(e.value)
-        stay = self.stays.get(element)
-        if stay is None or stay.remove is not None:
-            raise Unfit
-        if removed is None and e.ret != OPEN and e.call <= stay.add.ret:
-            raise Unfit  # it may have come first, and removed nothing
-        stay.remove, stay.ending, stay.ended = e, e.call, e.ret
+        lifetime = self.lifetimes.get(element)
+        if lifetime is None or lifetime.remove is not None:
+            raise UnsupportedHistory
+        if removed is None and e.ret != OPEN and e.call <= lifetime.add.ret:
+            raise UnsupportedHistory  # it may have come first, and removed nothing
+        lifetime.remove, lifetime.ending, lifetime.ended = e, e.call, e.ret
         if removed:
-            stay.begun = min(stay.begun, e.ret)
+            lifetime.begun = min(lifetime.begun, e.ret)
 
-    def _ask(self, e: Entry, what: Hashable, answer: Any) -> None:
-        if what is not MEMBERS:
-            self.questions.append((e, what, answer))
-        elif len(answer) == len(e.value or ()):  # type: ignore[arg-type]
-            self.snapshots.append(Snapshot(e, answer))
+    def _add_query(self, e: Entry, subject: Hashable, result: Any) -> None:
+        if subject is not MEMBERS:
+            self.queries.append((e, subject, result))
+        elif len(result) == len(e.value or ()):  # type: ignore[arg-type]
+            self.snapshots.append(Snapshot(e, result))
         else:
-            raise Unfit
+            raise UnsupportedHistory
 
     def _narrow(self) -> None:
-        """Note what questions tell of the ends of each stay."""
-        stays = self.stays
+        """Tighten the bounds of each lifetime with the results of the queries."""
+        lifetimes = self.lifetimes
         for e, element in self.seen():
-            stay = stays.get(element)
-            if stay is not None:
-                stay.begun = min(stay.begun, e.ret)
-                if stay.remove is not None:
-                    stay.ending = max(stay.ending, e.call)
-        for e, element, inside in self.questions:
-            stay = None if inside else stays.get(element)
-            if stay is None:
+            lifetime = lifetimes.get(element)
+            if lifetime is not None:
+                lifetime.begun = min(lifetime.begun, e.ret)
+                if lifetime.remove is not None:
+                    lifetime.ending = max(lifetime.ending, e.call)
+        for e, element, inside in self.queries:
+            lifetime = None if inside else lifetimes.get(element)
+            if lifetime is None:
                 continue
-            if e.call > stay.begun:
-                stay.ended = min(stay.ended, e.ret)
-            elif e.ret < stay.ending:
-                stay.begins = max(stay.begins, e.call)
+            if e.call > lifetime.begun:
+                lifetime.ended = min(lifetime.ended, e.ret)
+            elif e.ret < lifetime.ending:
+                lifetime.begins = max(lifetime.begins, e.call)
 
     def seen(self) -> list[tuple[Entry, Hashable]]:
-        """Return who saw which element inside."""
-        seen = [(e, element) for e, element, inside in self.questions
+        """Return each (operation, element) in which the operation saw the element present."""
+        seen = [(e, element) for e, element, inside in self.queries
                 if inside and element is not SIZE]  # fmt: skip
         return seen + [(s.entry, element) for s in self.snapshots for element in s.members]
 
     def contradicted(self) -> tuple[Hashable, ...]:
-        """Return an element of which operations saw what contradicts each other, if there is
-        one. It is in a tuple because None can be an element."""
-        last = dict.fromkeys(self.stays, -1)  # the last call that saw it
+        """Return an element with contradictory observations, or () if there is none.
+
+        The element is wrapped in a tuple because None can be an element.
+        """
+        last = dict.fromkeys(self.lifetimes, -1)  # the latest invocation that saw each element
         for e, element in self.seen():
-            if element not in last or e.ret < self.stays[element].add.call:
+            if element not in last or e.ret < self.lifetimes[element].add.call:
                 return (element,)
             last[element] = max(last[element], e.call)
         until = {
-            element: max(stay.remove.call if stay.remove is not None else OPEN, last[element])
-            for element, stay in self.stays.items()
+            element: max(
+                lifetime.remove.call if lifetime.remove is not None else OPEN, last[element]
+            )
+            for element, lifetime in self.lifetimes.items()
         }
-        for element, stay in self.stays.items():
-            if stay.remove is not None and stay.remove.ret < last[element]:
+        for element, lifetime in self.lifetimes.items():
+            if lifetime.remove is not None and lifetime.remove.ret < last[element]:
                 return (element,)
-        for e, element, inside in self.questions:
-            its = None if inside else self.stays.get(element)
-            if its is not None and its.begun < e.call and e.ret < until[element]:
+        for e, element, inside in self.queries:
+            absent = None if inside else self.lifetimes.get(element)
+            if absent is not None and absent.begun < e.call and e.ret < until[element]:
                 return (element,)
-        waiting = sorted(self.stays, key=lambda element: -self.stays[element].begun)
-        there: dict[Hashable, int] = {}
+        waiting = sorted(self.lifetimes, key=lambda element: -self.lifetimes[element].begun)
+        required: dict[Hashable, int] = {}
         for s in sorted(self.snapshots, key=lambda s: s.entry.call):
-            while waiting and self.stays[waiting[-1]].begun < s.entry.call:
+            while waiting and self.lifetimes[waiting[-1]].begun < s.entry.call:
                 element = waiting.pop()
-                there[element] = until[element]
-            for element in [element for element, end in there.items() if end <= s.entry.call]:
-                del there[element]
-            for element, end in there.items():
+                required[element] = until[element]
+            for element in [element for element, end in required.items() if end <= s.entry.call]:
+                del required[element]
+            for element, end in required.items():
                 if end > s.entry.ret and element not in s.members:
                     return (element,)
         return ()
 
     def miscounted(self) -> list[Entry]:
-        """Return a question for the size, of which the answer is one that the set can't have had
-        meanwhile, after changes that suffice to show it if there are such; or nothing."""
-        stays = [*self.stays.values()]
-        sure = [stay for stay in stays if stay.begun < stay.ending]  # somewhere
-        begins, ended = sorted(s.begins for s in stays), sorted(s.ended for s in stays)
+        """Find a `size` whose result was impossible throughout its interval.
+
+        Returns the changes that prove it, if any do alone, followed by that operation. Returns an
+        empty list if every size is possible.
+        """
+        lifetimes = [*self.lifetimes.values()]
+        sure = [
+            lifetime for lifetime in lifetimes if lifetime.begun < lifetime.ending
+        ]  # certainly present once
+        begins, ended = sorted(s.begins for s in lifetimes), sorted(s.ended for s in lifetimes)
         begun, ending = sorted(s.begun for s in sure), sorted(s.ending for s in sure)
         moments = sorted({*begins, *begun, *ending, *ended})
-        for e, element, size in self.questions:
+        for e, element, size in self.queries:
             if element is not SIZE:
                 continue
             first, last = bisect_left(moments, e.call), bisect_right(moments, e.ret)
@@ -187,19 +205,22 @@ class Questions:
         return []
 
     def _counted(self, e: Entry, size: int) -> list[Entry]:
-        """Return the additions of more elements than a question counted, which were all inside; or
-        all changes before its end, if these alone make fewer elements than it counted."""
+        """Return the changes that prove a size wrong, or an empty list.
+
+        If the size is too small, these are `size + 1` additions of elements that were present
+        throughout. If it is too large, they are all changes invoked before it completed.
+        """
         inside, before = [], []
-        perhaps = 0
-        for stay in self.stays.values():
-            remove = stay.remove
-            if stay.add.ret < e.call and (remove is None or remove.call > e.ret):
-                inside.append(stay.add)
-            if stay.add.call < e.ret:
-                before.append(stay.add)
-                perhaps += remove is None or remove.ret > e.call
+        max_size = 0
+        for lifetime in self.lifetimes.values():
+            remove = lifetime.remove
+            if lifetime.add.ret < e.call and (remove is None or remove.call > e.ret):
+                inside.append(lifetime.add)
+            if lifetime.add.call < e.ret:
+                before.append(lifetime.add)
+                max_size += remove is None or remove.ret > e.call
                 if remove is not None and remove.call < e.ret:
                     before.append(remove)
         if len(inside) > size:
             return inside[: size + 1]
-        return before if perhaps < size else []
+        return before if max_size < size else []

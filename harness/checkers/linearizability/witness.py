@@ -1,5 +1,4 @@
-"""The witness of a violation: the fewest operations that show it, their longest linearizable
-prefixes, and an explanation."""
+"""Builds a counterexample from a core: its operations, longest prefixes and explanation."""
 
 from __future__ import annotations
 
@@ -11,28 +10,30 @@ from harness.checkers.linearizability.actions import (
     action_text,
     shown_value,
 )
-from harness.checkers.linearizability.diagnosis import Diagnoser, Explanation, prefix_words
+from harness.checkers.linearizability.diagnosis import Diagnoser, Timeline, prefix_text
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.prefixes import Prefix, longest_prefixes
-from harness.checkers.linearizability.shrink import Core, shrunk
+from harness.checkers.linearizability.shrink import Core, shrink_to_core
 from harness.checkers.witness import Order, Witness
 from harness.history.columns import OPEN
 from harness.models.base import Model
 from harness.models.transactions import Transactions
 
 
-class Explained(NamedTuple):
-    """A witness, and how hard it is to understand: of several, the least are shown."""
+class RankedWitness(NamedTuple):
+    """A counterexample, with a sort key that puts the easiest to understand first."""
 
     effort: tuple[int, bool, int, int]
     witness: Witness
 
 
-def _explained(
-    entries: Sequence[Entry], stuck: Entry, prefixes: Sequence[Prefix] = (), **said: Any
-) -> Explained:
-    """`entries`: have their pairs. `stuck`: the completed one invoked last."""
+def _build_witness(
+    entries: Sequence[Entry], stuck: Entry, prefixes: Sequence[Prefix] = (), **fields: Any
+) -> RankedWitness:
+    """Build a counterexample. `entries` have their pairs; `stuck` is the last completed one
+    invoked.
+    """
     read_at = {
         e.pair.done.node
         for e in entries
@@ -46,15 +47,15 @@ def _explained(
                 order=[_index(e) for e in p.order],
                 leaves=p.leaves,
                 next=[{"index": _index(e), "why": why} for e, why in p.rejected],
-                words=prefix_words(p),
+                words=prefix_text(p),
                 states=p.states,
             )
             for p in prefixes
         ],
         shown=[_as_json(e, e is stuck) for e in entries],
-        **said,
+        **fields,
     )
-    return Explained((-len(read_at), stuck.value is None, len(entries), span), witness)
+    return RankedWitness((-len(read_at), stuck.value is None, len(entries), span), witness)
 
 
 def _as_json(e: Entry, stuck: bool) -> dict[str, Any]:
@@ -79,19 +80,19 @@ def _index(e: Entry) -> int:
     return e.pair.invoke.index if e.pair is not None else e.call
 
 
-def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> Explained:
-    """Return the witness of a core whose entries have their pairs. See `Diagnoser`."""
+def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> RankedWitness:
+    """Return the counterexample for a core whose entries have their pairs."""
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
     diagnosis, sentence = Diagnoser(core, key, history).diagnose(stuck)
-    return _explained(
+    return _build_witness(
         core.entries,
         stuck,
         longest_prefixes(core, model),
         key=key,
         sentence=sentence,
         diagnosis=diagnosis,
-        words=Explanation(core).lines(),
+        words=Timeline(core).lines(),
         later=core.initial is not None,
         minimal=core.minimal,
     )
@@ -99,27 +100,30 @@ def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> 
 
 def witness_of_transactions(
     entries: Sequence[Entry], model: Transactions, key: Hashable, history: KeyHistory
-) -> Explained:
-    """Return the witness of transactions whose dependencies contradict each other, as they were
-    recorded. `entries`: all of one partition, with their pairs."""
-    few, judged = dependencies.contradicting(entries, model)
-    outcome = dependencies.decided(few, model)
+) -> RankedWitness:
+    """Return the counterexample for transactions whose dependencies contradict each other.
+
+    `entries` are all transactions of one key, with their pairs. They are shown as recorded.
+    """
+    involved, anomaly = dependencies.contradicting(entries, model)
+    outcome = dependencies.decide(involved, model)
     if outcome is not None and outcome.valid is False:
-        minimal = len(shrunk(few, model, outcome).entries) == len(few)
-    else:  # others show the order of versions in which these contradict each other
-        whole = dependencies.decided(entries, model)
-        core = [] if whole is None else shrunk(entries, model, whole).entries
-        calls = {e.call for e in (*few, *core)}
-        few, minimal = [e for e in entries if e.call in calls], False
-    shown = Core(few, None, minimal)
-    last = max(few, key=lambda e: e.call)
-    # A missing value says more than the name of the cycle that it leads to.
-    overwritten = [(edge.key, edge.later) for edge in judged.cycle if edge.kind == "rw"]
+        minimal = len(shrink_to_core(involved, model, outcome).entries) == len(involved)
+    else:  # the contradiction depends on a version order that other transactions reveal
+        whole = dependencies.decide(entries, model)
+        core = [] if whole is None else shrink_to_core(entries, model, whole).entries
+        calls = {e.call for e in (*involved, *core)}
+        involved, minimal = [e for e in entries if e.call in calls], False
+    shown = Core(involved, None, minimal)
+    last = max(involved, key=lambda e: e.call)
+    # A missing value is more informative than the name of the cycle that it causes.
+    overwritten = [(edge.key, edge.later) for edge in anomaly.cycle if edge.kind == "rw"]
     diagnoser = Diagnoser(shown, key, history)
-    found = None if judged.name == "duplicate-elements" else diagnoser.missing(overwritten)
-    if found is None and not judged.name:
+    found = None if anomaly.name == "duplicate-elements" else diagnoser.missing(overwritten)
+    if found is None and not anomaly.name:
         found = diagnoser.unexplained(last)
-    return _explained(
-        few, last, key=key, sentence=judged.why, words=Explanation(shown).lines(), minimal=minimal,
-        edges=judged.cycle, diagnosis=judged.diagnosis if found is None else found[0],
+    return _build_witness(
+        involved, last, key=key, sentence=anomaly.why, words=Timeline(shown).lines(),
+        minimal=minimal, edges=anomaly.cycle,
+        diagnosis=anomaly.diagnosis if found is None else found[0],
     )  # fmt: skip

@@ -19,20 +19,22 @@ from harness.history import Pair
 from harness.history.columns import OPEN, freeze
 from harness.models.bank import TRANSFERS
 
-MAX_READS_TRIED: Final = 20  # of a counterexample, which is large if shrinking ran out of budget
+MAX_READS_TRIED: Final = 20  # a counterexample can be large if shrinking ran out of budget
 
 
 class Missing(NamedTuple):
-    """`first` had written, read or removed a value before `wrong` began, which does not show that.
+    """A read that fails to show an earlier write, read or removal of a value.
 
     Attributes:
-        known: What `first` did, with the value that is missing.
-        seen: What `wrong` returned instead.
-        returned_by: An operation that was invoked after `wrong`, and shows the value.
-        may_be_lost: No such operation shows the value or might show it.
-        is_lost: Besides, the last reply about the key is a read with the same fault, which no other
-            operation explains. For a register that must be a later read than `wrong`, because the
-            next write hides whether a single read was only stale.
+        first: The operation that completed before `wrong` was invoked.
+        wrong: The read.
+        known: The access by `first`, with the value that is missing.
+        seen: The access by `wrong`, with the value that it returned instead.
+        returned_by: An operation that was invoked after `wrong` and shows the value.
+        may_be_lost: No later operation shows the value or might show it.
+        is_lost: In addition, the last reply about the key is a read with the same error, which no
+            other operation explains. For a register, that must be a later read than `wrong`,
+            because the next write hides whether a single read was only stale.
     """
 
     first: Entry
@@ -47,8 +49,10 @@ class Missing(NamedTuple):
 def missing_value(
     history: KeyHistory, core: Sequence[Entry], prefer: Sequence[Any] = ()
 ) -> Missing | None:
-    """Return the value that a read of a counterexample lacks, if there is one. `prefer`: the
-    (part, value) to choose if several are missing."""
+    """Return the value that a read in the core is missing, if any.
+
+    If several are missing, choose a (part, value) that is listed in `prefer`.
+    """
     done = sorted((e for e in core if end(e) != OPEN), key=start, reverse=True)
     reads = (e for e in done if any(each.read for each in history.accesses(e)))
     for wrong in islice(reads, MAX_READS_TRIED):
@@ -67,7 +71,10 @@ def missing_value(
 def _lacking(
     history: KeyHistory, core: Sequence[Entry], wrong: Entry, seen: Access, earlier: Sequence[Entry]
 ) -> Missing | None:
-    """`earlier`: the operations that ended before `wrong` began, the last one first."""
+    """Return the effect of an `earlier` operation that the access `seen` fails to show.
+
+    `earlier` has the operations that completed before `wrong` was invoked, the latest first.
+    """
     is_list = seen.collection and not history.is_text
     present = frozenset(map(freeze, seen.value)) if is_list else seen.value
     for first in earlier:
@@ -126,7 +133,7 @@ def _is_older(
 
 def _with_later_replies(history: KeyHistory, found: Missing) -> Missing:
     known, wrong = found.known, found.wrong
-    # A removal shows by the absence of the element, so any read may show it.
+    # A removal is visible as the absence of the element, so any read may show it.
     candidates = (
         (history.with_pair(e) for e in history.entries if e.call > wrong.call)
         if known.removed
@@ -138,7 +145,9 @@ def _with_later_replies(history: KeyHistory, found: Missing) -> Missing:
         if shows:
             return found._replace(returned_by=e)
         may_be_lost = may_be_lost and shows is not None
-    return found._replace(may_be_lost=may_be_lost, is_lost=may_be_lost and _lasts(history, found))
+    return found._replace(
+        may_be_lost=may_be_lost, is_lost=may_be_lost and _persists(history, found)
+    )
 
 
 def _shows(history: KeyHistory, e: Entry, known: Access) -> bool | None:
@@ -159,8 +168,8 @@ def _shows(history: KeyHistory, e: Entry, known: Access) -> bool | None:
     return bool(element_of(value) == known.value) and is_present != known.removed
 
 
-def _lasts(history: KeyHistory, found: Missing) -> bool:
-    """Return whether the fault of the wrong read lasts to the end of the history."""
+def _persists(history: KeyHistory, found: Missing) -> bool:
+    """Return whether the error of the wrong read persists to the end of the history."""
     last = next(
         _replies_from_the_end(history, found), found.seen if found.known.collection else None
     )
@@ -197,7 +206,7 @@ MAX_DUPLICATES_TRIED: Final = 20  # each takes a pass over the history
 
 
 class Duplicate(NamedTuple):
-    """`wrong` returned a value `times` times, although only `first` inserted it."""
+    """The read `wrong` returned a value `times` times, although only `first` inserted it."""
 
     first: Entry
     wrong: Entry
@@ -207,8 +216,13 @@ class Duplicate(NamedTuple):
 
 
 class Unwritten(NamedTuple):
-    """A value that a read returned although no write of it had begun, other than ones that failed.
-    `write`: a failed write, else the first write after the read, if there is any."""
+    """A value that a read returned although every write of it had failed or not yet begun.
+
+    Attributes:
+        value: The value.
+        is_element: Whether the value is only one element of the read's result.
+        write: A failed write of the value, or else the first write after the read, if any.
+    """
 
     value: Any
     is_element: bool
@@ -237,10 +251,10 @@ def unwritten(history: KeyHistory, core: Sequence[Entry], read: Entry) -> Unwrit
     seen = next(history.accesses(read), None)
     if seen is None or read.f not in READS or seen.part is not None or end(read) == OPEN:
         return None
-    if seen.collection and not history.is_text:  # the elements that the core has kept
-        kept = frozenset(read.value if isinstance(read.value, tuple) else ())
-        values = [each for each in seen.value if freeze(each) in kept]
-    else:  # a sum or a token is not written by anybody
+    if seen.collection and not history.is_text:  # only the elements that remain in the core
+        in_core = frozenset(read.value if isinstance(read.value, tuple) else ())
+        values = [each for each in seen.value if freeze(each) in in_core]
+    else:  # sums and tokens are computed, so they have no write
         values = [seen.value] if history.is_register or history.is_text else []
     explained = {value for e in core for _, value in history.writes(e)}
     values = [v for v in values if freeze(v) not in explained and not _is_initial(history, v)]
@@ -252,7 +266,7 @@ def unwritten(history: KeyHistory, core: Sequence[Entry], read: Entry) -> Unwrit
             Entry(pair.invoke.f, None, False, 0, OPEN, pair, read.keyed)
         ):
             writes.setdefault(value, []).append(pair)
-    if isinstance(history.initial, str):  # of a text, which may consist of several writes
+    if isinstance(history.initial, str):  # a string may be composed of several writes
         failed = (pair for pair in history.attempts() if pair.type == "fail")
         tried = [as_text(p.invoke.value[1] if read.keyed else p.invoke.value) for p in failed]
         text = as_text(seen.value)
@@ -261,13 +275,13 @@ def unwritten(history: KeyHistory, core: Sequence[Entry], read: Entry) -> Unwrit
         if count > 1:
             return None
         values = [each for each in pieces if each != history.initial] if count else [seen.value]
-        writes = {as_text(value): its for value, its in writes.items()}
+        writes = {as_text(value): attempts for value, attempts in writes.items()}
     for value in values:
-        its = writes.get(freeze(value), [])
-        in_time = [pair for pair in its if pair.invoke.index < end(read)]
+        attempts = writes.get(freeze(value), [])
+        in_time = [pair for pair in attempts if pair.invoke.index < end(read)]
         if all(pair.type == "fail" for pair in in_time):
             return Unwritten(
-                value, as_text(value) != as_text(seen.value), next(iter(in_time or its), None)
+                value, as_text(value) != as_text(seen.value), next(iter(in_time or attempts), None)
             )
     return None
 
@@ -292,7 +306,7 @@ def _written(history: KeyHistory) -> list[str]:
 
 
 def _compositions(text: str, strings: Iterable[str]) -> tuple[int, list[str]]:
-    """Return in how many ways (2: several) some strings make up a text, and one of these ways."""
+    """Return the number of ways to concatenate `strings` to `text`, capped at 2, and one way."""
     usable = set(strings) - {""}
     lengths = sorted({len(each) for each in usable})
     ways, last = [1] + [0] * len(text), [0] * (len(text) + 1)  # by the length of a prefix

@@ -11,10 +11,10 @@ import msgspec
 from harness.checkers.accesses import is_transaction
 from harness.checkers.linearizability.actions import (
     LOCKS,
-    PAST,
+    PAST_TENSE,
     action_text,
+    command_text,
     is_command,
-    words_text,
 )
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import OPEN, freeze
@@ -143,7 +143,7 @@ def operation(
 def _has_result(evidence: Mapping[str, Any]) -> bool:
     """Return whether the value is an [argument, result] pair, whose parts need labels."""
     f, value = evidence["f"], evidence["value"]
-    return f in PAST.keys() - PLAIN and isinstance(value, list) and len(value) == 2
+    return f in PAST_TENSE.keys() - PLAIN and isinstance(value, list) and len(value) == 2
 
 
 def _result(evidence: Mapping[str, Any], index: int) -> str:
@@ -178,7 +178,7 @@ def lines_of(evidence: Mapping[str, Any], keys: Collection[str] = ()) -> list[st
     if f == "watched" and _is_watched(value):
         return _watched(value, known=known)
     if isinstance(value, list) and is_command(freeze(value)):
-        return [words_text(value[0]) + (f": {_brief(value[1])}" if known else "")]
+        return [command_text(value[0]) + (f": {_brief(value[1])}" if known else "")]
     if f == "listen" and known and _are_subscriptions(value):
         return [f"{name} received {_brief(each.get('heard'))}" for name, each in value.items()] or [
             f
@@ -216,7 +216,7 @@ def _is_watched(value: Any) -> bool:
 
 def _watched(value: Sequence[Any], *, known: bool) -> list[str]:
     (_, key, first, inside), replies = value[:2]
-    before, executed = words_text(first), f"EXEC of {words_text(inside)}"
+    before, executed = command_text(first), f"EXEC of {command_text(inside)}"
     if known and replies:
         before += f": {_brief(replies[0])}"
         executed += ": aborted" if replies[1] is None else f": {_brief(replies[1])}"

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.linearizability.alphabet import Letters, OutOfMemory
+from harness.checkers.linearizability.alphabet import EncodedModel, OutOfMemory
 from harness.checkers.linearizability.checker import (
     Budget,
     Entry,
@@ -145,23 +145,23 @@ def test_few_states_are_explored_in_advance() -> None:
         ("read", 1, True), ("write", 1, True), ("write", 2, False), ("cas", (1, 2, 1), True),
         ("cas", (1, 2, DIFFERED), True), ("read", 7, True),
     ]  # fmt: skip
-    found = Letters(Plain(register), letters, 1000, Budget())
+    found = EncodedModel(Plain(register), letters, 1000, Budget())
     none, one, two = found._states[None], found._states[1], found._states[2]
     assert (none, found.states) == (0, 3)
     assert list(found.requires)[:5] == [one, -1, -1, one, -3 - one]
     assert list(found.installs)[:5] == [-1, one, two, two, -1]
     assert found.requires[5] == -2  # legal in none of these states: left to the search
-    assert found.asks
-    assert not Letters(Plain(register), letters[:5], 1000, Budget()).asks
-    assert Letters(
+    assert found.needs_step
+    assert not EncodedModel(Plain(register), letters[:5], 1000, Budget()).needs_step
+    assert EncodedModel(
         Plain(register), letters[:5], 1, Budget()
-    ).asks  # too few operations to be worth it
+    ).needs_step  # too few operations to be worth it
 
 
 def test_states_count_against_the_memory_budget() -> None:
     letters = [("read", tuple(range(i)), True) for i in range(2000)]
     with pytest.raises(OutOfMemory):
-        Letters(ListAppend(), letters, 2000, Budget(bytes=1 << 16))
+        EncodedModel(ListAppend(), letters, 2000, Budget(bytes=1 << 16))
 
 
 def busy_keys(keys: int, bad: int | None = None) -> tuple[array, array, array, array, array]:

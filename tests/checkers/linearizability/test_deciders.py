@@ -44,10 +44,10 @@ def test_a_budget_for_the_rest_is_shorter_once_a_key_is_refuted(
 ) -> None:
     seen = []
 
-    def refutes(problem: Problem) -> deciders.Found:
+    def refutes(problem: Problem) -> deciders.OutcomesByKey:
         return {0: deciders.Outcome(False, "first")}
 
-    def notes(problem: Problem) -> deciders.Found:
+    def notes(problem: Problem) -> deciders.OutcomesByKey:
         seen.append((len(problem.keys), problem.budget.configurations))
         return dict(enumerate([deciders.Outcome(True, "last")] * len(problem.keys)))
 
@@ -55,7 +55,7 @@ def test_a_budget_for_the_rest_is_shorter_once_a_key_is_refuted(
     monkeypatch.setattr(deciders, "DECIDERS", rows)
     outcomes = deciders.decide(Problem(Keys([queue(1), queue(2)]), FifoQueue(), Budget()))
     assert [o.how for o in outcomes] == ["first", "last"]
-    assert seen == [(1, deciders.FIRST_SHARE)]
+    assert seen == [(1, deciders.FIRST_ROUND_CONFIGURATIONS)]
 
 
 def test_the_search_is_not_shortened_for_a_model_that_no_decider_was_made_for(
@@ -68,14 +68,16 @@ def test_the_search_is_not_shortened_for_a_model_that_no_decider_was_made_for(
 
     seen = []
 
-    def notes(problem: Problem) -> deciders.Found:
+    def notes(problem: Problem) -> deciders.OutcomesByKey:
         seen.append(problem.budget.configurations)
         return {0: deciders.Outcome(True, "last")}
 
     rows = [*deciders.DECIDERS[:7], deciders.Decider(object, notes)]
     assert deciders.ListQueue in [row.of for row in rows]
     monkeypatch.setattr(deciders, "DECIDERS", rows)
-    together = [Entry("push", v % 9, True, v, 100 + v) for v in range(2 * deciders.AT_ONCE)]
+    together = [
+        Entry("push", v % 9, True, v, 100 + v) for v in range(2 * deciders.EASY_CONCURRENCY)
+    ]
     for model in (Own(), ListQueue()):
         deciders.decide(Problem(Keys([together]), model, Budget()))
     whole, short = seen

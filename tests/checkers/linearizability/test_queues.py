@@ -64,7 +64,7 @@ def test_a_queue_that_the_first_guesses_do_not_explain_needs_no_search(seed: int
     """Among these queues are some for which the first order that is tried is wrong."""
     rng = random.Random(seed)
     keys = [recorded(rng, 100, 50) for _ in range(30)]
-    first = [queues.decided([entries])[0] for entries in keys]
+    first = [queues.decide([entries])[0] for entries in keys]
     assert all(outcome is not None and outcome.valid for outcome in first)
 
 
@@ -77,7 +77,7 @@ def test_a_queue_that_nobody_read_at_the_end_needs_no_search() -> None:
 
 def test_keys_that_take_a_search_share_a_short_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each is tried, and says that it was not decided for lack of configurations."""
-    monkeypatch.setattr(queues, "decided", lambda keys: [None] * len(keys))
+    monkeypatch.setattr(queues, "decide", lambda keys: [None] * len(keys))
     shorter = [d._replace(work=50_000) if d.of is ListQueue else d for d in deciders.DECIDERS]
     monkeypatch.setattr(deciders, "DECIDERS", shorter)
     rng = random.Random(2)

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from harness.checkers.linearizability.checker import check
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.slicing import depended_on
+from harness.checkers.linearizability.slicing import backward_slice
 from harness.checkers.witness import witnesses
 from harness.history import History, Op
 from harness.history.columns import freeze
@@ -44,7 +44,7 @@ def test_a_slice_of_a_right_history_is_right(sent) -> None:
     model = CommandModel()
     model.by_arguments = (SCRIPT,)
     entries = executed(model, sent)
-    some = depended_on(entries[-1], entries, model, lambda e: not model.reads(e.f, e.value))
+    some = backward_slice(entries[-1], entries, model, lambda e: not model.reads(e.f, e.value))
     assert entries[-1] in some
     state = model.init()
     for e in some:
@@ -55,7 +55,7 @@ def test_a_slice_of_a_right_history_is_right(sent) -> None:
 def test_nothing_is_left_out_beside_a_script_that_may_use_any_key() -> None:
     model = CommandModel()
     entries = executed(model, [("script", ("EVAL", SCRIPT, "1", "a", "b")), ("read", ("GET", "c"))])
-    assert depended_on(entries[-1], entries, model, lambda e: True) is None
+    assert backward_slice(entries[-1], entries, model, lambda e: True) is None
 
 
 def test_a_witness_has_nothing_of_other_keys() -> None:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from harness.checkers.linearizability import deciders, pieces, snapshots
 from harness.checkers.linearizability.checker import OPEN, Budget, Entry, decide_by_key
 from harness.checkers.linearizability.outcome import Outcome
-from harness.checkers.linearizability.shrink import shrunk
+from harness.checkers.linearizability.shrink import shrink_to_core
 from harness.models.set import Set
 from tests.support.brute_force import linearizable
 from tests.support.exploration import amount
@@ -67,7 +67,7 @@ def judged(entries: list[Entry]) -> Outcome:
 @pytest.mark.parametrize("clients", [5, 10, 15, 30, 100, 500])
 def test_busy_clients_need_no_search(clients: int) -> None:
     for seed in range(amount(1)):
-        found = snapshots.decided(recorded(random.Random(1_000 * clients + seed), clients, 2_000))
+        found = snapshots.decide(recorded(random.Random(1_000 * clients + seed), clients, 2_000))
         assert found is not None
         assert found.valid is True
 
@@ -85,7 +85,7 @@ def test_a_read_that_lacks_a_key_is_found_at_once_and_shown_by_few_operations() 
     entries[i] = replace(entries[i], value=left)
     found = judged(entries)
     assert (found.valid, found.configurations) == (False, 0)
-    core = shrunk(entries, Set(), found)
+    core = shrink_to_core(entries, Set(), found)
     assert core.minimal
     assert {"add", "read"} <= {e.f for e in core.entries}
     assert len(core.entries) <= 3
@@ -99,11 +99,11 @@ def test_snapshots_that_contradict_each_other_are_found_among_many_clients() -> 
         entries = recorded(rng, 100, 1_000)
         i = later(entries, lambda e: e.f == "read", since=300)
         entries[i] = replace(entries[i], value=entries[i].value[:-1])
-        found = snapshots.decided(entries)
+        found = snapshots.decide(entries)
         assert found is not None
         if found.how != "snapshots" or found.valid:
             continue
-        core = shrunk(entries, Set(), found)
+        core = shrink_to_core(entries, Set(), found)
         assert core.minimal
         assert len(core.entries) <= 12
         shown += 1
@@ -117,7 +117,7 @@ def test_a_size_that_the_set_never_had_is_found_without_a_search(by: int) -> Non
     entries[i] = replace(entries[i], value=entries[i].value + by)
     found = judged(entries)
     assert (found.valid, found.how, found.configurations) == (False, "size", 0)
-    core = shrunk(entries, Set(), found).entries
+    core = shrink_to_core(entries, Set(), found).entries
     assert [e.f for e in core if e.f not in ("add", "remove")] == ["size"]
     assert judged(core).valid is False
 
@@ -145,7 +145,7 @@ def test_pieces_are_put_in_order_if_there_is_one() -> None:
             value = entries[i].value
             value = value + rng.choice((-1, 1)) if entries[i].f == "size" else value[1:]
             entries[i] = replace(entries[i], value=value)
-        order = pieces.rearranged(entries, frozenset())
+        order = pieces.linearize_segment(entries, frozenset())
         assert (order is not None) is linearizable(entries, Set()), entries
         assert order is None or snapshots.is_linearization(order, entries)
         seen.append(order is not None)

@@ -17,7 +17,7 @@ from harness.checkers.linearizability.checker import (
 from harness.checkers.linearizability.diagnosis import Diagnoser
 from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.prefixes import as_recorded, longest_prefixes
-from harness.checkers.linearizability.shrink import Core, beginning_with, shrunk
+from harness.checkers.linearizability.shrink import Core, beginning_with, shrink_to_core
 from harness.checkers.verdict import Verdict
 from harness.formats import FORMATS
 from harness.history import History, Op, Pair
@@ -59,7 +59,7 @@ def test_a_witness_is_a_violation_and_none_of_its_reads_can_be_removed(name: str
         if outcome.valid is not False:
             continue
         found += 1
-        core = shrunk(entries, model, outcome).entries
+        core = shrink_to_core(entries, model, outcome).entries
         assert not brute_force(core, model), core
         for e in core:
             if e.f == "read":
@@ -73,7 +73,7 @@ def test_the_witness_of_a_counter_has_every_acknowledged_addition() -> None:
     answers = [1, 2, 4]
     entries = [Entry("add", (1, n), True, 2 * i, 2 * i + 1) for i, n in enumerate(answers)]
     outcome = decide_entries(entries, Counter(), Budget())
-    assert [e.value[1] for e in shrunk(entries, Counter(), outcome).entries] == answers
+    assert [e.value[1] for e in shrink_to_core(entries, Counter(), outcome).entries] == answers
 
 
 @pytest.mark.parametrize("name", [n for n, (m, *_) in CASES.items() if isinstance(m, Projectable)])
@@ -173,7 +173,7 @@ def test_a_witness_includes_the_writer_of_the_value() -> None:
         Entry("write", 1, True, 0, 1), cas(1, 2, 1, 2, 3), cas(2, 3, 2, 4, 5), cas(2, 4, 2, 6, 7),
     ])  # fmt: skip
     outcome = decide_entries(entries, CasRegister(), Budget())
-    core = shrunk(entries, CasRegister(), outcome).entries
+    core = shrink_to_core(entries, CasRegister(), outcome).entries
     assert {e.value for e in core if e.f == "cas"} == {(1, 2, 1), (2, 3, 2), (2, 4, 2)}
 
 
@@ -194,7 +194,7 @@ def test_operations_that_a_witness_omits_do_not_explain_it(name: str) -> None:
         if outcome.valid is not False:
             continue
         found += 1
-        core = shrunk(entries, model, outcome).entries
+        core = shrink_to_core(entries, model, outcome).entries
         inside = {id(e.pair) for e in core}
         context = [replace(e, ret=OPEN) for e in entries
                    if e.f != "read" and id(e.pair) not in inside]  # fmt: skip
@@ -207,7 +207,7 @@ def test_shrinking_a_large_violation_is_bounded() -> None:
     entries = with_pairs([*appends, *reads])
     outcome = decide_entries(entries, ListAppend(), Budget())
     assert outcome.valid is False
-    witness = shrunk(entries, ListAppend(), outcome)
+    witness = shrink_to_core(entries, ListAppend(), outcome)
     assert len(witness.entries) <= 3
 
 
@@ -227,7 +227,7 @@ def test_the_witness_of_a_long_history_is_its_end_where_that_suffices() -> None:
     entries[-101] = replace(entries[-101], value=0)
     entries = with_pairs(entries)
     outcome = decide_entries(entries, Register(), Budget())
-    core = shrunk(entries, Register(), outcome, work=40_000)
+    core = shrink_to_core(entries, Register(), outcome, work=40_000)
     assert core.minimal
     assert core.initial is not None
     assert [(e.f, e.value) for e in core.entries] == [("write", 4), ("read", 0)]
@@ -241,7 +241,7 @@ def test_a_linearizable_history_has_no_refuted_window(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A window is refuted only if it is a violation from every initial state."""
-    monkeypatch.setattr(shrink, "WINDOWS", (2, 4, 6))
+    monkeypatch.setattr(shrink, "WINDOW_SIZES", (2, 4, 6))
     model, ask, answer = CASES[name]
     rng = random_for(f"window {name}")
     checked = refuted = 0
@@ -295,7 +295,7 @@ def test_the_longest_prefixes_are_legal_and_can_not_be_extended(name: str) -> No
         if outcome.valid is not False:
             continue
         found += 1
-        core = shrunk(entries, model, outcome)
+        core = shrink_to_core(entries, model, outcome)
         recorded = [as_recorded(e) for e in core.entries]
         most = most_completed(recorded, model, model.init()) if core.initial is None else None
         for prefix in longest_prefixes(core, model):
@@ -375,7 +375,7 @@ def test_the_witness_of_a_counter_keeps_updates_that_may_explain_it() -> None:
     ])  # fmt: skip
     (outcome,) = decide_by_key({1: entries}, Counter(), Budget()).values()
     assert outcome.valid is False
-    core = shrunk(entries, Counter(), outcome)
+    core = shrink_to_core(entries, Counter(), outcome)
     assert core.minimal
     left_out = [replace(e, ret=OPEN) for e in entries
                 if e.f == "add" and all(e.pair is not x.pair for x in core.entries)]  # fmt: skip
@@ -429,7 +429,7 @@ def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) 
     def broken(*_: object, **__: object) -> None:
         raise TypeError("a broken model")
 
-    monkeypatch.setattr(shrink, "shrunk", broken)
+    monkeypatch.setattr(shrink, "shrink_to_core", broken)
     caplog.set_level("DEBUG")
     verdict = judged(Register(), ("write", 1), ("read", 2))
     assert verdict.valid is False
@@ -475,7 +475,7 @@ def test_a_stale_read_at_the_end_is_shown_by_two_operations(count: int) -> None:
         entries.append(Entry("read", i % 5, True, 4 * i + 2, 4 * i + 3))
     entries[-1] = replace(entries[-1], value=0)
     outcome = decide_by_key({"k": entries}, Register(), Budget())["k"]
-    core = shrunk(entries, Register(), outcome)
+    core = shrink_to_core(entries, Register(), outcome)
     assert (len(core.entries), core.minimal) == (2, True)
 
 

@@ -83,7 +83,7 @@ def violated(recorded: Recorded) -> str | None:
 
 @pytest.fixture(autouse=True)
 def _no_counterexamples(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checker, "_witnesses", lambda *_, **__: [NO_WITNESS])
+    monkeypatch.setattr(checker, "_counterexamples", lambda *_, **__: [NO_WITNESS])
 
 
 def compare(workload: str, seed: int, count: int, time_s: float = 0.8) -> Found:
