@@ -39,7 +39,7 @@ from harness.verdicts import UNKNOWN, worst_code
 if TYPE_CHECKING:
     from harness.checkers.witness import Witness
     from harness.pipeline import Judged
-    from harness.report.histories import CheckedHistory
+    from harness.report.history_page import CheckedHistory
 
 
 @click.command(
@@ -309,7 +309,7 @@ class _Judging:
         """Write the page of `--model`, and return the path of `--report` if a page is there."""
         if self._report is None or self._how is None:  # a run's page was written with its check
             return None if self.rows[0].failed else self._report
-        from harness.report.histories import write_histories
+        from harness.report.history_page import write_histories
 
         live("writing the report")
         write_histories(self._report, self._how.model, self.shown)
@@ -352,7 +352,7 @@ class _Judging:
     ) -> None:
         """Keep a history for the page. `recorded`: None if it could not be judged; `its`: orders
         that explain it."""
-        from harness.report.histories import CheckedHistory
+        from harness.report.history_page import CheckedHistory
 
         failed = recorded is None
         some = Recorded(History()) if recorded is None else recorded

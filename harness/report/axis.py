@@ -19,7 +19,7 @@ from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.history.wording import cut
-from harness.report.periods import down_intervals, subtract_intervals
+from harness.report.downtime import down_intervals, subtract_intervals
 
 # Fraction of the run; a longer gap between lost writes starts a new period.
 LOSS_GAP_FRACTION: Final = 0.03

@@ -27,14 +27,14 @@ from harness.judging.headline import with_headlines
 from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import violation_interval
 from harness.registry import compat
-from harness.report import happened
+from harness.report import event_tables
 from harness.report.advice import Advice, advice
 from harness.report.axis import Axis, axis
+from harness.report.event_tables import EventRow, FaultRow
 from harness.report.evidence import Table, evidence_rows, evidence_tables
-from harness.report.explained import ViolationGroup, explained
-from harness.report.happened import EventRow, FaultRow
+from harness.report.explanations import ViolationGroup, explained
 from harness.report.logs import Logs, logs
-from harness.report.operations import Operations, operations
+from harness.report.operation_columns import Operations, operations
 from harness.report.scope import lines
 from harness.report.timeline import Timeline, timeline
 from harness.verdicts import WORDS
@@ -152,8 +152,8 @@ def document(
         counts=results.claims["coverage"].evidence.get("operations", {}),
         series=series(recorded.pairs),
         axis=lanes,
-        faults=happened.faults(recorded),
-        events=happened.events(recorded),
+        faults=event_tables.faults(recorded),
+        events=event_tables.events(recorded),
         nodes=nodes,
         terms=terms,
         ladder=[

@@ -20,8 +20,8 @@ import msgspec
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.registry import plugins
-from harness.report.explained import ViolationGroup
-from harness.report.operations import packed
+from harness.report.explanations import ViolationGroup
+from harness.report.operation_columns import packed
 
 MAX_FILE_BYTES = 1 << 23  # only the tail of a longer file is read
 MAX_LINE_CHARS = 400  # longer lines are truncated

@@ -14,7 +14,7 @@ from harness.checkers.durability.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
 from harness.history.sentences import did
 from harness.judging.violation_time import ViolationInterval
-from harness.report.periods import down_intervals, subtract_intervals
+from harness.report.downtime import down_intervals, subtract_intervals
 
 MAX_ROWS: Final = 4  # for kinds of fault, and for shards
 MIN_WIDTH_PERCENT: Final = 0.6  # a narrower segment would be invisible

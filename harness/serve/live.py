@@ -23,7 +23,7 @@ from harness.history.record import Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
 from harness.report.axis import Axis
 from harness.report.data import Document, document
-from harness.report.operations import Operations
+from harness.report.operation_columns import Operations
 from harness.report.page import TEMPLATE, render
 from harness.report.template import render_fragment
 from harness.results import Run

@@ -9,17 +9,17 @@ from typing import Any
 
 from harness.redis.resp import Command, Error
 from targets.engine.commands import commands_of
+from targets.engine.cost_estimate import brief, work_of
 from targets.engine.encodings import Encodings
-from targets.engine.estimate import brief, work_of
-from targets.engine.events import NotifyingCall
 from targets.engine.execution import Call
+from targets.engine.keyspace_events import NotifyingCall
 from targets.engine.lua.eval_commands import flags_of
 from targets.engine.lua.functions import library_of
 from targets.engine.lua.scripts import may_write
 from targets.engine.protocol import NEVER_MS, Context, KeySpace, Outcome
 from targets.engine.serialization import digest, rdb, rdb_file
 from targets.engine.serialization.aof_rewrite import rewritten
-from targets.engine.served import served_by
+from targets.engine.server_commands import served_by
 from targets.engine.state import State
 from targets.engine.table import CommandSpec
 from targets.engine.version import REFERENCE, Version

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.host import Address
-from targets.engine.served import served_by
+from targets.engine.server_commands import served_by
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.log.interface import FIRST
 from targets.memorydb_py.node.access.users import Users

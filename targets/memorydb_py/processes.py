@@ -8,7 +8,7 @@ from functools import partial
 from harness.host import Host
 from targets.engine.protocol import Engine
 from targets.engine.python import PythonEngine
-from targets.engine.served import served_by
+from targets.engine.server_commands import served_by
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.log.interface import TransactionLog

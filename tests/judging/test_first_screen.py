@@ -29,7 +29,7 @@ from harness.redis.checkers import (
 )
 from harness.redis.checkers import pubsub as messages
 from harness.registry import load
-from harness.report.explained import Explainer, explained
+from harness.report.explanations import Explainer, explained
 from harness.violations import ViolationType
 from tests.judging.test_headline import judged, with_events
 from tests.support.claims import MS, Row, overlapping

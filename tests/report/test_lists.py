@@ -13,7 +13,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History, Op
 from harness.history.recorded import Recorded
 from harness.models.register import Register
-from harness.report.histories import CheckedHistory, shortened, write_histories
+from harness.report.history_page import CheckedHistory, shortened, write_histories
 
 
 def shown(name: str, reads: int, wrong: bool = False) -> CheckedHistory:

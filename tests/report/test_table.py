@@ -22,7 +22,7 @@ from harness.history.recorded import Recorded
 from harness.report.data import document
 from harness.report.drawings.bars import lines_of
 from harness.report.logs import Logs, logs
-from harness.report.operations import MAX_VALUE_BYTES, Operations, operations
+from harness.report.operation_columns import MAX_VALUE_BYTES, Operations, operations
 from harness.report.page import render
 from harness.spec import Spec
 

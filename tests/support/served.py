@@ -13,7 +13,7 @@ from harness.history.recorded import Recorded
 from harness.redis.resp import to_resp2
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
-from targets.engine.frozen import copied
+from targets.engine.frozen_state import copied
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.state import State

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from targets.engine import estimate
+from targets.engine import cost_estimate
 from tests.support.scripted import simulate
 
 
@@ -16,14 +16,14 @@ def test_no_script_lets_a_primary_renew_for_long(
 ) -> None:
     """A primary that takes a script for long work renews its lease for seconds. When it is killed
     then, nobody serves for as long, and the run tests hardly anything."""
-    sizes, measured = [], estimate._script_work
+    sizes, measured = [], cost_estimate._script_work
 
     def script_work(*given) -> int:
         sizes.append(measured(*given))
         return sizes[-1]
 
-    monkeypatch.setattr(estimate, "_script_work", script_work)
+    monkeypatch.setattr(cost_estimate, "_script_work", script_work)
     results = simulate(tmp_path, workload=workload, time_limit_s=0.5).results
     assert results.claims["replies"].valid is True
     assert len(sizes) > 5
-    assert max(sizes) < estimate.UNBOUNDED / 10
+    assert max(sizes) < cost_estimate.UNBOUNDED / 10

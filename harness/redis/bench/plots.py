@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from markupsafe import Markup
 
 from harness.report.drawings.charts import nice_step
-from harness.report.drawings.lettering import escape
+from harness.report.drawings.text_metrics import escape
 
 COLOURS = {"memorydb": "#d9730d", "redis": "#2f6fde", "valkey": "#0f9d7a"}
 LEFT, RIGHT, TOP, BOTTOM = 58, 14, 24, 34

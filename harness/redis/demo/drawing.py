@@ -16,7 +16,7 @@ from markupsafe import Markup
 
 from harness.redis.demo.outcome import Panel
 from harness.redis.demo.transcript import STALE, Command, Notice
-from harness.report.drawings import lettering
+from harness.report.drawings import text_metrics
 from harness.report.template import render_fragment
 
 TEMPLATE: Final = Path(__file__).with_name("drawing.svg.j2")
@@ -53,7 +53,7 @@ class Box:
     @property
     def remark_fits(self) -> bool:
         """Whether the remark fits on the line of the reply."""
-        remark = lettering.width(self.command.remark) * (BOLD if "wrong" in self.kind else 1)
+        remark = text_metrics.width(self.command.remark) * (BOLD if "wrong" in self.kind else 1)
         return not remark or len(f"{self.before_reply}{self.reply} ") * MONO + remark <= INSIDE
 
     @property
@@ -80,13 +80,13 @@ class Layout:
 
     @property
     def conclusion(self) -> list[str]:
-        room = (WIDTH - 2 * PADDING) * lettering.FONT_SIZE_PX / CONCLUSION_SIZE / BOLD
+        room = (WIDTH - 2 * PADDING) * text_metrics.FONT_SIZE_PX / CONCLUSION_SIZE / BOLD
         lines: list[str] = []
         for word in self.panel.conclusion.split():
-            if lines and lettering.width(f"{lines[-1]} {word}") <= room:
+            if lines and text_metrics.width(f"{lines[-1]} {word}") <= room:
                 lines[-1] += f" {word}"
             else:
-                lines.append(lettering.shortened(word, room))
+                lines.append(text_metrics.shortened(word, room))
         return lines
 
 
@@ -110,7 +110,7 @@ def style() -> Markup:
 def _drawn(layouts: Sequence[Layout], width: int, height: int, *, alone: bool = False) -> Markup:
     svg = render_fragment(
         TEMPLATE, layouts=layouts, width=width, height=height, alone=alone,
-        style=style() if alone else "", text_width=lettering.width,
+        style=style() if alone else "", text_width=text_metrics.width,
         WIDTH=WIDTH, MARGIN=MARGIN if alone else 0, PADDING=PADDING, COLUMN=COLUMN,
         BETWEEN=BETWEEN, CONCLUSION_LINE=CONCLUSION_LINE,
     )  # fmt: skip

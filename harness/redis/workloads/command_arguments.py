@@ -66,7 +66,7 @@ KNOWN_PERCENT: Final = 80  # of the arguments that can be what is there
 
 
 class Contents(Protocol):
-    """What a key holds, see `targets.engine.contents`."""
+    """What a key holds, see `targets.engine.value_summary`."""
 
     @property
     def kind(self) -> str: ...

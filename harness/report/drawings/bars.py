@@ -21,7 +21,7 @@ from harness.history.columns import OPEN, freeze
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.sentences import counted
-from harness.report.drawings.lettering import escape
+from harness.report.drawings.text_metrics import escape
 
 MAX_STEPS: Final = 4  # transaction steps in a label
 MAX_VALUE_CHARS: Final = 200  # in a tooltip; the table of operations has the rest

@@ -12,7 +12,7 @@ from typing import Any, Final
 from markupsafe import Markup
 
 from harness.report.axis import Lane
-from harness.report.drawings.lettering import escape
+from harness.report.drawings.text_metrics import escape
 
 WIDTH, LEFT, RIGHT = 960, 110, 12
 CHART_HEIGHT, GAP, LANE_HEIGHT = 90, 14, 20  # px

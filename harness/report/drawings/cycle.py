@@ -10,7 +10,6 @@ from markupsafe import Markup
 from harness.checkers.witness import Edge
 from harness.printing import as_shown
 from harness.report.drawings.bars import Operation
-from harness.report.drawings.lettering import escape, shortened, width
 from harness.report.drawings.picture import (
     LINE,
     NARROWEST,
@@ -21,6 +20,7 @@ from harness.report.drawings.picture import (
     responsive,
     wrap_operation,
 )
+from harness.report.drawings.text_metrics import escape, shortened, width
 
 MAX_NODES: Final = 8
 MAX_LABEL_PX: Final = 190

@@ -21,8 +21,8 @@ from harness.history.names import client_name
 from harness.history.wording import decimals
 from harness.printing import as_shown
 from harness.report.drawings.bars import Operation, ValueHighlighter
-from harness.report.drawings.lettering import escape, shortened, width
 from harness.report.drawings.marks import Mark
+from harness.report.drawings.text_metrics import escape, shortened, width
 
 LINE, PAD, GAP = 16, 7, 12  # px: line height, padding inside a bar, gap between bars
 MIN_EVENT_GAP_PX: Final = 16

@@ -1,4 +1,4 @@
-// The operations of a page, unpacked from the columns that harness/report/operations.py packs.
+// The operations of a page, unpacked from the columns that harness/report/operation_columns.py packs.
 
 const BASE64_CHUNK = 1 << 20; // characters decoded at once; more would block the page
 const SLICE_MS = 15; // long tasks yield to the browser after this time

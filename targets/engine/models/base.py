@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from harness.models.base import INCONSISTENT
 from harness.redis.resp import to_resp2
-from targets.engine.frozen import Deadline
+from targets.engine.frozen_state import Deadline
 from targets.engine.models.replies import reply_of
 from targets.engine.version import Version, names_version, version_named
 

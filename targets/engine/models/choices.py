@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from harness.redis.resp import BadSyntax, ConflictingOptions, Error
 from targets.engine.execution import Call
+from targets.engine.history_encoding import bytes_of
 from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.protocol import Keyspace, Sent
@@ -22,7 +23,6 @@ from targets.engine.models.replies import (
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.values import Set, SortedSet
-from targets.engine.words import bytes_of
 
 # Commands whose replies, or effects, depend on the server, on chance, or on the time.
 _CHOSEN: Final = frozenset(RANDOM) - {"SPOP", "XADD", *COUNTING} | {

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from harness.redis.resp import Error
 from targets.engine.datatypes.hashes import delete_field
-from targets.engine.frozen import Deadline
+from targets.engine.frozen_state import Deadline
 from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
 from targets.engine.models.replies import COUNTING, counts_time, is_error
 from targets.engine.parsing import integer

@@ -17,7 +17,8 @@ from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
-from targets.engine.frozen import Deadline, copied
+from targets.engine.frozen_state import Deadline, copied
+from targets.engine.history_encoding import bytes_of, encoded
 from targets.engine.models.base import UNUSED_RNG, WATCH, recorded_reply
 from targets.engine.models.changes import unnoticed
 from targets.engine.models.choices import (
@@ -41,7 +42,6 @@ from targets.engine.state import State
 from targets.engine.table import find
 from targets.engine.values import Hash, Value
 from targets.engine.version import Version
-from targets.engine.words import bytes_of, encoded
 
 OTHER: Final = "other"  # the operation of a command that this engine can't follow
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})

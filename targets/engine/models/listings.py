@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from targets.engine.datatypes.keys import matches
-from targets.engine.words import bytes_of, shortened
+from targets.engine.history_encoding import bytes_of, shortened
 
 LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
 _SPECIAL: Final = re.compile(rb"[*?\\\[]")

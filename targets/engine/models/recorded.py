@@ -16,7 +16,8 @@ from typing import Any, Final, NamedTuple
 from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.resp import Error
-from targets.engine.frozen import Deadline, Frozen, Item, Items, frozen, thaw
+from targets.engine.frozen_state import Deadline, Frozen, Item, Items, frozen, thaw
+from targets.engine.history_encoding import bytes_of, encoded
 from targets.engine.lua import functions
 from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
 from targets.engine.models.choices import replaced_key
@@ -36,7 +37,6 @@ from targets.engine.state import State
 from targets.engine.table import find, merged
 from targets.engine.values import Hash, Library, Stream, Value
 from targets.engine.version import REFERENCE, Version, unjudged
-from targets.engine.words import bytes_of, encoded
 
 NEAR_MAX: Final = 4  # keys that may have expired, of which a step tries all combinations
 WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})  # despite COMMAND

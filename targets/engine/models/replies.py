@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.redis.resp import Error
+from targets.engine.history_encoding import MAX_INLINE_CHARS, shortened
 from targets.engine.introspection.syntax import UNORDERED
-from targets.engine.words import MAX_INLINE_CHARS, shortened
 
 FIELDS_SLACK_MS: Final = 60_000  # of the deadlines of fields, which are far away
 # Commands whose replies count time, by how many milliseconds the counted unit has.

@@ -18,13 +18,13 @@ from typing import Any, Final
 
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call
+from targets.engine.history_encoding import encoded
 from targets.engine.lua.static_analysis import Site
 from targets.engine.models.choices import reads_other_keys
 from targets.engine.models.keyspace import Keyspace, decoded
 from targets.engine.models.lua import Interpretation, Program
 from targets.engine.models.replies import is_error
 from targets.engine.table import CommandSpec
-from targets.engine.words import encoded
 
 MAX_TIMES: Final = 4  # values of TIME that are tried for one call
 _SECOND_US: Final = 1_000_000

@@ -21,6 +21,7 @@ from harness.history.script_events import (
     may_raise,
 )
 from harness.redis.resp import Command
+from targets.engine.history_encoding import bytes_of, encoded
 from targets.engine.lua.static_analysis import analysed
 from targets.engine.models.keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded
 from targets.engine.models.lua import (
@@ -37,7 +38,6 @@ from targets.engine.models.script_results import PartialScript
 from targets.engine.models.transfers import TRANSFERRING, Transfers
 from targets.engine.table import find
 from targets.engine.values import Hash
-from targets.engine.words import bytes_of, encoded
 
 SCRIPTS: Final = CALLING | {"EVAL", "EVAL_RO"}
 FUNCTION: Final = "FUNCTION"

@@ -25,9 +25,9 @@ from typing import Any, Final, NamedTuple
 from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.resp import BadSyntax, Error, to_resp2
 from targets.engine.commands import commands_of
-from targets.engine.contents import Contents, contents_of, describe_states
 from targets.engine.execution import Call
-from targets.engine.frozen import Item, Items, frozen, size_of, thaw
+from targets.engine.frozen_state import Item, Items, frozen, size_of, thaw
+from targets.engine.history_encoding import bytes_of, encoded, shortened
 from targets.engine.introspection.descriptions import documentation, information, names_of
 from targets.engine.models.base import (
     UNUSED_RNG,
@@ -63,13 +63,13 @@ from targets.engine.parsing import integer
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import find
+from targets.engine.value_summary import Contents, contents_of, describe_states
 from targets.engine.version import (
     OLDEST,
     REFERENCE,
     Version,
     unjudged,
 )
-from targets.engine.words import bytes_of, encoded, shortened
 
 TIME_MS: Final = 1_700_000_000_000  # of operations that do not say when they were executed
 SAME_ENGINE: Final = (

@@ -26,7 +26,8 @@ from targets.engine.datatypes.streams import (
     stream_id,
 )
 from targets.engine.execution import Call
-from targets.engine.frozen import copied
+from targets.engine.frozen_state import copied
+from targets.engine.history_encoding import shortened
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.choices import rejects_arguments
 from targets.engine.models.protocol import Keyspace, Sent
@@ -45,7 +46,6 @@ from targets.engine.models.uncertain_streams import (
 from targets.engine.parsing import INT64, integer
 from targets.engine.protocol import Context
 from targets.engine.values import FIRST_ID, LAST_ID, Group, Stream, StreamId
-from targets.engine.words import shortened
 
 Rule = Callable[["Keyspace", "Sent"], bool]
 _ID: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")

@@ -15,12 +15,12 @@ from itertools import pairwise
 from typing import Any, Final
 
 from harness.redis.resp import Command
-from targets.engine.frozen import Deadline, Frozen
+from targets.engine.frozen_state import Deadline, Frozen
+from targets.engine.history_encoding import encoded
 from targets.engine.models.keyspace import Copy, Keyspace, Times, decoded
 from targets.engine.models.replies import is_error, reply_of
 from targets.engine.serialization import rdb
 from targets.engine.values import VectorSet
-from targets.engine.words import encoded
 
 RECEIVE: Final = "(receive)"  # with a route's number and a key: the destination's operation
 EXCHANGE: Final = "(exchange)"  # with the numbers of two routes, and keys: one side of SWAPDB

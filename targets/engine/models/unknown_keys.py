@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from targets.engine.execution import Call
-from targets.engine.frozen import Deadline
+from targets.engine.frozen_state import Deadline
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.changes import EMPTY_IF_ABSENT, deleted_all
 from targets.engine.models.choices import replaced_key

@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
+from targets.engine.history_encoding import encoded, shortened
 from targets.engine.models.base import WATCH
 from targets.engine.models.keyspace import FLUSHES, OTHER
 from targets.engine.models.replies import capitals, is_error
-from targets.engine.words import encoded, shortened
 
 # Commands that put nothing into a key but some of their arguments, as they are.
 _STORING: Final = """

@@ -11,8 +11,8 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from targets.engine.history_encoding import bytes_of, shortened
 from targets.engine.models.replies import is_error
-from targets.engine.words import bytes_of, shortened
 
 Words = tuple[Any, ...]
 

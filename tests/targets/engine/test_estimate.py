@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from targets.engine.estimate import UNBOUNDED
+from targets.engine.cost_estimate import UNBOUNDED
 from targets.engine.lua.interpreter import MAX_SOURCE_BYTES
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine

@@ -12,7 +12,7 @@ import pytest
 from harness.history.columns import freeze
 from harness.redis.application.recording.replies import shaped
 from harness.redis.resp import decode
-from targets.engine.frozen import Frozen, copied
+from targets.engine.frozen_state import Frozen, copied
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.exploration import seeds
 from tests.support.live import Redis, redis_server

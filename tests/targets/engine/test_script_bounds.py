@@ -13,7 +13,7 @@ from targets.engine.lua.interpreter import MAX_MEMORY_BYTES, MAX_SOURCE_BYTES, f
 from targets.engine.lua.scripts import MAX_SECONDS, MAX_UNITS
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.served import served_by
+from targets.engine.server_commands import served_by
 from targets.engine.version import REFERENCE, Version
 from tests.support.exploration import EXPLORING
 

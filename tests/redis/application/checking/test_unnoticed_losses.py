@@ -15,7 +15,7 @@ from harness.history.recorded import Recorded
 from harness.redis.application.checking import hidden_losses
 from harness.redis.application.checking.write_coverage import UNCHECKED_READ
 from harness.redis.application.recording import frames
-from targets.engine.frozen import copied
+from targets.engine.frozen_state import copied
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.test_checks import application
 from tests.redis.application.recording.conversation import MS

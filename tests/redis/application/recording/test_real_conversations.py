@@ -10,10 +10,10 @@ import redis
 from harness.history.operations import History
 from harness.redis.application.recording.operations import operations
 from harness.redis.resp import to_resp2
+from targets.engine.history_encoding import bytes_of
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.words import bytes_of
 from tests.redis.application.recording.relay import Relay
 from tests.support.live import redis_server
 

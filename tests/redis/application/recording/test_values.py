@@ -7,9 +7,9 @@ import pytest
 from harness.errors import HistoryError
 from harness.history.files import encode, read_history
 from harness.redis.application.recording.compaction import shorten
+from targets.engine.history_encoding import shortened
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.sequential import CommandModel
-from targets.engine.words import shortened
 from tests.redis.application.recording.conversation import Tape, bulk
 
 LONG = "é" * 2000

@@ -9,7 +9,7 @@ import hiredis
 import pytest
 
 from targets.engine.introspection.permissions import CATEGORIES, categories_of, key_flags
-from targets.engine.served import served_by
+from targets.engine.server_commands import served_by
 from targets.engine.table import find
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.access.users import Users

@@ -16,7 +16,7 @@ from harness.history.moments import are_real
 from harness.history.recorded import Recorded
 from harness.report.drawings import charts
 from harness.report.evidence import evidence_rows, evidence_tables
-from harness.report.explained import explanations
+from harness.report.explanations import explanations
 from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
 from harness.verdicts import WORDS

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from harness.redis.resp import number_text
 from targets.engine.datatypes.streams import id_text
-from targets.engine.frozen import Frozen, Item
+from targets.engine.frozen_state import Frozen, Item
+from targets.engine.history_encoding import Word, word_of
 from targets.engine.values import Hash, Set, SortedSet
-from targets.engine.words import Word, word_of
 
 HYPERLOGLOG = b"HYLL"
 MAX_DESCRIPTION_CHARS = 40
