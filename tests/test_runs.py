@@ -15,7 +15,7 @@ from harness import pipeline
 from harness.checkers.datatypes.set import FAILED, LOST, NEVER, TWICE
 from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
-from harness.environments.ports import Ports, answers
+from harness.environments.ports import Ports, accepts_connections
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import Unreachable
 from harness.history import read_history
@@ -189,7 +189,7 @@ def test_a_connection_with_tls_closes_at_once_though_the_server_hangs(nothing_le
 
     with subprocess.Popen(command, cwd=nothing_left, stdout=subprocess.DEVNULL) as process:
         try:
-            while not asyncio.run(answers(port)):
+            while not asyncio.run(accepts_connections(port)):
                 assert process.poll() is None
             asyncio.run(main())
             gc.collect()  # a socket left open would warn, which fails the test

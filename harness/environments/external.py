@@ -1,8 +1,8 @@
 """Tests servers that are already running, without starting or stopping them.
 
-Clients reach them through the fault proxy where faults are asked for, else directly. Servers and
-their hosts are disturbed by nothing but what the user asks for: commands of their own, and what the
-servers themselves can be told to do.
+Clients connect through the fault proxy if the run has faults, and directly otherwise. Servers and
+their hosts are affected only by the faults that the user selects: the user's own commands, and
+commands that the servers accept.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class ExternalEnvironment(RealTime):
         self._addresses = dict(zip(node_names(len(parsed)), parsed, strict=True))
         self.nodes = tuple(self._addresses)
         self.processes: dict[str, str] = {node: node for node in self.nodes}
-        self._beside: dict[str, Address] = {}
+        self._auxiliary: dict[str, Address] = {}
         self._proxied = options.faults
 
     @property
@@ -50,10 +50,10 @@ class ExternalEnvironment(RealTime):
         return self.proxy
 
     def _listen_address(self, process: str, port: str) -> Address:
-        return (self._beside if process in self._beside else self._addresses)[process]
+        return (self._auxiliary if process in self._auxiliary else self._addresses)[process]
 
     def reach(self, process: str, address: Address) -> None:
-        self._beside[process] = address
+        self._auxiliary[process] = address
 
     async def open(self) -> None:
         if not (self._proxied or self.admits):
@@ -61,7 +61,7 @@ class ExternalEnvironment(RealTime):
         await self.open_helpers()
         for node in self.nodes:
             await self.link(node)
-        for process in self._beside if self.admits else ():
+        for process in self._auxiliary if self.admits else ():
             await self.link(process, sources=self.client_hosts[:1])
 
     async def state(self, process: str) -> str:

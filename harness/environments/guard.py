@@ -1,13 +1,13 @@
-"""A process that outlives the harness for a moment and undoes what the harness could not.
+"""The guard: a process that cleans up after the harness, even if the harness is killed.
 
     python -m harness.environments.guard JOURNAL
 
-It reads lines of JSON from its standard input: `{"key": …, "argv": […]}` registers a command,
-`{"key": …}` withdraws it, and each line is answered by one. When the input ends, because the
-harness has ended in whatever way, the commands that are left are run, the newest first; one that
-fails is tried again. The lines are also kept in a journal, which the process locks: one whose lock
-is free belongs to a run whose guard was killed too, and whoever finds it does the work
-(`clean_leftovers`).
+The guard reads JSON lines from stdin and acknowledges each. `{"key": …, "argv": […]}` registers a
+cleanup command, and `{"key": …}` withdraws it. When stdin ends, because the harness has exited for
+any reason, the guard runs the remaining commands, newest first, and retries those that fail.
+
+The lines are also appended to a journal, which the guard keeps locked. An unlocked journal thus
+belongs to a run whose guard was killed too, and a later run executes it (`clean_leftovers`).
 """
 
 from __future__ import annotations
@@ -32,14 +32,16 @@ from harness.errors import EnvironmentFailed
 from harness.inputs.search_path import python_command
 from harness.printing import echo
 
-TRIES, TRY_AGAIN_S, COMMAND_S = 5, 1.0, 20.0
-SHOWN = 200  # characters of the end of a command, and of what it says
+TRIES, RETRY_DELAY_S, COMMAND_TIMEOUT_S = 5, 1.0, 20.0
+MAX_SHOWN_CHARS = 200  # of a failed command, and of its output
 PASSWORD = "HARNESS_PASSWORD"
 
 
 def journals() -> Path:
-    """Return the folder of this user's journals, made if it is missing. Raises OSError if it is
-    somebody else's, or a link."""
+    """Return this user's journal directory, creating it if necessary.
+
+    Raises OSError if it belongs to another user or is a symbolic link.
+    """
     folder = Path(tempfile.gettempdir()) / f"harness-guards-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
     if folder.is_symlink() or folder.stat().st_uid != os.getuid():
@@ -51,8 +53,11 @@ def journals() -> Path:
 
 
 class Guard:
-    """The guard process, as seen by the harness. `password`: of the servers, for its commands,
-    which find it in the environment variable `PASSWORD`: journals hold none."""
+    """The harness's handle to the guard process.
+
+    The servers' `password` reaches cleanup commands in the environment variable `PASSWORD`, so that
+    it never appears in a journal.
+    """
 
     def __init__(self, log: Path, *, password: str | None = None) -> None:
         self._log = log
@@ -75,19 +80,19 @@ class Guard:
             )
 
     async def register(self, key: str, argv: Sequence[str]) -> None:
-        """Have a command run when the harness ends; it replaces the one with this key."""
-        await self._tell({"key": key, "argv": list(argv)})
+        """Register a command to run when the harness exits, replacing any with the same key."""
+        await self._send({"key": key, "argv": list(argv)})
 
     async def withdraw(self, key: str) -> None:
-        await self._tell({"key": key})
+        await self._send({"key": key})
 
-    async def _tell(self, what: dict[str, object]) -> None:
+    async def _send(self, message: dict[str, object]) -> None:
         process = self._process
         if process is None or process.stdin is None or process.stdout is None:
             raise EnvironmentFailed("the cleanup guard process is not running")
         try:
             async with self._lock, asyncio.timeout(10):
-                process.stdin.write(json.dumps(what).encode() + b"\n")
+                process.stdin.write(json.dumps(message).encode() + b"\n")
                 if not await process.stdout.readline():
                     raise EnvironmentFailed(f"the cleanup guard process exited; see {self._log}")
         except (TimeoutError, OSError) as e:
@@ -100,7 +105,7 @@ class Guard:
         return self._process is not None and self._process.returncode is not None
 
     async def close(self) -> None:
-        """End the guard, which runs the commands that are still registered."""
+        """Stop the guard, which first runs the commands that are still registered."""
         process, self._process = self._process, None
         if process is None or process.stdin is None:
             return
@@ -114,33 +119,36 @@ class Guard:
             )
 
 
-def take_over() -> None:
-    """Do what is left of earlier runs; say what could not be done. It is tried once: a server that
-    is gone for good must not hold up each run."""
+def clean_earlier_runs() -> None:
+    """Run the cleanup that earlier runs left unfinished, and print what fails.
+
+    Each command is tried once, so that a server that is gone for good does not delay every run.
+    """
     for line in clean_leftovers(tries=1):
         echo(f"cleaning up after an earlier run: {line}", err=True)
 
 
 def clean_leftovers(tries: int = TRIES) -> list[str]:
-    """Do what is left in the journals of guards that were killed; return what failed, in words."""
+    """Execute the journals of guards that were killed. Return a message for each failure."""
     failed: list[str] = []
     for journal in sorted(journals().glob("*.jsonl")):
         with contextlib.suppress(OSError), journal.open("r+b") as file:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # raises OSError: it is at work
+            # Raises OSError if its guard is alive.
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if journal.stat().st_size == 0:  # its guard is about to lock it
                 continue
-            left = undo(_registered(file.read().decode().splitlines()), tries)
+            remaining = undo(_registered(file.read().decode().splitlines()), tries)
             failed += [
-                f"{said}; later runs retry this cleanup step until you delete {journal}"
-                for said in left
+                f"{failure}; later runs retry this cleanup step until you delete {journal}"
+                for failure in remaining
             ]
-            if not left:
+            if not remaining:
                 journal.unlink(missing_ok=True)
     return failed
 
 
-def in_use() -> str:
-    """Return the journals of the guards that are at work, whose runs go on."""
+def live_journal_text() -> str:
+    """Return the concatenated journals of all live guards."""
     texts = []
     for journal in sorted(journals().glob("*.jsonl")):
         with contextlib.suppress(OSError), journal.open("r+b") as file:
@@ -152,47 +160,49 @@ def in_use() -> str:
 
 
 def undo(commands: Sequence[Sequence[str]], tries: int = TRIES) -> list[str]:
-    """Run commands until each has succeeded, or failed so often; return how those failed, each in a
-    line."""
-    left = [(argv, "") for argv in commands]
+    """Run each command until it succeeds, at most `tries` times. Return a line for each failure."""
+    remaining = [(argv, "") for argv in commands]
     for attempt in range(tries):
-        if attempt and left:
-            time.sleep(TRY_AGAIN_S)
-        left = [(argv, why) for argv, _ in left if (why := _failure(argv)) is not None]
-    return [f"{shlex.join(argv)[-SHOWN:]} {why}" for argv, why in left]
+        if attempt and remaining:
+            time.sleep(RETRY_DELAY_S)
+        remaining = [
+            (argv, reason) for argv, _ in remaining if (reason := _run_command(argv)) is not None
+        ]
+    return [f"{shlex.join(argv)[-MAX_SHOWN_CHARS:]} {reason}" for argv, reason in remaining]
 
 
 def _registered(lines: Iterable[str]) -> list[Sequence[str]]:
     """Return the commands that are registered after these lines, the newest first."""
     commands: dict[str, list[str]] = {}
     for line in lines:
-        with contextlib.suppress(ValueError):  # a line that was cut short
-            what = json.loads(line)
-            commands.pop(what["key"], None)
-            if "argv" in what:
-                commands[what["key"]] = what["argv"]
+        with contextlib.suppress(ValueError):  # a truncated line
+            message = json.loads(line)
+            commands.pop(message["key"], None)
+            if "argv" in message:
+                commands[message["key"]] = message["argv"]
     return list(reversed(commands.values()))
 
 
-def _failure(argv: Sequence[str]) -> str | None:
-    """Run a command; return why it failed, in a line, or None."""
+def _run_command(argv: Sequence[str]) -> str | None:
+    """Run a command. Return a one-line error message, or None on success."""
     try:
-        with _scratch() as output:  # a pipe would end with what goes on after it
+        # A pipe would stay open as long as any daemon that the command starts.
+        with _scratch() as output:
             done = subprocess.run(
-                argv, stdout=output, stderr=output, stdin=subprocess.DEVNULL, timeout=COMMAND_S,
-                check=False,
+                argv, stdout=output, stderr=output, stdin=subprocess.DEVNULL,
+                timeout=COMMAND_TIMEOUT_S, check=False,
             )  # fmt: skip
             if done.returncode == 0:
                 return None
             output.seek(0)
-            said = output.read().decode(errors="replace").strip().splitlines()
+            tail = output.read().decode(errors="replace").strip().splitlines()
     except (OSError, subprocess.SubprocessError) as e:
         return f"failed: {type(e).__name__}"
-    return f"failed with exit code {done.returncode}: {said[-1][:SHOWN] if said else ''}"
+    return f"failed with exit code {done.returncode}: {tail[-1][:MAX_SHOWN_CHARS] if tail else ''}"
 
 
 def _scratch() -> IO[bytes]:
-    """Return a file for output; on a full disk what is written is lost."""
+    """Return a temporary file for output, or /dev/null if none can be created."""
     try:
         return tempfile.TemporaryFile()
     except OSError:
@@ -200,7 +210,7 @@ def _scratch() -> IO[bytes]:
 
 
 def main() -> None:
-    # Ctrl-C and a closed terminal reach the whole group: the end of the input alone counts.
+    # Ctrl-C and a closed terminal signal the whole group; only the end of stdin stops the guard.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     path = Path(sys.argv[1])
@@ -209,17 +219,17 @@ def main() -> None:
         fcntl.flock(journal, fcntl.LOCK_EX)
         for line in sys.stdin:
             lines.append(line)
-            with contextlib.suppress(OSError):  # a full disk, or the harness has ended
+            with contextlib.suppress(OSError):  # a full disk, or the harness has exited
                 journal.write(line.encode())
             with contextlib.suppress(OSError):
                 print("ok", flush=True)
-        left = undo(_registered(lines))
-        if not left:
+        remaining = undo(_registered(lines))
+        if not remaining:
             path.unlink(missing_ok=True)
     with contextlib.suppress(OSError):
-        for line in left:
+        for line in remaining:
             print(line, file=sys.stderr, flush=True)
-    sys.exit(1 if left else 0)
+    sys.exit(1 if remaining else 0)
 
 
 if __name__ == "__main__":

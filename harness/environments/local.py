@@ -16,7 +16,7 @@ from itertools import product
 
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.nodes import CLIENT, node_names
-from harness.environments.ports import LOOPBACK, Ports, answers, kill_listeners
+from harness.environments.ports import LOOPBACK, Ports, accepts_connections, kill_listeners
 from harness.environments.preload.machines import Preloading
 from harness.environments.processes import Processes
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
@@ -162,8 +162,8 @@ class LocalEnvironment(LocalProcesses):
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._kill_tree(process)
-        if await answers(self._ports[process, CLIENT]):
-            self._survivors[process] = None  # no descendant: a service manager started it
+        if await accepts_connections(self._ports[process, CLIENT]):
+            self._survivors[process] = None  # not a descendant: a service manager started it
             return
         await self.proxy.died(process, drop_held=drop_held)
 

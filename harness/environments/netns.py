@@ -1,9 +1,8 @@
 """Runs each node in its own Linux network namespace, with its own IP address (requires root).
 
-Each process has a namespace of its own, joined to a switch: a bridge in one more namespace, so that
-no bridge and no rule appears among those of the machine, and none of its rules reaches the bridge.
-The machine itself gets one device with one address. It needs root; it is removed whole when its
-namespaces are.
+Each process's namespace is connected to a switch: a bridge in a further namespace. No bridge or
+firewall rule is therefore added to the host, and the host's rules do not affect the bridge. The
+host gets one device with one address, which disappears with the namespaces.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from typing import Any
 
 from harness.environments.local import LocalProcesses
 from harness.environments.network import delay_line, tcp
-from harness.environments.network.cuts import Placed
+from harness.environments.network.cuts import Location
 from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
@@ -32,7 +31,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
-# Networks of the range for tests between network devices (RFC 2544): 198.18.0.0/24 and so on.
+# The number of /24 networks, from 198.18.0.0/24 on, in the range for benchmarks (RFC 2544).
 NETWORKS = 256
 
 
@@ -50,9 +49,9 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
                 f"and uses port {CLIENT_PORT_NUMBER}; remove the option"
             )
         if not options.only_listed:
-            _require_this_machine()
-        self._number: int | None = None  # of the network
-        self._lock: int | None = None  # the descriptor that reserves it
+            _check_requirements()
+        self._number: int | None = None  # N in 198.18.N.0/24
+        self._lock: int | None = None  # the file descriptor that reserves that network
         self._addresses: dict[str, str] = {}
 
     def dials_from(self, process: str) -> tuple[int, int] | None:
@@ -69,9 +68,9 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
     async def open(self) -> None:
         await self.open_helpers()
         await self.delete_data_at_exit()
-        number, self._lock = await asyncio.to_thread(_free_network)
+        number, self._lock = await asyncio.to_thread(_reserve_network)
         self._number = number
-        removal = ["sh", "-c", _removal(number)]
+        removal = ["sh", "-c", _removal_script(number)]
         await self.guard.register("namespaces", removal)
         await asyncio.to_thread(self._build)
         await self.network.examine(LocalShell(), sys.executable)
@@ -80,13 +79,13 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
             shell = LocalShell("nsenter", f"--net=/run/netns/{self._namespace(process)}")
             await shell.run("".join(f"echo {v} > {tcp.FOLDER}/{n}\n" for n, v in settings.items()))
             end = Endpoint(addresses=(self._addresses[process],))
-            placed = Placed(zone=process, shell=shell, end=end, ports=self._named_ports(process))
+            placed = Location(zone=process, shell=shell, end=end, ports=self._named_ports(process))
             await self.network.placed(process, placed)
             await self.link(process)
         await self.install_library()
 
     def _build(self) -> None:
-        """Make the namespaces, and join each to the switch."""
+        """Create the namespaces, and connect each to the switch."""
         from pyroute2 import IPRoute, NetlinkError, NetNS, netns
 
         number = self._number
@@ -94,27 +93,29 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         hosts = ["host", *self.processes]
         try:
             netns.create(switch)
-            with IPRoute() as ip, NetNS(switch) as there:
-                there.link("add", ifname="bridge", kind="bridge")
-                bridge = there.link_lookup(ifname="bridge")[0]
-                there.link("set", index=bridge, state="up")
+            with IPRoute() as ip, NetNS(switch) as switch_ns:
+                switch_ns.link("add", ifname="bridge", kind="bridge")
+                bridge = switch_ns.link_lookup(ifname="bridge")[0]
+                switch_ns.link("set", index=bridge, state="up")
                 for i, host in enumerate(hosts, 1):
                     inner, outer = f"h{number}p{i}", f"h{number}s{i}"
                     ip.link("add", ifname=inner, kind="veth", peer={"ifname": outer})
                     ip.link("set", index=ip.link_lookup(ifname=outer)[0], net_ns_fd=switch)
-                    port = there.link_lookup(ifname=outer)[0]
-                    there.link("set", index=port, master=bridge)
-                    there.link("set", index=port, state="up")
+                    port = switch_ns.link_lookup(ifname=outer)[0]
+                    switch_ns.link("set", index=port, master=bridge)
+                    switch_ns.link("set", index=port, state="up")
                     address = f"198.18.{number}.{i}"
                     if host == "host":
-                        _address(ip, inner, address)
+                        _assign_address(ip, inner, address)
                         continue
                     namespace = self._namespace(host)
                     netns.create(namespace)
                     ip.link("set", index=ip.link_lookup(ifname=inner)[0], net_ns_fd=namespace)
-                    with NetNS(namespace) as own:
-                        own.link("set", index=own.link_lookup(ifname="lo")[0], state="up")
-                        _address(own, inner, address)
+                    with NetNS(namespace) as process_ns:
+                        process_ns.link(
+                            "set", index=process_ns.link_lookup(ifname="lo")[0], state="up"
+                        )
+                        _assign_address(process_ns, inner, address)
                     self._addresses[host] = address
         except (NetlinkError, OSError) as e:
             raise EnvironmentFailed(f"cannot create network namespaces: {e}") from e
@@ -129,10 +130,10 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._kill_tree(process)
-        for left in await asyncio.to_thread(_pids, self._namespace(process)):
+        for pid in await asyncio.to_thread(_pids, self._namespace(process)):
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
-                if await asyncio.to_thread(_name_of, left) != delay_line.PROCESS:
-                    os.kill(left, 9)
+                if await asyncio.to_thread(_name_of, pid) != delay_line.PROCESS:
+                    os.kill(pid, 9)
         await self.proxy.died(process, drop_held=drop_held)
 
     async def stop(self) -> None:
@@ -148,8 +149,8 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         )
 
 
-def _require_this_machine() -> None:
-    """Raise `UsageError` if this machine lacks something."""
+def _check_requirements() -> None:
+    """Raise `UsageError` unless this machine can create network namespaces."""
     if sys.platform != "linux" or os.geteuid() != 0:
         raise UsageError(
             "--env netns requires root on Linux to create network namespaces; run as root, or use "
@@ -158,15 +159,14 @@ def _require_this_machine() -> None:
     require("nft", "nsenter", "ip", "tc")
 
 
-def _free_network() -> tuple[int, int]:
-    """Return the number of a network that is in use nowhere on this machine, and the descriptor of
-    the file whose lock reserves it."""
+def _reserve_network() -> tuple[int, int]:
+    """Reserve an unused network. Return its number and the file descriptor of its lock."""
     from pyroute2 import IPRoute
 
     with IPRoute() as ip:
         routes = [route.get_attr("RTA_DST") for route in ip.get_routes(family=2)]
     for number in range(NETWORKS):
-        lock = os.open(_locks() / str(number), os.O_RDWR | os.O_CREAT, 0o600)
+        lock = os.open(_lock_dir() / str(number), os.O_RDWR | os.O_CREAT, 0o600)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
@@ -180,19 +180,21 @@ def _free_network() -> tuple[int, int]:
 
 
 def remove_abandoned() -> list[str]:
-    """Remove the namespaces of runs that have ended without doing so; return their names. A run
-    that goes on holds the lock of its network."""
+    """Remove the namespaces that dead runs left behind, and return their names.
+
+    A live run holds the lock of its network.
+    """
     removed: list[str] = []
     numbers = {
         int(found[1]) for path in Path("/run/netns").glob("harness*-*")
         if (found := re.fullmatch(r"harness(\d+)-.*", path.name))
     }  # fmt: skip
     for number in sorted(numbers):
-        lock = os.open(_locks() / str(number), os.O_RDWR | os.O_CREAT, 0o600)
+        lock = os.open(_lock_dir() / str(number), os.O_RDWR | os.O_CREAT, 0o600)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             names = [path.name for path in Path("/run/netns").glob(f"harness{number}-*")]
-            if subprocess.run(["sh", "-c", _removal(number)], check=False).returncode == 0:
+            if subprocess.run(["sh", "-c", _removal_script(number)], check=False).returncode == 0:
                 removed += sorted(names)
         except OSError:
             continue
@@ -201,21 +203,21 @@ def remove_abandoned() -> list[str]:
     return removed
 
 
-def _locks() -> Path:
-    """Return the folder of locks: one for the machine, as its namespaces are."""
+def _lock_dir() -> Path:
+    """Return the lock directory, which is machine-wide like the namespaces."""
     folder = Path("/run/harness-networks")
     folder.mkdir(mode=0o700, exist_ok=True)
     return folder
 
 
-def _address(ip: Any, device: str, address: str) -> None:
+def _assign_address(ip: Any, device: str, address: str) -> None:
     index = ip.link_lookup(ifname=device)[0]
     ip.addr("add", index=index, address=address, prefixlen=24)
     ip.link("set", index=index, state="up")
 
 
-def _removal(number: int) -> str:
-    """Return the script that ends what runs in the namespaces of a network, and removes them."""
+def _removal_script(number: int) -> str:
+    """Return a script that kills the processes in a network's namespaces and removes them."""
     return (
         f"for file in /run/netns/harness{number}-*; do\n"
         '  [ -e "$file" ] || continue\n'

@@ -26,8 +26,8 @@ LOOPBACK = "127.0.0.1"
 FIRST, LAST = 15_000, 61_000
 DEFAULT_RANGE = (32_768, 60_999)
 _RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
-CONNECT_S = 0.2
-_LISTENS = "0A"  # the state of a listening socket in /proc/net/tcp
+CONNECT_TIMEOUT_S = 0.2
+_LISTEN_STATE = "0A"  # the state of a listening socket in /proc/net/tcp
 
 
 class Ports:
@@ -42,7 +42,7 @@ class Ports:
         if port is not None:
             self._take(port)
             return port
-        low, high = _assigned_by_the_kernel()
+        low, high = _ephemeral_range()
         outside = [p for p in range(FIRST, LAST) if not low <= p <= high]
         inside = range(max(low, FIRST), min(high, LAST))
         candidate: int
@@ -74,7 +74,7 @@ class Ports:
 
 
 def _lock(port: int) -> int:
-    """Return a file descriptor that holds the lock of a port. Raises OSError if another has it."""
+    """Lock a port, and return the lock's file descriptor. Raises OSError if it is taken."""
     if sys.platform == "linux":
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as name:
             name.bind(f"\0harness-port-{port}")
@@ -91,8 +91,8 @@ def _lock(port: int) -> int:
         return file
 
 
-def _assigned_by_the_kernel() -> tuple[int, int]:
-    """Return the first and the last port that the kernel assigns by itself."""
+def _ephemeral_range() -> tuple[int, int]:
+    """Return the first and the last port of the kernel's ephemeral range."""
     try:
         low, high = _RANGE.read_text().split()
         return int(low), int(high)
@@ -100,10 +100,10 @@ def _assigned_by_the_kernel() -> tuple[int, int]:
         return DEFAULT_RANGE
 
 
-async def answers(port: int) -> bool:
+async def accepts_connections(port: int) -> bool:
     """Return whether something accepts connections on a port of the loopback interface."""
     try:
-        async with asyncio.timeout(CONNECT_S):
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
             _, writer = await asyncio.open_connection(LOOPBACK, port)
     except (OSError, TimeoutError):
         return False
@@ -114,23 +114,26 @@ async def answers(port: int) -> bool:
 
 
 async def kill_listeners(port: int, folder: Path) -> None:
-    """SIGKILL the processes that listen on a port and work in a folder, where they can be found."""
-    if not await answers(port):
+    """SIGKILL the processes that listen on `port` and have their working directory in `folder`."""
+    if not await accepts_connections(port):
         return
     for pid in listening(port):
         with contextlib.suppress(OSError):
-            if _works_in(pid, folder):
+            if _has_cwd_in(pid, folder):
                 os.kill(pid, signal.SIGKILL)
 
 
-def _works_in(pid: int, folder: Path) -> bool:
+def _has_cwd_in(pid: int, folder: Path) -> bool:
     return Path(f"/proc/{pid}/cwd").resolve().is_relative_to(folder.resolve())
 
 
 def listening(port: int | None = None, among: Iterable[int] | None = None) -> list[int]:
-    """Return the ids of this user's processes that listen on a port; none without /proc. Without
-    `port`, any port counts. `among`: the candidates, which share a network namespace; their order
-    is kept."""
+    """Return the pids of this user's processes that listen on a port; none without /proc.
+
+    Args:
+        port: The port; None for any.
+        among: Candidate pids, which must share a network namespace. Their order is preserved.
+    """
     if among is None:
         pids, net = sorted(int(path.name) for path in Path("/proc").glob("[0-9]*")), "/proc/net"
     else:
@@ -142,7 +145,7 @@ def listening(port: int | None = None, among: Iterable[int] | None = None) -> li
             for line in Path(f"{net}/{table}").read_text().splitlines()[1:]:
                 columns = line.split()
                 at = int(columns[1].rpartition(":")[2], 16)
-                if columns[3] == _LISTENS and port in (None, at):
+                if columns[3] == _LISTEN_STATE and port in (None, at):
                     inodes.add(f"socket:[{columns[9]}]")
     found = []
     for pid in pids:

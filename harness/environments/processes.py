@@ -1,4 +1,4 @@
-"""Processes of this machine: started in a folder of their own, killed, paused, and their output.
+"""Starts, kills and pauses local processes, and collects their logs and exit codes.
 
 Signals go to all descendants of a process, see `harness.environments.process_tree`. When a server
 exits, its remaining descendants are killed, as systemd does: they may hold its port or write to its
@@ -22,7 +22,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from harness.environments.ports import listening
-from harness.environments.preload.orders import OWN
+from harness.environments.preload.orders import STATE_DIR
 from harness.environments.process_tree import STOPPED, ProcessTree, new_marker, set_marker, status
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
 from harness.errors import EnvironmentFailed
@@ -35,17 +35,20 @@ LOG_FLUSH_S = 0.05  # for a descendant that copies the output of a server, such 
 
 
 def _prepare_child(parent: int, marker: int) -> Callable[[], None]:
-    """Return a function for the child to call: it gets its marker, Linux kills it when the harness
-    (`parent`) ends, and it exits if the harness already has."""
+    """Return the function that a child runs before exec.
 
-    def ask_the_kernel() -> None:
+    It sets the marker, asks Linux to kill the child when the harness (`parent`) exits, and exits if
+    the harness already has.
+    """
+
+    def prepare() -> None:
         set_marker(marker)
         if sys.platform == "linux":
             ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
             if os.getppid() != parent:
                 os._exit(1)
 
-    return ask_the_kernel
+    return prepare
 
 
 class _Running:
@@ -68,7 +71,7 @@ class _Running:
 
 
 class Processes:
-    """The real processes of a run. `now`: the time of the run, in nanoseconds."""
+    """The local processes of a run. `now` returns the run's time in nanoseconds."""
 
     def __init__(self, run_dir: Path, exits: list[Exit], now: Callable[[], int]) -> None:
         self._run_dir = run_dir
@@ -101,31 +104,32 @@ class Processes:
         """Flip a bit of the data of a dead process, see `CanDamage`."""
         found = (self._run_dir / "data" / process).rglob("*")
         files = [p for p in found if p.is_file() and "damaged-" not in p.name]
-        files = [p for p in files if OWN not in p.relative_to(self._run_dir).parts]
+        files = [p for p in files if STATE_DIR not in p.relative_to(self._run_dir).parts]
         size, path = max(((p.stat().st_size, p) for p in files), default=(0, Path()))
         if size and part < 0:
             path = Path(newest_segment(str(path), (str(p) for p in files if p.stat().st_size)))
             size = path.stat().st_size
         if not size:
             return None
-        place, bit = damaged_bit(size, part)
+        offset, bit = damaged_bit(size, part)
         before = path.stat()
         with path.open("r+b") as file:
-            file.seek(place)
+            file.seek(offset)
             (byte,) = file.read(1)
-            file.seek(place)
+            file.seek(offset)
             file.write(bytes([byte ^ bit]))
-        # Bit rot leaves the time alone; a new one would look like a bypass of the disk library.
+        # Bit rot does not change mtime, and a new mtime would look like a bypass of the disk
+        # library.
         os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
         return path.name
 
     async def start(self, spec: ProcessSpec, *prefix: str) -> None:
-        """Start a process. `prefix`: the command before its own. Raises `EnvironmentFailed`."""
+        """Start a process, wrapped in the command `prefix`. Raises `EnvironmentFailed`."""
         if not spec.argv:
             raise EnvironmentFailed(
                 f"{spec.name} has no command line, so it cannot run as a real process"
             )
-        await self._await_record(spec.name)  # before the log grows
+        await self._await_exit_recorded(spec.name)  # before the log grows
         marker = new_marker()
         logs = self._run_dir / "logs" / spec.node
         logs.mkdir(parents=True, exist_ok=True)
@@ -146,11 +150,11 @@ class Processes:
                 )
         except OSError as e:
             raise EnvironmentFailed(f"{spec.name}: cannot run {spec.argv[0]}: {e.strerror}") from e
-        self._log_began(spec.name, logs / f"{spec.name}.log")
+        self._track_log(spec.name, logs / f"{spec.name}.log")
         running = self._running[spec.name] = _Running(spec, process, marker)
         running.watcher = asyncio.create_task(self._watch(running))
 
-    def _log_began(self, process: str, path: Path) -> None:
+    def _track_log(self, process: str, path: Path) -> None:
         with contextlib.suppress(OSError):
             self._logged.setdefault(process, (path.stat().st_ino, 0))
 
@@ -172,7 +176,7 @@ class Processes:
         await _kill(running.tree)
         running.gone = True
 
-    async def _await_record(self, process: str) -> None:
+    async def _await_exit_recorded(self, process: str) -> None:
         """If a process is dead, wait until its exit is recorded and its descendants are gone."""
         running = self._running.get(process)
         if running is not None and running.watcher is not None and self.state(process) == "dead":
@@ -184,7 +188,7 @@ class Processes:
         lines = None if log is None else count_lines(log)
         return Exit(process=name, code=code, time=self._now(), expected=expected, log_lines=lines)
 
-    # --- what they print
+    # --- logs
 
     def tail(self, process: str, lines: int) -> str:
         return tail(self.log(process) or "", lines)
@@ -192,11 +196,11 @@ class Processes:
     async def logs(self) -> dict[str, str | None]:
         """Return all logs, once all exits so far are recorded."""
         for process in self.names():
-            await self._await_record(process)
+            await self._await_exit_recorded(process)
         return {process: self.log(process) for process in self.names()}
 
     def log(self, process: str) -> str | None:
-        """Return what a process has logged; None if its file is gone, or was cut short."""
+        """Return the log of a process; None if the file was removed, replaced or truncated."""
         running = self._running[process]
         path = self._run_dir / "logs" / running.spec.node / f"{process}.log"
         try:
@@ -300,7 +304,7 @@ def count_lines(log: str) -> int:
 
 
 def write_files(folder: Path, spec: ProcessSpec) -> None:
-    """Write the files of a process, which its owner alone may read."""
+    """Write the files of a `ProcessSpec`, readable only by their owner."""
     for name, content in spec.files.items():
         file = folder / name
         file.touch(mode=0o600)
@@ -308,6 +312,6 @@ def write_files(folder: Path, spec: ProcessSpec) -> None:
 
 
 def tail(text: str, lines: int) -> str:
-    """Return the last lines of a log, without warnings and the heads that Redis gives them."""
+    """Return the last lines of a log, without warnings and without Redis's line prefixes."""
     shown = [line for line in text.strip().splitlines() if "WARNING" not in line]
     return " | ".join(line.partition("# ")[2] or line for line in shown[-lines:])

@@ -31,16 +31,22 @@ Main = Callable[[Host], Coroutine[Any, Any, None]]
 
 @dataclass(frozen=True, kw_only=True)
 class EnvironmentOptions:
-    """The arguments of an environment, which raises `UsageError` for those that it can't use.
+    """The arguments of an environment, which raises `UsageError` for those that it cannot use.
 
-    `nodes`: the number of nodes. `run_dir`: the run's folder on this machine, in which logs are
-    collected. `addresses`: host:port,… of servers that already run. `first_port`: the port of the
-    first node; the others follow. `faults`: whether the run has any. `place`: the options that
-    environments declare as an `Option`. `world`: the parameters of a simulated world.
-    `trace`: the file for its trace. `credentials`: those of the servers, where they already run.
-    `only_listed`: nothing will be opened, and this machine is not looked at: only what is possible
-    is to be listed. `own`: the options that the class itself declares, in a mapping `options` from
-    name to help.
+    Attributes:
+        nodes: The number of nodes.
+        run_dir: The run's local directory, in which logs are collected.
+        addresses: The addresses of servers that are already running, as host:port,….
+        first_port: The port of the first node; the others follow.
+        faults: Whether the run injects any fault.
+        place: The values of the deployment options, which environments declare as an `Option`.
+        world: The simulator's configuration.
+        trace: The file for the simulator's trace.
+        credentials: The credentials of servers that are already running.
+        only_listed: The environment is created only to list its capabilities. It will not be
+            opened, and must not inspect this machine.
+        own: The values of the options that the class declares in `options`, a mapping from name to
+            help text.
     """
 
     nodes: int
@@ -57,7 +63,7 @@ class EnvironmentOptions:
     own: Mapping[str, str] = field(default_factory=dict)
 
     def refuse_addresses(self, name: str) -> None:
-        """Raise `UsageError` if addresses are given: for environments that start their nodes."""
+        """Raise `UsageError` if addresses were passed; for environments that start their nodes."""
         if self.addresses is not None:
             raise UsageError(
                 f"--nodes {self.addresses}: --env {name} starts its own nodes and does not accept "
@@ -65,8 +71,10 @@ class EnvironmentOptions:
             )
 
     def refuse_place(self, name: str, *takes: str) -> None:
-        """Raise `UsageError` for options of a place that are not declared for an environment.
-        `takes`: the flags of others that it takes."""
+        """Raise `UsageError` for deployment options that do not apply to the environment `name`.
+
+        `takes` lists the flags of other environments that this one also accepts.
+        """
         for option in given(self.place):
             if name not in option.environments and option.flag not in takes:
                 raise UsageError(f"{option.flag} cannot be used with --env {name}")
@@ -74,11 +82,15 @@ class EnvironmentOptions:
 
 @dataclass(frozen=True, kw_only=True)
 class ProcessSpec:
-    """A process of the target. `node`: the node on whose host it runs, or the name of its own host.
+    """Describes how to start one process of the target.
 
-    `argv`: the command to run as a real process, in the process' data directory, with `env` added
-    to the environment variables. `files`: contents by name, written to that directory before, for
-    its owner alone. `main`: the coroutine function to run in a simulation.
+    Attributes:
+        node: The node on whose host it runs, or the name of its own host.
+        argv: The command line of a real process, which runs in its data directory.
+        main: The coroutine function to run in the simulator.
+        env: Additional environment variables.
+        files: File contents by name, written to the data directory before the start and readable
+            only by the owner.
     """
 
     name: str
@@ -89,21 +101,28 @@ class ProcessSpec:
     files: Mapping[str, bytes] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Raise TypeError here, where a target makes it, not where the process is started."""
-        for word in (*self.argv, *self.env.values()):
-            if not isinstance(word, str | PathLike):
+        """Raise TypeError now, so that the traceback points to the target's code."""
+        for value in (*self.argv, *self.env.values()):
+            if not isinstance(value, str | PathLike):
                 raise TypeError(
                     "the arguments and environment variables of a process must be strings, not "
-                    f"{word!r}"
+                    f"{value!r}"
                 )
 
 
 @dataclass(frozen=True, kw_only=True)
 class Exit:
-    """The end of a process. `code`: its exit code, negative for a signal. `time`: nanoseconds since
-    the start of the run. `expected`: whether the harness ended it. `code_known`: False if `code`
-    means nothing, as for a daemon that is no child of the harness. `log_lines`: the number of lines
-    in its log at the exit, including those of earlier starts; None if that is not known."""
+    """The exit of a process.
+
+    Attributes:
+        code: Its exit code, negative for a signal.
+        time: Nanoseconds since the start of the run.
+        expected: Whether the harness killed it.
+        code_known: False if `code` is meaningless, as for a daemon that is not a child of the
+            harness.
+        log_lines: The number of lines in its log at the exit, including those of earlier starts;
+            None if unknown.
+    """
 
     process: str
     code: int
@@ -117,10 +136,13 @@ class Exit:
 class Environment(Protocol):
     """The place where the nodes of a run live.
 
-    `simulated`: whether time, network and disks are simulated and processes are coroutines that
-    take a `Host`. `processes`: the host of each declared process, nodes first; a node's host has
-    its name. `client_hosts`: the hosts from which clients connect. `exits`: the processes that
-    ended.
+    Attributes:
+        simulated: Whether time, network and disks are simulated, and processes are coroutines that
+            take a `Host`.
+        processes: The host of each declared process, nodes first. A node's host has the node's
+            name.
+        client_hosts: The hosts from which clients connect.
+        exits: The process exits so far.
     """
 
     name: str
@@ -159,12 +181,14 @@ class Environment(Protocol):
         ...
 
     async def logs(self) -> Mapping[str, str | None]:
-        """Return the output of the target's processes by name, where it is available; it is also
-        in `logs/` of the run's folder. None for output that is lost."""
+        """Return the available logs of the target's processes by name; None for a lost log.
+
+        The logs are also stored in `logs/` in the run's directory.
+        """
         ...
 
     async def helpers_ended(self) -> list[str]:
-        """Return the processes of the harness, not of the target, that ended unexpectedly."""
+        """Return the harness's own auxiliary processes that exited unexpectedly."""
         ...
 
     async def close(self) -> None:
@@ -172,26 +196,28 @@ class Environment(Protocol):
         ...
 
     def describe(self) -> EnvironmentInfo:
-        """Return the description of the environment that is kept with the results."""
+        """Return the description of the environment that is stored with the results."""
         ...
 
 
 @runtime_checkable
 class PassesOnLogs(Environment, Protocol):
-    """Passes on what processes log when they do. `on_log`: is called with the process and the text,
-    before anything else happens."""
+    """Streams the logs of processes.
+
+    Attributes:
+        on_log: Called synchronously with the process and the text, whenever a process logs.
+    """
 
     on_log: Callable[[str, str], None]
 
 
 @runtime_checkable
 class LooksAtHosts(Protocol):
-    """A class of environments that can say of hosts what a run would find there."""
+    """An environment class that can check its hosts before a run."""
 
     @staticmethod
     async def look_at(place: Place) -> Sequence[tuple[str, bool, str]]:
-        """Return for each host its name, whether links can be cut there, and what it has or lacks,
-        in words."""
+        """Return for each host its name, whether it supports partitions, and a description."""
         ...
 
 
@@ -259,9 +285,14 @@ def prepare_ports(env: Environment, ports: Sequence[str], *, announce: bool = Fa
 
 @runtime_checkable
 class Remote(CanStart, Protocol):
-    """Starts processes beyond the loopback interface: in namespaces or containers, on hosts. Others
-    may reach their addresses, so targets set a password; programs and files are those there.
-    `shared_files`: whether all processes, and the harness, see the same files."""
+    """Starts processes outside the loopback interface: in namespaces, in containers or on hosts.
+
+    Others may be able to reach their addresses, so targets set a password. Paths of programs and
+    files refer to the place where the process runs.
+
+    Attributes:
+        shared_files: Whether all processes and the harness see the same file system.
+    """
 
     shared_files: bool
 
@@ -276,14 +307,16 @@ class Remote(CanStart, Protocol):
         ...
 
     def dials_from(self, process: str) -> tuple[int, int] | None:
-        """Return the first and the last port from which a process is to open its connections, if it
-        can, because others share its address; None: any."""
+        """Return the first and last source port for a process's connections; None for any.
+
+        A process that can choose its source ports should use these, because it shares its address.
+        """
         ...
 
 
 @runtime_checkable
 class KnowsVersions(Protocol):
-    """Has asked the servers' programs, which are not on this machine, for their versions."""
+    """Reports the versions of server programs that are on other machines."""
 
     def version_at(self, process: str) -> str:
         """Return the product and version, once the environment is open; empty if unknown."""
@@ -292,7 +325,7 @@ class KnowsVersions(Protocol):
 
 @runtime_checkable
 class CanRevive(Environment, Protocol):
-    """Starts servers again that it did not start at first, as they were."""
+    """Restarts servers that the harness did not start, with their original configuration."""
 
     async def revive(self, process: str) -> None:
         """Start a server that was killed; raises `EnvironmentFailed`."""
@@ -301,11 +334,13 @@ class CanRevive(Environment, Protocol):
 
 @runtime_checkable
 class CanAdopt(CanRevive, Protocol):
-    """Knows more running processes than the nodes, which a target may call its own."""
+    """Can add running processes other than the nodes to the target."""
 
     def adopt(self, process: str) -> None:
-        """Make a process one of the target's, by its name there. Raises `UsageError` if there is
-        none. Call it before `open`."""
+        """Add a running process to the target. Call it before `open`.
+
+        Raises `UsageError` if no process has this name.
+        """
         ...
 
 
@@ -320,7 +355,7 @@ class HasMonitors(CanAdopt, Protocol):
     monitors: Sequence[str]
 
     def known_as(self, process: str) -> Collection[str]:
-        """Return the host names and addresses by which others may call a process."""
+        """Return the host names and IP addresses of a process."""
         ...
 
 
@@ -329,8 +364,7 @@ class CanKill(Environment, Protocol):
     """Kills processes; it is also `CanStart`, or else `CanRevive`."""
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        """SIGKILL a process and all its descendants. `drop_held`: also drop the bytes from it that
-        links hold."""
+        """SIGKILL a process and its descendants; with `drop_held`, also drop its held bytes."""
         ...
 
 
@@ -344,10 +378,13 @@ class CanWipe(CanKill, CanStart, Protocol):
 @runtime_checkable
 class CanDamage(CanKill, CanStart, Protocol):
     async def damage(self, process: str, part: float) -> str | None:
-        """Flip a bit in the largest file of a dead process, `part` (0 to 1) of the way through its
-        first half, so that whole data follows. A negative `part` (-1 to 0) counts from the end of
-        the data instead, see `newest_segment` and `damaged_bit`. Return the name of the file, None
-        if the process has no data. Files that it has set aside as damaged do not count."""
+        """Flip one bit in the largest file of a dead process, and return the file's name.
+
+        `part` (0 to 1) is the position within the file's first half, so that intact data follows. A
+        negative `part` (-1 to 0) counts from the end of the data instead, see `newest_segment` and
+        `damaged_bit`. Files that the process has set aside as damaged are ignored. Returns None if
+        the process has no data.
+        """
         ...
 
 
@@ -362,7 +399,7 @@ def newest_segment(name: str, names: Iterable[str]) -> str:
 
 
 def damaged_bit(size: int, part: float) -> tuple[int, int]:
-    """Return the byte of a file of so many bytes, and the bit of it, that `CanDamage` flips."""
+    """Return the byte offset and the bit mask that `CanDamage` flips in a file of `size` bytes."""
     if part < 0:
         place, bit = divmod(int(8 * (size + part * min(size, TAIL_BYTES))), 8)
         return place, 1 << bit
@@ -373,8 +410,10 @@ def damaged_bit(size: int, part: float) -> tuple[int, int]:
 @runtime_checkable
 class CanSlowDisks(Environment, Protocol):
     async def slow_disk(self, process: str, fsync_ms: int) -> int:
-        """Make each sync of a process take as long, up to twice that; 0: its usual time. Return how
-        many it has made so far."""
+        """Make each sync of a process take `fsync_ms` to twice that; 0 restores the normal time.
+
+        Returns the number of syncs so far.
+        """
         ...
 
 
@@ -384,21 +423,24 @@ DiskCall = Literal["sync", "write", "read"]
 @runtime_checkable
 class CanFailDisks(Environment, Protocol):
     async def fail_disk(self, process: str, call: DiskCall, part: float | None) -> int:
-        """Have the next sync of a process fail, or each write that needs room, or each read beyond
-        `part` (0 to 1) of a file; with None no longer. Return how many have failed so far."""
+        """Inject disk errors, or stop with `part=None`. Return the number of failed calls so far.
+
+        Depending on `call`, the next sync fails, or every write that needs space, or every read
+        beyond the fraction `part` (0 to 1) of a file.
+        """
         ...
 
 
 @runtime_checkable
 class Preloads(Environment, Protocol):
-    """Has disks and clocks for faults only if its processes load a library first."""
+    """Supports disk and clock faults only if its processes preload a library."""
 
     def preload(self) -> None:
-        """Have them do so. Raises `UsageError`. Call it before `open`."""
+        """Load the library into all processes. Raises `UsageError`. Call it before `open`."""
         ...
 
     async def check_preloaded(self) -> None:
-        """Raise `UsageError` if a node that serves does not use the library."""
+        """Raise `UsageError` if a running node does not use the library."""
         ...
 
 
@@ -407,9 +449,16 @@ class CanWatchPoints(Environment, Protocol):
     async def next_point(
         self, is_chosen: Callable[[int], bool], named: str | None = None
     ) -> tuple[str, str]:
-        """Return the process that next reaches a point (`harness.points`), and the point, before
-        any time has passed. `is_chosen`: whether one counts, by how often the run has reached it
-        before. `named`: the only one that does."""
+        """Wait until a process reaches a failpoint (`harness.points`); return the process and
+        point.
+
+        No simulated time passes between the failpoint and the return.
+
+        Args:
+            is_chosen: Decides whether a hit counts, given how often the run reached the point
+                before.
+            named: If set, only this point counts.
+        """
         ...
 
 
@@ -453,22 +502,28 @@ class Network(Protocol):
         ...
 
     async def stats(self) -> dict[tuple[str, str], dict[str, int]]:
-        """Return by directed pair, where known, the bytes passed, held_total (by cuts, which drop
-        them where the kernel cuts a link), held_now, delayed and dropped, and the segments lost."""
+        """Return the available counters for each directed pair of processes.
+
+        `passed`, `held_total`, `held_now`, `delayed` and `dropped` count bytes, and `lost` counts
+        segments. Where the kernel cuts a link, `held_total` counts the bytes that it dropped.
+        """
         ...
 
 
 @runtime_checkable
 class SlowsClientsOnly(Protocol):
-    """A network that can't slow down the links between nodes. `why_not_nodes`: the reason; None if
-    it can after all."""
+    """A network that may be unable to delay the links between nodes.
+
+    Attributes:
+        why_not_nodes: The reason; None if it can delay them.
+    """
 
     why_not_nodes: str | None
 
 
 @runtime_checkable
 class CanCutClients(Environment, Protocol):
-    """Cuts and slows down the links between clients and servers alone."""
+    """Cuts and delays only the links between clients and servers."""
 
     @property
     def client_network(self) -> Network: ...
@@ -492,71 +547,81 @@ class CanLose(CanPartition, Protocol):
 @runtime_checkable
 class CanGarble(CanPartition, Protocol):
     async def garble(self, source: str, sink: str, share: float) -> None:
-        """Repeat or reorder a share (0 to 1) of the packets from one process to another."""
+        """Duplicate or reorder a share (0 to 1) of the packets from one process to another."""
         ...
 
 
 @runtime_checkable
 class Silences(Protocol):
-    """A network that can cut single connections."""
+    """A network that can blackhole individual connections."""
 
     async def silence(self, pairs: Sequence[tuple[str, str]], *, silent: bool) -> None:
-        """Cut the connections that each source has opened to its sink by now, without a word to
-        either end, and no later ones; or heal that. Their bytes count as held."""
+        """Blackhole the existing connections from each source to its sink, or heal them.
+
+        Neither end is notified, and new connections work normally. The bytes count as held.
+        """
         ...
 
 
 class Heard(NamedTuple):
-    """What other programs have said so far. `writes`: the commands among them that may write."""
+    """Counts of recorded application traffic. `writes` counts the commands that may write."""
 
     connections: int = 0
     commands: int = 0
     writes: int = 0
 
 
-PRIMARY: Final = "primary"  # stands for a process where there is one address for all
+PRIMARY: Final = "primary"  # a pseudo process whose address always leads to the primary
 
 
 @runtime_checkable
 class ServesApplications(Environment, Protocol):
-    """An environment whose servers other programs reach, too. `trusted`: a folder with what these
-    need to trust the addresses, see `fault_proxy.certificates`; None without TLS."""
+    """An environment whose servers accept connections from applications under test.
+
+    Attributes:
+        trusted: The directory with the CA files that applications must trust, see
+            `fault_proxy.certificates`; None without TLS.
+    """
 
     trusted: Path | None
 
     def admit(self, record: Path | None, *, tls: bool = False) -> None:
-        """Admit other programs. `record`: the file for what they say to the servers, see
-        `recording.frames`. `tls`: they have to use TLS. Call it before `open`."""
+        """Accept connections from applications. Call it before `open`.
+
+        Args:
+            record: The file in which to record their traffic, see `recording.frames`.
+            tls: Whether they must use TLS.
+        """
         ...
 
     def public_address(self, process: str) -> Address:
-        """Return the address at which other programs reach a process."""
+        """Return the address at which applications reach a process."""
         ...
 
     async def follow(self, primary: str) -> None:
-        """Have the public address of `PRIMARY` lead to a process from now on."""
+        """Point the public address of `PRIMARY` at a process."""
         ...
 
     async def heard(self) -> Heard:
-        """Return what was recorded so far."""
+        """Return the counts of the traffic recorded so far."""
         ...
 
     async def origins(self) -> Collection[str]:
-        """Return the addresses from which links have reached the servers, as host:port."""
+        """Return the source addresses of the proxy's connections to the servers, as host:port."""
         ...
 
     async def end_recording(self) -> None:
-        """Write everything that was recorded until now to the file, and record no more."""
+        """Stop recording, and flush the file."""
         ...
 
     async def guard_group(self, pid: int, *, guard: bool) -> None:
-        """Have the process group of an application killed when the harness ends, or no longer."""
+        """Register an application's process group to be killed at exit, or unregister it."""
         ...
 
 
 @runtime_checkable
 class ReachesOthers(ServesApplications, Protocol):
-    """Leads applications to servers beside the nodes, too."""
+    """Also forwards applications to servers other than the nodes."""
 
     def reach(self, process: str, address: Address) -> None:
         """Let applications reach a server, such as a failover monitor, that is not a process of the
@@ -565,7 +630,7 @@ class ReachesOthers(ServesApplications, Protocol):
 
 
 class Undo(Protocol):
-    """Commands of this machine that are run when the harness ends in whatever way."""
+    """A registry of local cleanup commands that run when the harness exits for any reason."""
 
     async def register(self, key: str, argv: Sequence[str]) -> None: ...
 
@@ -574,7 +639,7 @@ class Undo(Protocol):
 
 @runtime_checkable
 class Guarded(Environment, Protocol):
-    """Has what undoes faults where the harness is killed before it heals them."""
+    """Has a guard process that undoes faults if the harness is killed before healing them."""
 
     @property
     def guard(self) -> Undo: ...
@@ -582,7 +647,7 @@ class Guarded(Environment, Protocol):
 
 @runtime_checkable
 class CanDisconnect(Environment, Protocol):
-    """Takes nodes off their network altogether, the control path included."""
+    """Disconnects nodes from their network entirely, including the harness's own connections."""
 
     async def disconnect(self, process: str) -> None: ...
 
@@ -608,8 +673,14 @@ class CanSkewClocks(Environment, Protocol):
 
 
 class LostPower(NamedTuple):
-    """What disks have lost: bytes of files, and changes of names. `bypassed`: why unsynced writes
-    of some processes were not undone, as it is not known what those processes have synced."""
+    """The data that disks lost in a power loss.
+
+    Attributes:
+        bytes: The number of bytes of file content.
+        names: The number of directory changes.
+        bypassed: Why the unsynced writes of some processes were not undone: it is unknown what
+            those processes had synced.
+    """
 
     bytes: int
     names: int
@@ -619,8 +690,10 @@ class LostPower(NamedTuple):
 @runtime_checkable
 class CanCutPower(Environment, Protocol):
     async def power_off(self, nodes: Sequence[str]) -> LostPower | None:
-        """Cut the power of nodes at the same time; writes that were not synced may be lost. Return
-        what was, if that is counted. To start a process powers its node on again."""
+        """Cut the power of nodes simultaneously; unsynced writes may be lost.
+
+        Returns what was lost, if the environment counts it. Starting a process powers its node on.
+        """
         ...
 
 

@@ -1,4 +1,4 @@
-"""The common part of environments in real time: the clock, the links of clients, the guard."""
+"""The base of all real-time environments: the clock, the fault proxy and the guard."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from harness.environments.fault_proxy.control import ProxyControl
-from harness.environments.guard import Guard, take_over
-from harness.environments.network.cuts import CutNetwork
+from harness.environments.guard import Guard, clean_earlier_runs
+from harness.environments.network.cuts import KernelNetwork
 from harness.environments.nodes import CLIENT, link_on, undeclared_port
 from harness.environments.plugins import announced_hosts
 from harness.environments.ports import LOOPBACK
@@ -30,8 +30,12 @@ CLIENT_HOSTS = ("c1", "c2", "c3")
 
 
 class RealTime:
-    """What an environment in real time has beside its nodes. `proxy`: links of clients go through
-    it, each client host by a port of its own. `guard`: takes back what a killed harness left."""
+    """The base class of environments that run in real time.
+
+    Attributes:
+        proxy: The fault proxy. Each client host reaches each process through its own port.
+        guard: Cleans up if the harness is killed.
+    """
 
     simulated = False
     client_hosts: tuple[str, ...] = CLIENT_HOSTS
@@ -42,17 +46,17 @@ class RealTime:
         self.exits: list[Exit] = []
         self.proxy = ProxyControl(logs / "proxy.log", options.seed)
         self.guard = Guard(logs / "guard.log", password=options.credentials.password)
-        self.helpers_lost: dict[str, None] = {}  # beside these, on other machines
+        self.helpers_lost: dict[str, None] = {}  # remote auxiliary processes that exited
         self._run_dir = options.run_dir.absolute()
         self._logs = logs
         self._started = time.monotonic_ns()
         self._port_names: tuple[str, ...] = (CLIENT,)
         self._links: dict[tuple[str, str], int] = {}  # the proxy's port for each link
         self._credentials = options.credentials
-        self.admits = False  # other programs
+        self.admits = False  # whether applications may connect
         self.trusted: Path | None = None
         self._record: Path | None = None
-        self._public: dict[str, int] = {}  # the ports at which they reach processes
+        self._public: dict[str, int] = {}  # the port for applications, by process
 
     def now(self) -> int:
         return time.monotonic_ns() - self._started
@@ -88,11 +92,11 @@ class RealTime:
     def admit(self, record: Path | None, *, tls: bool = False) -> None:
         self.admits, self._record = True, record
         self.trusted = self._logs.parent.absolute() / "tls" if tls else None
-        self.client_hosts = self.client_hosts[:1]  # that of all others: faults disturb no empty one
+        # Applications share one client host, so that no fault hits an unused one.
+        self.client_hosts = self.client_hosts[:1]
 
     def public_address(self, process: str) -> Address:
-        """Return the address at which other programs reach a process; its own one if none are
-        admitted."""
+        """Return a process's address for applications; its own if applications are not admitted."""
         port = self._public.get(process)
         return self.control_address(process) if port is None else (LOOPBACK, port)
 
@@ -109,16 +113,17 @@ class RealTime:
         await self.proxy.end_recording()
 
     async def guard_group(self, pid: int, *, guard: bool) -> None:
-        await self.proxy.guard("", pid, guard=guard)  # no process of the run: the calls of others
+        # Unnamed, so that its connections count as an application's.
+        await self.proxy.guard("", pid, guard=guard)
 
     async def open_helpers(self) -> None:
-        """Do what is left of earlier runs, and start the guard and the proxy."""
+        """Clean up after earlier runs, and start the guard and the proxy."""
         self._logs.mkdir(parents=True, exist_ok=True)
-        await asyncio.to_thread(take_over)
+        await asyncio.to_thread(clean_earlier_runs)
         await self.guard.open()
         await self.proxy.open()
         if self.trusted is not None:
-            plain = isinstance(self, CanStart)  # the servers that the harness starts
+            plain = isinstance(self, CanStart)  # servers that the harness starts use no TLS
             await self.proxy.secure(self.trusted, None if plain else self._credentials)
         if self._record is not None:
             await self.proxy.record(self._record.absolute())
@@ -153,24 +158,23 @@ class RealTime:
         await shielded(self.stop())
 
     async def stop(self) -> None:
-        """Stop and take back everything."""
+        """Stop all processes and undo all changes."""
         raise NotImplementedError
 
     async def close_helpers(self) -> None:
         await self.proxy.close()
-        await self.guard.close()  # does what is still registered
+        await self.guard.close()  # runs the remaining cleanup commands
 
 
 class OnRealNetwork(RealTime):
-    """An environment whose nodes have real addresses. `table`: the name of our table of nftables
-    where they are."""
+    """An environment whose nodes have real IP addresses. `table` names its nftables table."""
 
     def __init__(self, options: EnvironmentOptions, table: str) -> None:
         super().__init__(options)
-        self._network = CutNetwork(self.proxy, self.client_hosts, table)
+        self._network = KernelNetwork(self.proxy, self.client_hosts, table)
 
     @property
-    def network(self) -> CutNetwork:
+    def network(self) -> KernelNetwork:
         return self._network
 
     def announce(self) -> None:

@@ -1,4 +1,4 @@
-"""Scripts that are run where processes live: in a namespace of this machine, or on a host."""
+"""Runs shell scripts on this machine or in one of its network namespaces."""
 
 from __future__ import annotations
 
@@ -13,22 +13,24 @@ from typing import Protocol
 
 from harness.errors import EnvironmentFailed, UsageError
 
-SCRIPT_S = 15.0
+SCRIPT_TIMEOUT_S = 15.0
 
 
 class ZoneGone(EnvironmentFailed):
-    """The namespace does not exist at present: nothing runs in it, and it has no rules."""
+    """The network namespace does not currently exist, so it has no processes and no rules."""
 
 
 class Shell(Protocol):
     async def run(self, script: str) -> str:
-        """Run a script of POSIX sh and return what it prints. Raises `EnvironmentFailed` if it
-        fails, or takes too long."""
+        """Run a POSIX sh script and return its output.
+
+        Raises `EnvironmentFailed` if it fails or times out.
+        """
         ...
 
 
 class LocalShell:
-    """Runs scripts on this machine. `prefix`: the command that goes before `sh`, as nsenter."""
+    """Runs scripts on this machine. `prefix` is a command that wraps `sh`, such as nsenter."""
 
     def __init__(self, *prefix: str) -> None:
         self._prefix = prefix
@@ -46,30 +48,32 @@ class LocalShell:
         except OSError as e:
             raise EnvironmentFailed(f"cannot run {argv[0]}: {e.strerror}") from e
         try:
-            async with asyncio.timeout(SCRIPT_S):
+            async with asyncio.timeout(SCRIPT_TIMEOUT_S):
                 out, error = await process.communicate(script.encode())
         except TimeoutError as e:
-            raise EnvironmentFailed(f"{' '.join(argv)} timed out after {SCRIPT_S:g} s") from e
+            raise EnvironmentFailed(
+                f"{' '.join(argv)} timed out after {SCRIPT_TIMEOUT_S:g} s"
+            ) from e
         finally:
             if process.returncode is None:
-                with contextlib.suppress(PermissionError):  # sudo's
+                # The process belongs to root under sudo.
+                with contextlib.suppress(PermissionError):
                     process.kill()
                     await process.wait()
         if process.returncode != 0:
-            said = error.decode(errors="replace").strip().splitlines() or ["no error output"]
-            raise EnvironmentFailed(f"{argv[0]}: exit code {process.returncode}: {said[0]}")
+            lines = error.decode(errors="replace").strip().splitlines() or ["no error output"]
+            raise EnvironmentFailed(f"{argv[0]}: exit code {process.returncode}: {lines[0]}")
         return out.decode(errors="replace")
 
 
 @functools.cache
 def as_root() -> Sequence[str]:
-    """Return what to put before a command that needs root: nothing, or `sudo -n`. Raises
-    `UsageError` if neither does."""
+    """Return the prefix that runs a command as root: nothing, or `sudo -n`. Raises `UsageError`."""
     if os.geteuid() == 0:
         return ()
     if shutil.which("sudo") is not None:
-        asked = subprocess.run(["sudo", "-n", "true"], capture_output=True, check=False, timeout=10)
-        if asked.returncode == 0:
+        probe = subprocess.run(["sudo", "-n", "true"], capture_output=True, check=False, timeout=10)
+        if probe.returncode == 0:
             return ("sudo", "-n")
     raise UsageError(
         "this environment requires root privileges; run as root, or allow sudo without a password"

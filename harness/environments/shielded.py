@@ -1,4 +1,4 @@
-"""Steps that Ctrl-C must not cut off in the middle."""
+"""Protects steps such as cleanup from cancellation by Ctrl-C."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 async def shielded(step: Coroutine[Any, Any, None]) -> None:
-    """Await a step to its end, even if the caller is cancelled meanwhile; raise that only then."""
+    """Run `step` to completion. If the caller is cancelled meanwhile, raise that afterwards."""
     task = asyncio.ensure_future(step)
     try:
         await asyncio.shield(task)

@@ -1,7 +1,8 @@
 """Runs the nodes in a deterministic simulation with virtual time, reproducible from the seed.
 
-The runner, its clients and the nemesis run on the same loop but on none of the machines: clients
-connect from client hosts (`n1@c2`), the harness itself as operator, by links that are never cut.
+The runner, the clients and the nemesis share the simulated event loop, but run on none of the
+machines. Clients connect from client hosts (`n1@c2`). The harness itself connects as the operator,
+through links that are never cut.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from harness.simulation.world import World as SimulatedWorld
 from harness.spec import World
 
 MS = 1_000_000  # in nanoseconds
-_LOSS_MAX = 0.9
+_MAX_LOSS_RATE = 0.9
 
 
 class SimulatedLinks:
@@ -121,8 +122,8 @@ class SimulatedEnvironment:
         self._logs: dict[str, IO[str]] = {}
         self._log_lines: Counter[str] = Counter()
         self._points = WatchedPoints()
-        self.world.on_exit = self._exited
-        self.world.on_log = self._logged
+        self.world.on_exit = self._record_exit
+        self.world.on_log = self._write_log
         for node in self.nodes:
             self.world.add_machine(node)
         for host in self.client_hosts:
@@ -140,7 +141,7 @@ class SimulatedEnvironment:
             with telling(self._points.reached):
                 self.world.run(main)
         finally:
-            self._close_logs()  # `main` may have been dropped before it did
+            self._close_logs()  # `main` may have been abandoned before closing them
 
     def declare_ports(self, names: Sequence[str]) -> None:
         self._port_names = tuple(dict.fromkeys((*self._port_names, *names)))
@@ -215,13 +216,13 @@ class SimulatedEnvironment:
         machine = self.world.machines[spec.node]
         self._processes[spec.name] = self.world.start(spec.name, machine, spec.main)
 
-    def _exited(self, process: Process, code: int, expected: bool) -> None:
+    def _record_exit(self, process: Process, code: int, expected: bool) -> None:
         name, lines = process.name, self._log_lines[process.name]
         self.exits.append(
             Exit(process=name, code=code, time=self.now(), expected=expected, log_lines=lines)
         )
 
-    def _logged(self, process: Process, text: str) -> None:
+    def _write_log(self, process: Process, text: str) -> None:
         self._logs[process.name].write(f"{self.now() / 1e9:.9f} {process!r} {text}\n")
         self._log_lines[process.name] += text.count("\n") + 1
         self.on_log(process.name, text)
@@ -288,7 +289,9 @@ class SimulatedEnvironment:
 
     async def lose(self, source: str, sink: str, share: float) -> None:
         self.world.note(f"lose {source}>{sink} {share}")
-        self.world.network.link(source, sink).loss_per_1024 = round(min(share, _LOSS_MAX) * 1024)
+        self.world.network.link(source, sink).loss_per_1024 = round(
+            min(share, _MAX_LOSS_RATE) * 1024
+        )
 
     # --- points
 

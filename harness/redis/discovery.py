@@ -28,7 +28,7 @@ from harness.environments.docker.containers import (
     networks_of,
     started_at,
 )
-from harness.environments.docker.engine import elsewhere, ends_here
+from harness.environments.docker.engine import has_local_gateway, remote_engine_error
 from harness.environments.plugins import Found, Server
 from harness.errors import UsageError
 from harness.host import Address
@@ -66,8 +66,8 @@ def find(containers: Sequence[Any], port: int | None, credentials: Credentials) 
             f"none of the containers {', '.join(c.name for c in containers)} responds as a Redis "
             "server"
         )
-        if not ends_here(s["Gateway"] for c in containers for s in networks_of(c).values()):
-            raise elsewhere(none)
+        if not has_local_gateway(s["Gateway"] for c in containers for s in networks_of(c).values()):
+            raise remote_engine_error(none)
         usual = f"{PORT} or an exposed port"
         raise UsageError(f"{none} on port {port or usual}; set the port with --port")
     watched = _watched(nodes, sentinels, credentials)

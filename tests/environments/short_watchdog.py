@@ -9,5 +9,5 @@ from harness.environments.ssh import scripts
 GONE_S = 6
 
 if __name__ == "__main__":
-    scripts.GONE_S = GONE_S
+    scripts.HEARTBEAT_TIMEOUT_S = GONE_S
     main()

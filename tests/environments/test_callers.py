@@ -51,7 +51,7 @@ async def reaches(proxy: ProxyControl, pair: tuple[str, str], **wanted: int) -> 
     raise AssertionError(f"{pair}: {stats}")
 
 
-@pytest.mark.parametrize("find", [callers._asked, callers._listed])
+@pytest.mark.parametrize("find", [callers._inode_from_sock_diag, callers._inode_from_proc])
 def test_a_socket_is_found_by_its_ends(find: Callable[..., int | None]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         with socket.create_connection(server.getsockname()) as one:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from harness.environments.docker import image
-from harness.environments.docker.engine import BESIDE, ends_here
+from harness.environments.docker.engine import RUN_ON_ENGINE_HOST, has_local_gateway
 from harness.environments.files_needed import server_files
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
@@ -75,7 +75,7 @@ def with_sentinels(engine: Engine, folder: Path) -> None:
 def beside(engine: Engine, folder: Path, made: str, *options: str) -> Ran:
     """Run the documented command outside of the engine's network. In the place of the project's
     image stands one with the files of this machine."""
-    words = shlex.split(BESIDE.replace("$PWD", str(folder)))[:-1]
+    words = shlex.split(RUN_ON_ENGINE_HOST.replace("$PWD", str(folder)))[:-1]
     words = [word.replace("/var/run/docker.sock:", f"{engine.socket}:") for word in words]
     for path in Path("/").iterdir():
         if path.is_dir() and path.name not in NOT_THE_MACHINES:
@@ -154,7 +154,7 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
     monkeypatch.setattr(discovery, "PROBE_S", 0.3)
     with pytest.raises(UsageError, match="run the harness there from its Docker image") as refused:
         discovery.find(engine.client(), [f"{discovery.COMPOSE_PROJECT}=alone"], None, Credentials())
-    assert str(refused.value).endswith(f"{BESIDE} run …")
+    assert str(refused.value).endswith(f"{RUN_ON_ENGINE_HOST} run …")
     options = ("--compose-project", "alone", "--time-limit", "3", "--nemesis", "partition-client")
     ran = beside(engine, tmp_path, made, *SHORT, *options)
     assert ran.code == 0, ran.out + ran.err
@@ -162,10 +162,10 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
 
 
 def test_the_documented_command_is_the_one_that_is_told() -> None:
-    assert f"{BESIDE} run " in (ROOT / "docs" / "environments.md").read_text()
+    assert f"{RUN_ON_ENGINE_HOST} run " in (ROOT / "docs" / "environments.md").read_text()
 
 
 def test_a_network_ends_where_its_gateway_is() -> None:
-    assert ends_here(["", "127.0.0.1"])
-    assert ends_here([""])  # an internal one has none
-    assert not ends_here(["192.0.2.1", "2001:db8::1"])
+    assert has_local_gateway(["", "127.0.0.1"])
+    assert has_local_gateway([""])  # an internal one has none
+    assert not has_local_gateway(["192.0.2.1", "2001:db8::1"])

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from harness.environments.network.cuts import CutNetwork, Placed
+from harness.environments.network.cuts import KernelNetwork, Location
 from harness.environments.network.firewall import Endpoint
 from harness.errors import EnvironmentFailed
 
@@ -27,11 +27,11 @@ class ForeignQueue:
 
 def test_the_bus_of_a_cluster_is_cut_alone() -> None:
     async def main() -> None:
-        network, shell = CutNetwork(AsyncMock(), ["c1"], "harness_t"), ForeignQueue()
+        network, shell = KernelNetwork(AsyncMock(), ["c1"], "harness_t"), ForeignQueue()
         for i, node in enumerate(("n1", "n2"), 1):
             end = Endpoint(addresses=(f"10.0.0.{i}",))
             await network.placed(
-                node, Placed(zone=node, shell=shell, end=end, ports={"bus": 16379})
+                node, Location(zone=node, shell=shell, end=end, ports={"bus": 16379})
             )
         await network.apply({"n2/bus": frozenset({"n1/bus"})})
         drops = [line for line in shell.scripts[-1].splitlines() if line.endswith("drop")]
@@ -45,10 +45,10 @@ def test_the_bus_of_a_cluster_is_cut_alone() -> None:
 
 def test_a_link_that_can_not_be_slowed_down_can_still_be_cut() -> None:
     async def main() -> None:
-        network, shell = CutNetwork(AsyncMock(), ["c1"], "harness_t"), ForeignQueue()
+        network, shell = KernelNetwork(AsyncMock(), ["c1"], "harness_t"), ForeignQueue()
         for i, node in enumerate(("n1", "n2"), 1):
             end = Endpoint(addresses=(f"10.0.0.{i}",))
-            await network.placed(node, Placed(zone=node, shell=shell, end=end))
+            await network.placed(node, Location(zone=node, shell=shell, end=end))
         with pytest.raises(EnvironmentFailed, match="somebody else"):
             await network.shape("n1", "n2", delay_s=1)
         await network.apply({"n2": frozenset({"n1"})})

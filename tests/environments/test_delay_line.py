@@ -44,14 +44,16 @@ def through(pair: Pair, delay: Delay, address: str = "10.9.0.2") -> list[list]: 
 
     before = pair.run(0, "ip rule; ip -6 rule; ip -o link | cut -d: -f2")
     assert pair.reaches(0, address) or pair.reaches(0, address)  # so that neighbours are known
-    pair.run(0, shaping.line_script("harness_t", sys.executable, [delay]))
+    pair.run(0, shaping.delay_line_script("harness_t", sys.executable, [delay]))
     try:
         with subprocess.Popen(python(1, RECEIVER), stdout=subprocess.PIPE) as receiver:
             receiver.stdout.readline()
             subprocess.run(python(0, SENDER, address), check=True)
             got = json.loads(receiver.stdout.read())
     finally:
-        counted = json.loads(pair.run(0, shaping.line_script("harness_t", sys.executable, [])))
+        counted = json.loads(
+            pair.run(0, shaping.delay_line_script("harness_t", sys.executable, []))
+        )
     assert counted[0] > 0
     assert pair.run(0, "ip rule; ip -6 rule; ip -o link | cut -d: -f2") == before
     return got

@@ -111,14 +111,14 @@ def test_a_cut_drops_one_direction_counts_it_and_spares_foreign_rules(pair: Pair
     assert not pair.reaches(0, "10.9.0.2")
     assert not pair.reaches(0, "fd09::2")
     listed = pair.run(1, "nft -j list counters table inet harness_t")
-    packets, size = firewall.counted(listed)["c0"]
+    packets, size = firewall.parse_counters(listed)["c0"]
     assert packets >= 1
     assert size >= 60
     # What counted stays, and nothing is cut, when the rules are replaced by none.
     pair.run(1, f"nft -f - <<'R'\n{firewall.ruleset('harness_t', [], [])}R\n")
     assert pair.reaches(0, "10.9.0.2")
     listed = pair.run(1, "nft -j list counters table inet harness_t")
-    assert firewall.counted(listed)["c0"] == (packets, size)
+    assert firewall.parse_counters(listed)["c0"] == (packets, size)
     assert pair.run(1, "nft list table inet theirs") == theirs
 
 
@@ -126,7 +126,9 @@ def test_a_cut_drops_one_direction_counts_it_and_spares_foreign_rules(pair: Pair
 def test_loss_drops_a_share(pair: Pair) -> None:
     pair.run(1, cut(ALL, Endpoint(addresses=("10.9.0.2",)), lost=500))
     pair.send(0, 200, "10.9.0.2")
-    lost = firewall.counted(pair.run(1, "nft -j list counters table inet harness_t"))["c0"][0]
+    lost = firewall.parse_counters(pair.run(1, "nft -j list counters table inet harness_t"))["c0"][
+        0
+    ]
     assert 60 <= lost <= 140
 
 
@@ -135,10 +137,10 @@ def test_a_delayed_class_gets_what_is_meant_for_it_and_nothing_else(pair: Pair) 
     """With another queue than netem, which not every kernel has."""
     delay = shaping.Delay(sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0,
                           bytes_per_s=0)  # fmt: skip
-    pair.run(0, shaping.slow_script("harness_t", [delay], "pfifo limit 1000"))
+    pair.run(0, shaping.netem_script("harness_t", [delay], "pfifo limit 1000"))
     pair.send(0, 3, "10.9.0.2", 1000)
     pair.send(0, 3, "fd09::2", 1000)
-    sent = shaping.sent(pair.run(0, shaping.sent_script()))
+    sent = shaping.parse_sent_bytes(pair.run(0, shaping.sent_script()))
     assert 1000 < sent[1] < 3500  # an error of an earlier datagram may stop a later one
     pair.run(0, shaping.stop_script("harness_t"))
     assert "htb" not in pair.run(0, "tc qdisc show dev v")
@@ -155,7 +157,7 @@ def test_a_queue_of_somebody_else_is_left_alone(pair: Pair) -> None:
     delay = shaping.Delay(sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0,
                           bytes_per_s=0)  # fmt: skip
     with pytest.raises(EnvironmentFailed, match="already has a custom tc qdisc"):
-        pair.run(0, shaping.slow_script("harness_t", [delay], "pfifo"))
+        pair.run(0, shaping.netem_script("harness_t", [delay], "pfifo"))
     assert "htb 5:" in before
     assert queue() == before
 

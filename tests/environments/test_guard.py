@@ -97,7 +97,7 @@ def test_the_journal_of_a_killed_guard_is_worked_off_by_whoever_finds_it(
     tell(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
     assert clean_leftovers() == []  # it is at work: nobody else does its work
     assert not (tmp_path / "a").exists()
-    assert '"touch"' in guard.in_use()
+    assert '"touch"' in guard.live_journal_text()
     process.kill()
     process.wait()
     assert clean_leftovers() == []
@@ -109,7 +109,7 @@ def test_the_journal_of_a_killed_guard_is_worked_off_by_whoever_finds_it(
 def test_what_can_not_be_undone_is_said_and_kept(
     own_journals: Path, process: subprocess.Popen[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(guard, "TRY_AGAIN_S", 0.01)
+    monkeypatch.setattr(guard, "RETRY_DELAY_S", 0.01)
     tell(process, '{"key":"a","argv":["false"]}')
     process.kill()
     process.wait()

@@ -34,7 +34,7 @@ def test_two_runs_never_get_the_same_port(tmp_path: Path) -> None:
 
 
 def test_ports_are_outside_the_range_of_the_kernel() -> None:
-    low, high = ports._assigned_by_the_kernel()
+    low, high = ports._ephemeral_range()
     held = Ports()
     assert not low <= held.take() <= high
     held.close()

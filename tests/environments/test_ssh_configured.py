@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.environments.ssh import connection
-from harness.environments.ssh.configured import Configured, Login, configured, parse_hosts
+from harness.environments.ssh.configured import HostConfig, Login, host_config, parse_hosts
 from harness.environments.ssh.connection import HostConnection
 from harness.errors import EnvironmentFailed, UsageError
 from harness.spec import Place
@@ -19,11 +19,11 @@ from tests.conftest import require
 from tests.support.hosts import SshHosts
 
 
-def asked(folder: Path, text: str, host: str = "db1") -> Configured:
+def asked(folder: Path, text: str, host: str = "db1") -> HostConfig:
     require(shutil.which("ssh"), "ssh is not installed")
     file = folder / "config"
     file.write_text(text)
-    return configured(parse_hosts(host)[0], file=file)
+    return host_config(parse_hosts(host)[0], file=file)
 
 
 def test_what_is_included_counts(tmp_path: Path) -> None:
@@ -80,9 +80,9 @@ def test_without_the_program_the_file_is_read_with_a_warning(
     monkeypatch.setenv("PATH", str(tmp_path))
     file = tmp_path / "config"
     file.write_text("Host db1\n  HostName 10.1.2.3\n")
-    assert configured(Login("db1", "db1", None, None), file=file).host == "10.1.2.3"
+    assert host_config(Login("db1", "db1", None, None), file=file).host == "10.1.2.3"
     assert "ssh is not installed" in capfd.readouterr().err
-    found = configured(Login("db1", "db1", None, None), file=tmp_path / "missing")
+    found = host_config(Login("db1", "db1", None, None), file=tmp_path / "missing")
     assert (found.host, found.port, found.user) == ("db1", 22, None)
 
 
@@ -108,8 +108,8 @@ def test_a_host_is_reached_by_way_of_another(
     known = f"UserKnownHostsFile={ssh.known_hosts}"
     way = ["ssh", "-F", "none", "-i", str(ssh.identity), "-o", "BatchMode=yes", "-o", known,
            "-W", f"[{second}]:22", f"root@{first}"]  # fmt: skip
-    to = Configured(host=second, user="root", proxy=shlex.join(way))
-    monkeypatch.setattr(connection, "configured", lambda login: to)
+    to = HostConfig(host=second, user="root", proxy=shlex.join(way))
+    monkeypatch.setattr(connection, "host_config", lambda login: to)
     place = Place(identity=str(ssh.identity), known_hosts=str(ssh.known_hosts))
 
     async def reached() -> tuple[str, str]:
@@ -124,8 +124,8 @@ def test_a_host_is_reached_by_way_of_another(
 
 
 def test_a_way_that_leads_nowhere_says_why(monkeypatch: pytest.MonkeyPatch) -> None:
-    to = Configured(host="db2", user="root", proxy="sh -c 'echo no route >&2'")
-    monkeypatch.setattr(connection, "configured", lambda login: to)
+    to = HostConfig(host="db2", user="root", proxy="sh -c 'echo no route >&2'")
+    monkeypatch.setattr(connection, "host_config", lambda login: to)
 
     async def opened() -> None:
         host = HostConnection(Login("db2", "db2", None, None), Place())

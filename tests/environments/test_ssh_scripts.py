@@ -27,7 +27,7 @@ def sh(script: str) -> subprocess.CompletedProcess[str]:
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The folder of a run whose harness is silent from the first, and may be so for 2 s."""
-    monkeypatch.setattr(scripts, "GONE_S", 2)
+    monkeypatch.setattr(scripts, "HEARTBEAT_TIMEOUT_S", 2)
     made = tmp_path / "harness-run-test"
     assert sh(scripts.begin(str(made))).returncode == 0
     (made / "watched").touch()

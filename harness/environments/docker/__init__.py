@@ -1,5 +1,12 @@
-"""Nodes in Docker containers: the run's own, or those of somebody who has them running.
+"""Environments whose nodes are Docker containers.
 
-`engine`: the SDK, in threads. `image`: images made of what this machine has. `own`: containers that
-a run starts. `attached`: containers that run already. `clean`: takes back what a run did.
+Modules:
+    managed: Creates the containers of a run.
+    attached: Uses containers that are already running.
+    base: The operations that both environments share.
+    containers: Selects and inspects existing containers.
+    preloaded: Disk and clock faults for existing containers.
+    engine: Calls the Docker SDK in threads.
+    image: Builds images from the files of this machine.
+    clean: Removes or restores containers after a run.
 """

@@ -1,7 +1,7 @@
 """Injects faults into Docker containers that are already running, and restores them afterwards.
 
-They are found by the label of a compose project, or by any label. Nothing about them is changed but
-what a fault does, and that is taken back when it is healed, and when the run ends in any way.
+Containers are selected by Compose project or by label. Only faults change them. Each change is
+undone when its fault heals, or when the run ends for any reason.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from harness.environments.docker.containers import (
     COMPOSE_PROJECT,
     candidate_ports,
     common_network,
-    labelled,
+    containers_with_labels,
     names_of,
-    refuse_removed,
+    reject_auto_remove,
     service_of,
 )
 from harness.environments.docker.engine import (
-    Deaths,
+    ExitWatcher,
     clean_command,
     connect,
     in_thread,
@@ -49,7 +49,7 @@ class AttachedContainers(ContainerEnvironment):
     them are nodes, and which are failover monitors."""
 
     name = "docker-attached"
-    by_address = True  # which no certificate names
+    by_address = True  # clients connect by IP address, which no certificate names
 
     def __init__(self, options: EnvironmentOptions) -> None:
         super().__init__(options)
@@ -67,20 +67,21 @@ class AttachedContainers(ContainerEnvironment):
         self._ports: dict[str, int] = {}
         self._only_listed = options.only_listed
         if not options.only_listed:
-            self._find(labels, options.first_port, options.credentials)
-        self._logging: dict[str, None] = {}  # processes whose logs the engine can read
+            self._discover(labels, options.first_port, options.credentials)
+        self._readable_logs: dict[str, None] = {}  # processes whose logs the engine can read
         self._since = 0
         self._exited_at: dict[int, float] = {}  # Unix time by index in `exits`, until it is used
-        self._settings: dict[str, dict[str, Any]] = {}  # of the connections to networks, by node
-        self._deaths = Deaths(self._client, labels[0], self._died)
+        # Saved network settings, by disconnected node.
+        self._network_settings: dict[str, dict[str, Any]] = {}
+        self._exit_watcher = ExitWatcher(self._client, labels[0], self._on_exit)
 
-    def _find(self, labels: list[str], port: int | None, credentials: Credentials) -> None:
-        """Find the nodes, and what is beside them. Raises `UsageError`."""
+    def _discover(self, labels: list[str], port: int | None, credentials: Credentials) -> None:
+        """Discover the nodes, monitors and other containers. Raises `UsageError`."""
         require_tools()
         self._client = connect()
-        found = find_servers(labelled(self._client, labels), port, credentials)
+        found = find_servers(containers_with_labels(self._client, labels), port, credentials)
         for node in found.nodes:
-            refuse_removed(node.container)
+            reject_auto_remove(node.container)
         self._network_name = common_network([each.container for each in found.nodes])
         self._others = {service_of(container): container for container in found.others}
         servers = {f"n{i}": each for i, each in enumerate(found.nodes, 1)}
@@ -90,7 +91,7 @@ class AttachedContainers(ContainerEnvironment):
         self.monitors = tuple(found.monitors)
         self._others |= {name: each.container for name, each in found.monitors.items()}
         self._ports = {name: each.port for name, each in {**servers, **found.monitors}.items()}
-        self._addresses = {node: self._where(node)[0] for node in self.nodes}
+        self._addresses = {node: self._ip_addresses(node)[0] for node in self.nodes}
 
     def adopt(self, process: str) -> None:
         if self._only_listed:
@@ -102,7 +103,7 @@ class AttachedContainers(ContainerEnvironment):
                 f"database nodes: {', '.join(self._others) or 'none'}"
             )
         container = self._containers[process] = self._others[process]
-        refuse_removed(container)
+        reject_auto_remove(container)
         if not container.attrs["NetworkSettings"]["Networks"].get(self._network_name):
             raise UsageError(
                 f"container {container.name} is not connected to {self._network_name}, the Docker "
@@ -110,7 +111,7 @@ class AttachedContainers(ContainerEnvironment):
             )
         self._ports.setdefault(process, candidate_ports(container)[0])
         self.processes[process] = process
-        self._addresses[process] = self._where(process)[0]
+        self._addresses[process] = self._ip_addresses(process)[0]
 
     def machine(self, process: str) -> Machine:
         return machine_of(self._containers[process])
@@ -123,11 +124,11 @@ class AttachedContainers(ContainerEnvironment):
     def known_as(self, process: str) -> Collection[str]:
         return names_of(self._containers[process])
 
-    def _where(self, node: str) -> tuple[str, ...]:
-        """Return the addresses of a container, that on the common network first."""
+    def _ip_addresses(self, node: str) -> tuple[str, ...]:
+        """Return a container's IP addresses, starting with the one on the common network."""
         networks = self._containers[node].attrs["NetworkSettings"]["Networks"]
-        own = [networks[self._network_name], *networks.values()]
-        found = [s[kind] for s in own for kind in ("IPAddress", "GlobalIPv6Address") if s[kind]]
+        ordered = [networks[self._network_name], *networks.values()]
+        found = [s[kind] for s in ordered for kind in ("IPAddress", "GlobalIPv6Address") if s[kind]]
         if not found:
             name = self._containers[node].name
             raise EnvironmentFailed(f"container {name} has no IP address because it is not running")
@@ -141,33 +142,32 @@ class AttachedContainers(ContainerEnvironment):
         await self.guard.register("containers", clean)
         await self.network.examine(LocalShell(*as_root()), sys.executable)
         for node in self.processes if self._preloads else ():
-            calm = [*as_root(), "sh", "-c", self.machine(node).script("calm")]
-            await self.guard.register(f"disk and clocks of {node}", calm)
-            await self.machine(node).order("begin")  # others may have written there meanwhile
+            reset = [*as_root(), "sh", "-c", self.machine(node).script("calm")]
+            await self.guard.register(f"disk and clocks of {node}", reset)
+            await self.machine(node).order("begin")  # others may have written to the directory
         for node in self.processes:
             await self.link(node)
-            await self._place(node)
-            with contextlib.suppress(EnvironmentFailed):  # some logging drivers only write
-                await self._logged(node)
-                self._logging.setdefault(node)
-        self._deaths.open()
+            await self._refresh_location(node)
+            with contextlib.suppress(EnvironmentFailed):  # some logging drivers cannot be read
+                await self._read_log(node)
+                self._readable_logs.setdefault(node)
+        self._exit_watcher.open()
 
-    async def _place(self, node: str) -> None:
-        """Note where a container is now, which has another namespace after each start, and maybe
-        another address."""
+    async def _refresh_location(self, node: str) -> None:
+        """Refresh a container's addresses and network namespace, which a restart may change."""
         container = self._containers[node]
         await in_thread(container.reload)
-        addresses = self._where(node)
+        addresses = self._ip_addresses(node)
         self._addresses[node] = addresses[0]
         await self.proxy.lead(node, self.control_address(node))
-        await self._place_at(node, addresses)
+        await self._register_location(node, addresses)
 
     # --- processes
 
     def _listen_address(self, process: str, port: str) -> Address:
         return self._addresses[process], self._ports[process]
 
-    def _died(self, container: str, code: int) -> None:
+    def _on_exit(self, container: str, code: int) -> None:
         for node, each in self._containers.items():
             if each.id == container:
                 self._exited_at[len(self.exits)] = time.clock_gettime(time.CLOCK_REALTIME)
@@ -177,7 +177,7 @@ class AttachedContainers(ContainerEnvironment):
         container = self._containers[process]
         await in_thread(container.start)
         self._killed.pop(container.id, None)
-        await self._place(process)
+        await self._refresh_location(process)
         await self.proxy.refuse(process, refuse=False)
 
     async def disconnect(self, process: str) -> None:
@@ -185,7 +185,7 @@ class AttachedContainers(ContainerEnvironment):
         container = self._containers[process]
         await in_thread(container.reload)
         networks = dict(container.attrs["NetworkSettings"]["Networks"])
-        self._settings.setdefault(process, networks)
+        self._network_settings.setdefault(process, networks)
         for name in networks:
             network = await in_thread(self._client.networks.get, name)
             await in_thread(network.disconnect, container)
@@ -194,35 +194,35 @@ class AttachedContainers(ContainerEnvironment):
         container = self._containers[process]
         await in_thread(container.reload)
         connected = container.attrs["NetworkSettings"]["Networks"]
-        for name, settings in self._settings.get(process, {}).items():
+        for name, settings in self._network_settings.get(process, {}).items():
             if name not in connected:
                 await in_thread(connect_again, self._client, name, container, settings)
-        await self._place(process)
-        self._settings.pop(process, None)
+        await self._refresh_location(process)
+        self._network_settings.pop(process, None)
 
     async def connected(self, process: str) -> bool:
         container = self._containers[process]
         await in_thread(container.reload)
         return bool(container.attrs["NetworkSettings"]["Networks"])
 
-    # --- logs, the end
+    # --- logs
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
-        if process not in self._logging:
+        if process not in self._readable_logs:
             return "its log is not available here; see the container's Docker logging driver"
-        return tail(await self._logged(process), lines)
+        return tail(await self._read_log(process), lines)
 
-    async def _logged(self, process: str, until: float | None = None) -> str:
-        """Return what a container has logged since the run began. `until`: a Unix time."""
+    async def _read_log(self, process: str, until: float | None = None) -> str:
+        """Return a container's log from the start of the run to the Unix time `until`."""
         container = self._containers[process]
         out = await in_thread(container.logs, since=self._since, until=until)
         return str(out.decode(errors="replace"))
 
     async def logs(self) -> dict[str, str | None]:
         found: dict[str, str | None] = {}
-        for node in self._logging:
+        for node in self._readable_logs:
             try:
-                text = found[node] = await self._logged(node)
+                text = found[node] = await self._read_log(node)
             except EnvironmentFailed:  # its owner removed it
                 found[node] = None
                 continue
@@ -230,7 +230,7 @@ class AttachedContainers(ContainerEnvironment):
         while self._exited_at:
             i, until = self._exited_at.popitem()
             if found.get(process := self.exits[i].process) is not None:
-                lines = count_lines(await self._logged(process, until))
+                lines = count_lines(await self._read_log(process, until))
                 self.exits[i] = replace(self.exits[i], log_lines=lines)
         return found
 

@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 from typing import Any
 
-from harness.environments.docker.engine import Deaths, in_thread, shell_of, state_of
-from harness.environments.network.cuts import Placed
+from harness.environments.docker.engine import ExitWatcher, in_thread, shell_of, state_of
+from harness.environments.network.cuts import Location
 from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
@@ -23,7 +23,7 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
     """An environment with one container for each process."""
 
     name: str
-    _deaths: Deaths
+    _exit_watcher: ExitWatcher
 
     def __init__(self, options: EnvironmentOptions) -> None:
         super().__init__(options, TABLE)
@@ -34,14 +34,16 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
         self._client: Any = None
         self._containers: dict[str, Any] = {}  # by process
         self._addresses: dict[str, str] = {}  # by process
-        self._killed: dict[str, None] = {}  # ids of containers
+        self._killed: dict[str, None] = {}  # ids of the containers that the harness killed
 
-    async def _place_at(self, process: str, addresses: tuple[str, ...]) -> None:
+    async def _register_location(self, process: str, addresses: tuple[str, ...]) -> None:
         """Apply the current link faults to a container, which has a new network namespace after
         each start."""
         shell = await shell_of(self._containers[process], addresses[0])
         end, ports = Endpoint(addresses=addresses), self._named_ports(process)
-        await self.network.placed(process, Placed(zone=process, shell=shell, end=end, ports=ports))
+        await self.network.placed(
+            process, Location(zone=process, shell=shell, end=end, ports=ports)
+        )
 
     def _record_exit(self, process: str, container_id: str, code: int) -> None:
         expected = container_id in self._killed and was_killed(code)
@@ -74,5 +76,5 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
         with contextlib.suppress(EnvironmentFailed):
             await self.logs()
         await self.close_helpers()  # the guard removes or restores the containers
-        await asyncio.to_thread(self._deaths.close)
+        await asyncio.to_thread(self._exit_watcher.close)
         self._client.close()

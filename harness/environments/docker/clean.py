@@ -1,11 +1,10 @@
-"""Takes back what a run did with containers.
+"""Removes or restores Docker containers after a run.
 
     python -m harness.environments.docker.clean remove RUN
     python -m harness.environments.docker.clean restore TABLE STATE
 
-`remove` removes the containers and networks of a run. `restore` gives containers that were there
-before the run the state in which it found them, which is JSON: {id: {network: settings}}. Both may
-be run again, and do nothing where nothing is left to do.
+`remove` deletes the containers and networks of a run. `restore` returns existing containers to
+their state before the run, passed as JSON: {id: {network: settings}}. Both are idempotent.
 """
 
 from __future__ import annotations
@@ -16,17 +15,17 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
-from harness.environments.docker.engine import OWNER, RUN, connect, owner
-from harness.environments.guard import in_use
+from harness.environments.docker.engine import OWNER_LABEL, RUN_LABEL, connect, owner
+from harness.environments.guard import live_journal_text
 from harness.environments.network.shaping import stop_script
 from harness.environments.shell import as_root
 
 
 def remove(client: Any, run: str) -> int:
-    """Remove the containers and networks of a run; return how many."""
+    """Remove the containers and networks of a run, and return their number."""
     from docker.errors import NotFound
 
-    filters = {"label": f"{RUN}={run}"}
+    filters = {"label": f"{RUN_LABEL}={run}"}
     found = [*client.containers.list(all=True, filters=filters, ignore_removed=True)]
     for container in found:
         try:
@@ -43,21 +42,25 @@ def remove(client: Any, run: str) -> int:
 
 
 def abandoned(client: Any) -> list[str]:
-    """Return the runs that have left containers or networks, and have no guard any more. Runs of
-    other users and machines are none of ours: where their guards are is not known here."""
-    alive = in_use()
+    """Return the runs that left containers or networks behind and have no live guard.
+
+    Runs of other users and machines are skipped, because their guards cannot be seen from here.
+    """
+    live_journals = live_journal_text()
     found: dict[str, None] = {}
-    filters = {"label": f"{OWNER}={owner()}"}
+    filters = {"label": f"{OWNER_LABEL}={owner()}"}
     for each in client.containers.list(all=True, filters=filters, ignore_removed=True):
-        found.setdefault(each.labels[RUN])
+        found.setdefault(each.labels[RUN_LABEL])
     for network in client.networks.list(filters=filters):
-        found.setdefault(network.attrs["Labels"][RUN])
-    return [run for run in found if run not in alive]
+        found.setdefault(network.attrs["Labels"][RUN_LABEL])
+    return [run for run in found if run not in live_journals]
 
 
 def restore(client: Any, table: str, state: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """Unpause, reconnect and start containers, and take our rules and queues out of their
-    namespaces; return what failed, in words."""
+    """Unpause, start and reconnect containers, and remove the harness's firewall rules and qdiscs.
+
+    Returns an error message for each container that could not be restored.
+    """
     from docker.errors import DockerException, NotFound
 
     failed = []
@@ -84,7 +87,7 @@ def _restore_one(client: Any, container: Any, table: str, networks: Mapping[str,
             connect_again(client, network, container, settings)
     container.reload()
     pid = container.attrs["State"]["Pid"]
-    if not pid:  # it ended at once: there is no namespace, and so nothing of ours
+    if not pid:  # it exited immediately, so it has no namespace to clean
         return
     script = f"nft delete table inet {table} 2>/dev/null\n{stop_script(table)}"
     enter = [*as_root(), "nsenter", "-t", str(pid), "-n", "sh", "-s"]
@@ -92,22 +95,24 @@ def _restore_one(client: Any, container: Any, table: str, networks: Mapping[str,
 
 
 def connect_again(client: Any, network: str, container: Any, settings: Mapping[str, Any]) -> None:
-    """Connect a container to a network with the names, and where they were given the addresses,
-    that it had there. `settings`: its former part of NetworkSettings.Networks."""
-    given = settings.get("IPAMConfig") or {}
+    """Reconnect a container to a network with its former aliases and static addresses.
+
+    `settings` is the container's former entry in NetworkSettings.Networks.
+    """
+    static = settings.get("IPAMConfig") or {}
     client.networks.get(network).connect(
         container,
         aliases=settings.get("Aliases") or None,
         links=settings.get("Links") or None,
-        ipv4_address=given.get("IPv4Address") or None,
-        ipv6_address=given.get("IPv6Address") or None,
+        ipv4_address=static.get("IPv4Address") or None,
+        ipv6_address=static.get("IPv6Address") or None,
     )
 
 
 def main() -> None:
-    what, *arguments = sys.argv[1:]
+    action, *arguments = sys.argv[1:]
     client = connect()
-    if what == "remove":
+    if action == "remove":
         remove(client, arguments[0])
         return
     failed = restore(client, arguments[0], json.loads(arguments[1]))

@@ -14,9 +14,11 @@ COMPOSE_PROJECT = "com.docker.compose.project"
 COMPOSE_SERVICE = "com.docker.compose.service"
 
 
-def labelled(client: Any, labels: Sequence[str]) -> list[Any]:
-    """Return the running containers that have all labels, sorted by name. Raises `UsageError` if
-    there are none."""
+def containers_with_labels(client: Any, labels: Sequence[str]) -> list[Any]:
+    """Return the running containers that have all `labels`, sorted by name.
+
+    Raises `UsageError` if there are none.
+    """
     containers = client.containers.list(filters={"label": list(labels)}, ignore_removed=True)
     if not containers:
         raise UsageError(
@@ -36,18 +38,18 @@ def addresses_of(container: Any) -> list[str]:
 
 
 def names_of(container: Any) -> Collection[str]:
-    """Return all by which others may know a container: names and addresses."""
+    """Return all host names and IP addresses of a container."""
     aliases = [alias for s in networks_of(container).values() for alias in s["Aliases"] or ()]
     return [container.name, service_of(container), *aliases, *addresses_of(container)]
 
 
 def service_of(container: Any) -> str:
-    """Return the name of a container's service in its compose file, else its own."""
+    """Return a container's Compose service name, or else the container's name."""
     return str(container.labels.get(COMPOSE_SERVICE, container.name))
 
 
 def common_network(containers: Sequence[Any]) -> str:
-    """Return the first network on which all of these have an address. Raises `UsageError`."""
+    """Return the first network on which every container has an address. Raises `UsageError`."""
     first, *others = map(networks_of, containers)
     for name, settings in first.items():
         if settings["IPAddress"] and all(other.get(name, {}).get("IPAddress") for other in others):
@@ -59,13 +61,12 @@ def common_network(containers: Sequence[Any]) -> str:
 
 
 def candidate_ports(container: Any) -> list[int]:
-    """Return the ports on which a container may serve: what its command names, what it exposes, and
-    the usual one."""
+    """Return the ports to probe: those in the command line, the exposed ones, and the default."""
     command = [*(container.attrs["Args"] or [])]
     named = [
-        int(word.rpartition(":")[2])
-        for option, word in itertools.pairwise(command)
-        if option in ("--port", "--tls-port", "--listen") and word.rpartition(":")[2].isdecimal()
+        int(value.rpartition(":")[2])
+        for option, value in itertools.pairwise(command)
+        if option in ("--port", "--tls-port", "--listen") and value.rpartition(":")[2].isdecimal()
     ]
     exposed = container.attrs["Config"].get("ExposedPorts") or {}
     tcp = [int(port.partition("/")[0]) for port in exposed if port.endswith("/tcp")]
@@ -73,13 +74,13 @@ def candidate_ports(container: Any) -> list[int]:
 
 
 def started_at(container: Any) -> float:
-    """Return when a container was started last, in seconds since 1970."""
-    text = str(container.attrs["State"]["StartedAt"])  # with nanoseconds, of UTC
+    """Return the Unix time of a container's last start."""
+    text = str(container.attrs["State"]["StartedAt"])  # UTC, with nanoseconds
     return datetime.fromisoformat(text[:19]).replace(tzinfo=UTC).timestamp()
 
 
-def refuse_removed(container: Any) -> None:
-    """Raise `UsageError` for a container that does not outlast its process."""
+def reject_auto_remove(container: Any) -> None:
+    """Raise `UsageError` for a container that Docker deletes when it exits (--rm)."""
     if container.attrs["HostConfig"].get("AutoRemove"):
         raise UsageError(
             f"container {container.name} was started with --rm, so killing it would delete it and "

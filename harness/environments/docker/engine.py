@@ -1,4 +1,4 @@
-"""The Docker engine, by its SDK, whose calls block and run in threads."""
+"""Access to the Docker engine. The SDK's calls block, so they run in threads."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from harness.inputs.search_path import python_command
 
 T = TypeVar("T")
 
-RUN = "harness.run"  # label: the run
-PROCESS = "harness.process"  # label: the process of the target
-OWNER = "harness.owner"  # label: whose guards know of it
-CALL_S = 30
-CLEAN = "harness.environments.docker.clean"  # the program that takes back what a run did
-# Runs the harness on the engine's machine, among its processes, from the project's own image, as
-# if it were installed there. What a killed run has left is taken back by the next one: /tmp stays.
-BESIDE = (
+RUN_LABEL = "harness.run"  # label: the id of the run
+PROCESS_LABEL = "harness.process"  # label: the name of the process
+OWNER_LABEL = "harness.owner"  # label: the machine and user whose guard cleans up
+CALL_TIMEOUT_S = 30
+CLEAN_MODULE = "harness.environments.docker.clean"  # the module that cleans up after a run
+# Runs the harness from the project's image on the engine's machine, sharing its processes and
+# network. /tmp is a persistent volume, so that the next run can clean up after a killed one.
+RUN_ON_ENGINE_HOST = (
     "docker run --rm --pid host --network host "
     "--cap-add NET_ADMIN --cap-add SYS_ADMIN --cap-add SYS_PTRACE "
     "--volume /var/run/docker.sock:/var/run/docker.sock --volume harness:/tmp "
@@ -35,26 +35,28 @@ BESIDE = (
 
 
 def owner() -> str:
-    """Return what tells the runs of this user of this machine from others that use the engine."""
+    """Return a label that distinguishes this user and machine from other users of the engine."""
     return f"{platform.node()}:{journals()}"
 
 
 def clean_command(*arguments: str) -> list[str]:
-    """Return the command that takes back what a run did. It names the engine: whoever runs it later
-    may use another one."""
+    """Return the command that cleans up after a run.
+
+    The command includes the engine's address, because a later run that executes it may be
+    configured for another engine.
+    """
     names = ("DOCKER_HOST", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH")
     engine = [f"{name}={os.environ[name]}" for name in names if name in os.environ]
-    return ["env", *engine, *python_command(CLEAN, *arguments)]
+    return ["env", *engine, *python_command(CLEAN_MODULE, *arguments)]
 
 
 def connect() -> Any:
-    """Return a client of the engine that DOCKER_HOST names, or of the usual one. Raises
-    `UsageError` if none answers."""
+    """Connect to the engine at DOCKER_HOST, or to the default engine. Raises `UsageError`."""
     import docker
     from docker.errors import DockerException
 
     try:
-        client = docker.from_env(timeout=CALL_S)
+        client = docker.from_env(timeout=CALL_TIMEOUT_S)
         client.ping()
     except (DockerException, OSError) as e:
         raise UsageError(
@@ -63,30 +65,30 @@ def connect() -> Any:
     return client
 
 
-def elsewhere(why: str) -> UsageError:
-    """Return the error for an engine whose containers are out of reach."""
+def remote_engine_error(reason: str) -> UsageError:
+    """Return the error for an engine that does not run on this machine."""
     return UsageError(
-        f"{why}: the Docker engine runs on another machine or in a virtual machine; run the "
-        f"harness there from its Docker image (see docs/environments.md): {BESIDE} run …"
+        f"{reason}: the Docker engine runs on another machine or in a virtual machine; run the "
+        f"harness there from its Docker image (see docs/environments.md): "
+        f"{RUN_ON_ENGINE_HOST} run …"
     )
 
 
-def ends_here(gateways: Iterable[str]) -> bool:
-    """Return whether networks of the engine end at this machine, which has the addresses of their
-    gateways then; also if they have none."""
-    given = [each for each in gateways if each]
-    for gateway in given:
+def has_local_gateway(gateways: Iterable[str]) -> bool:
+    """Return whether this machine has one of the gateway addresses, or there are no gateways."""
+    addresses = [each for each in gateways if each]
+    for gateway in addresses:
         family = socket.AF_INET6 if ":" in gateway else socket.AF_INET
         with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.bind((gateway, 0))
             return True
-    return not given
+    return not addresses
 
 
 def require_tools() -> None:
-    """Raise `UsageError` if this machine lacks what cuts the links of containers."""
+    """Raise `UsageError` unless this machine can partition containers."""
     if sys.platform != "linux":
-        raise elsewhere("injecting faults into containers requires Linux")
+        raise remote_engine_error("injecting faults into containers requires Linux")
     require("nft", "nsenter")
     try:
         as_root()
@@ -103,8 +105,8 @@ async def in_thread(call: Callable[..., T], *args: Any, **kwargs: Any) -> T:
     running = asyncio.ensure_future(asyncio.to_thread(call, *args, **kwargs))
     try:
         return await asyncio.shield(running)
-    except asyncio.CancelledError:  # what it makes must be there before anybody cleans up
-        await asyncio.wait([running], timeout=CALL_S)
+    except asyncio.CancelledError:  # let the call finish, so that cleanup finds what it creates
+        await asyncio.wait([running], timeout=CALL_TIMEOUT_S)
         raise
     except (DockerException, OSError) as e:
         raise EnvironmentFailed(f"Docker: {_first_line(e)}") from e
@@ -122,8 +124,7 @@ async def state_of(container: Any) -> str:
 
 
 class ContainerShell:
-    """Runs scripts in the network namespace of a container, whichever it has now: a container that
-    was started again has a new one."""
+    """Runs scripts in a container's current network namespace, which changes on each restart."""
 
     def __init__(self, container: Any) -> None:
         self._container = container
@@ -137,27 +138,34 @@ class ContainerShell:
 
 
 async def shell_of(container: Any, address: str) -> ContainerShell:
-    """Return a shell in the network namespace of a running container. Raises `EnvironmentFailed`;
-    `UsageError` if the engine is not on this machine."""
+    """Return a shell in the network namespace of a running container.
+
+    Raises `EnvironmentFailed`, or `UsageError` if the engine is not on this machine.
+    """
     shell = ContainerShell(container)
     try:
-        there = await shell.run("ip -o address show\n")
+        interfaces = await shell.run("ip -o address show\n")
     except EnvironmentFailed as e:
         raise EnvironmentFailed(
             f"cannot enter the network namespace of container {container.name}: {e}"
         ) from e
-    if f" {address}/" not in there:
-        raise elsewhere(f"the process of container {container.name} is not on this machine")
+    if f" {address}/" not in interfaces:
+        raise remote_engine_error(
+            f"the process of container {container.name} is not on this machine"
+        )
     return shell
 
 
-class Deaths:
-    """Watches for containers that end, by the engine's events. `ended`: is called on the event loop
-    with the id of the container and its exit code, negative for a signal."""
+class ExitWatcher:
+    """Watches the engine's events for containers that exit.
 
-    def __init__(self, client: Any, label: str, ended: Callable[[str, int], None]) -> None:
+    `on_exit` is called on the event loop with the container's id and its exit code, which is
+    negative for a signal.
+    """
+
+    def __init__(self, client: Any, label: str, on_exit: Callable[[str, int], None]) -> None:
         self._client = client
-        self._ended = ended
+        self._on_exit = on_exit
         self._label = label
         self._stream: Any = None
 
@@ -171,8 +179,8 @@ class Deaths:
                 for event in self._stream:
                     code = int(event["Actor"]["Attributes"].get("exitCode", -1))
                     number = 128 - code if code > 128 else code
-                    loop.call_soon_threadsafe(self._ended, event["Actor"]["ID"], number)
-            except Exception:  # the stream was closed, or the engine is gone, or the loop is
+                    loop.call_soon_threadsafe(self._on_exit, event["Actor"]["ID"], number)
+            except Exception:  # the stream, the engine or the event loop was closed
                 return
 
         threading.Thread(target=watch, name="docker-events", daemon=True).start()

@@ -1,5 +1,6 @@
-"""Images without a registry: a server of this machine, or the installed package, with the libraries
-that they need, each file at the path that it has here.
+"""Builds Docker images from the files of this machine, without a registry.
+
+An image contains a server or the installed package, with its shared libraries.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ REPOSITORY = "harness-image"
 
 
 def ensure(client: Any, files: Files, changes: Iterable[str] = ()) -> str:
-    """Return the id of the image with these files, made if the engine has none."""
+    """Return the id of an image with these files, building it unless the engine has it already."""
     from docker.errors import ImageNotFound
 
     changes = list(changes)
@@ -31,7 +32,7 @@ def ensure(client: Any, files: Files, changes: Iterable[str] = ()) -> str:
         return str(client.images.get(f"{REPOSITORY}:{tag}").id)
     except ImageNotFound:
         pass
-    with tempfile.TemporaryFile() as file:  # without a name: nothing is left of it in any case
+    with tempfile.TemporaryFile() as file:  # unnamed, so a crash leaves nothing behind
         with tarfile.open(fileobj=file, mode="w") as tar:
             for name, path in sorted(files.items()):
                 tar.add(path.resolve(), arcname=name.lstrip("/"))
@@ -43,9 +44,12 @@ def ensure(client: Any, files: Files, changes: Iterable[str] = ()) -> str:
     return str(client.images.get(f"{REPOSITORY}:{tag}").id)
 
 
-def named(client: Any, name: str) -> str:
-    """Return the id of the user's image: by name, pulled if it is not here, or from a tar file that
-    `docker save` or `docker export` wrote. Raises `UsageError`."""
+def resolve(client: Any, name: str) -> str:
+    """Return the id of the image that --image names. Raises `UsageError`.
+
+    `name` is an image name, which is pulled if necessary, or a tar file from `docker save` or
+    `docker export`.
+    """
     from docker.errors import DockerException, ImageNotFound
     from docker.utils import parse_repository_tag
 
@@ -59,10 +63,10 @@ def named(client: Any, name: str) -> str:
             repository, tag = parse_repository_tag(name)
             return str(client.images.pull(repository, tag=tag or "latest").id)
     except (DockerException, tarfile.TarError, OSError) as e:
-        said = (str(e).strip().splitlines() or [type(e).__name__])[0][:200]
+        reason = (str(e).strip().splitlines() or [type(e).__name__])[0][:200]
         raise UsageError(
             f"--image {name}: the image is not available locally, and cannot be pulled or loaded: "
-            f"{said}"
+            f"{reason}"
         ) from e
 
 

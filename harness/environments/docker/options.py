@@ -1,10 +1,10 @@
-"""The options of containers, which are read without the SDK of Docker."""
+"""Command-line options of the Docker environments; importable without the Docker SDK."""
 
 from __future__ import annotations
 
 from harness.inputs.env_options import Option
 
-# Containers that run already are an environment of their own.
+# Selecting running containers implies the environment docker-attached.
 ATTACHED = {"": "docker-attached", "docker": "docker-attached"}
 
 OPTIONS = (

@@ -14,10 +14,10 @@ from typing import Any
 from harness.environments.docker import image
 from harness.environments.docker.base import ContainerEnvironment
 from harness.environments.docker.engine import (
-    OWNER,
-    PROCESS,
-    RUN,
-    Deaths,
+    OWNER_LABEL,
+    PROCESS_LABEL,
+    RUN_LABEL,
+    ExitWatcher,
     clean_command,
     connect,
     in_thread,
@@ -36,7 +36,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
-TRIES = 5  # to get a network, which another run may take first
+NETWORK_ATTEMPTS = 5  # a concurrent run may take the subnet first
 
 
 class DockerEnvironment(ContainerEnvironment):
@@ -56,15 +56,15 @@ class DockerEnvironment(ContainerEnvironment):
             require_tools()
             self._client = connect()
         self._tag = secrets.token_hex(5)
-        self._given_image = options.place.image
-        self._server: Path | None = None  # the server to make an image of; None: of this package
+        self._user_image = options.place.image
+        self._server: Path | None = None  # the server to put in the image; None: this package
         self._image = ""
-        self._names: dict[str, str] = {}  # process by id of container
-        self._earlier: dict[str, str] = {}  # what earlier containers of a process logged
-        self._exit_index: dict[str, int] = {}  # in `exits`, by id
-        self._log_lines: dict[str, int] = {}  # at the last read of each container's log, by id
+        self._names: dict[str, str] = {}  # process by container id
+        self._earlier_logs: dict[str, str] = {}  # logs of earlier containers, by process
+        self._exit_index: dict[str, int] = {}  # index in `exits`, by container id
+        self._log_lines: dict[str, int] = {}  # log length at the last read, by container id
         self._docker_network: Any = None
-        self._deaths = Deaths(self._client, f"{RUN}={self._tag}", self._died)
+        self._exit_watcher = ExitWatcher(self._client, f"{RUN_LABEL}={self._tag}", self._on_exit)
 
     def declare(self, process: str, host: str) -> None:
         self.processes[process] = host
@@ -73,7 +73,7 @@ class DockerEnvironment(ContainerEnvironment):
         return None
 
     def program(self, kind: str, given: str | None) -> str:
-        if self._given_image is not None:
+        if self._user_image is not None:
             return given or ("python3" if kind == "python" else executable(kind).name)
         if kind == "python":
             return str(Path(sys.executable).resolve())
@@ -85,7 +85,7 @@ class DockerEnvironment(ContainerEnvironment):
         await self.delete_data_at_exit()
         await self.guard.register("containers", clean_command("remove", self._tag))
         self._image = await in_thread(self._ensure_image)
-        subnet = await in_thread(self._make_network)
+        subnet = await in_thread(self._create_network)
         hosts = iter(ipaddress.ip_network(subnet).hosts())
         next(hosts)  # the gateway
         self._addresses = {process: str(next(hosts)) for process in self.processes}
@@ -93,33 +93,36 @@ class DockerEnvironment(ContainerEnvironment):
         for process in self.processes:
             await self.link(process)
         await self.install_library()
-        self._deaths.open()
+        self._exit_watcher.open()
 
     def _ensure_image(self) -> str:
-        if self._given_image is not None:
-            return image.named(self._client, self._given_image)
+        if self._user_image is not None:
+            return image.resolve(self._client, self._user_image)
         if self._server is not None:
             return image.ensure(self._client, server_files(self._server))
         changes = [f"ENV PYTHONPATH={PACKAGES}", "ENV PYTHONDONTWRITEBYTECODE=1"]
         return image.ensure(self._client, package_files(), changes)
 
-    def _make_network(self) -> str:
-        """Make the run's network, and return its subnet: addresses can be given to containers only
-        where the subnet was given, too, so that a network is made to learn of a free one."""
+    def _create_network(self) -> str:
+        """Create the run's network, and return its subnet.
+
+        Docker allows static addresses only in a network with an explicit subnet. A temporary
+        network is therefore created first, to let Docker choose a free subnet.
+        """
         import docker
         from docker.errors import APIError
 
-        labels, name = {RUN: self._tag, OWNER: owner()}, f"harness-{self._tag}"
-        for attempt in range(TRIES):
-            first = self._client.networks.create(name, labels=labels)
-            first.reload()
-            subnet = str(first.attrs["IPAM"]["Config"][0]["Subnet"])
-            first.remove()
+        labels, name = {RUN_LABEL: self._tag, OWNER_LABEL: owner()}, f"harness-{self._tag}"
+        for attempt in range(NETWORK_ATTEMPTS):
+            probe = self._client.networks.create(name, labels=labels)
+            probe.reload()
+            subnet = str(probe.attrs["IPAM"]["Config"][0]["Subnet"])
+            probe.remove()
             pool = docker.types.IPAMConfig(pool_configs=[docker.types.IPAMPool(subnet=subnet)])
             try:
                 self._docker_network = self._client.networks.create(name, labels=labels, ipam=pool)
             except APIError:
-                if attempt == TRIES - 1:
+                if attempt == NETWORK_ATTEMPTS - 1:
                     raise
             else:
                 return subnet
@@ -146,7 +149,7 @@ class DockerEnvironment(ContainerEnvironment):
         write_files(Path(self.data_dir(spec.name)), spec)
         old = self._containers.pop(spec.name, None)
         if old is not None:
-            self._earlier[spec.name] = await self._whole_log(spec.name, old)
+            self._earlier_logs[spec.name] = await self._whole_log(spec.name, old)
             await in_thread(old.remove, force=True)
         container = await in_thread(self._create, self.preloaded(spec))
         self._containers[spec.name] = container
@@ -161,7 +164,7 @@ class DockerEnvironment(ContainerEnvironment):
                 "contains this program"
             ) from e
         if await state_of(container) == "running":
-            await self._place_at(spec.name, (self._addresses[spec.name],))
+            await self._register_location(spec.name, (self._addresses[spec.name],))
         await self.proxy.refuse(spec.name, refuse=False)
 
     def _create(self, spec: ProcessSpec) -> Any:
@@ -174,7 +177,7 @@ class DockerEnvironment(ContainerEnvironment):
             command=list(spec.argv[1:]),
             name=f"harness-{self._tag}-{spec.name}",
             hostname=spec.name,
-            labels={RUN: self._tag, OWNER: owner(), PROCESS: spec.name},
+            labels={RUN_LABEL: self._tag, OWNER_LABEL: owner(), PROCESS_LABEL: spec.name},
             environment=dict(spec.env),
             user=f"{os.getuid()}:{os.getgid()}",
             working_dir=self.data_dir(spec.name),
@@ -189,7 +192,7 @@ class DockerEnvironment(ContainerEnvironment):
             },
         )
 
-    def _died(self, container: str, code: int) -> None:
+    def _on_exit(self, container: str, code: int) -> None:
         process = self._names.get(container)
         if process is not None:
             self._exit_index[container] = len(self.exits)
@@ -210,31 +213,31 @@ class DockerEnvironment(ContainerEnvironment):
         await in_thread(container.reload)
         return self._docker_network.name in container.attrs["NetworkSettings"]["Networks"]
 
-    # --- logs, the end
+    # --- logs and shutdown
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
         container = self._containers.get(process)
-        return "" if container is None else tail(await _logged(container), lines)
+        return "" if container is None else tail(await _read_log(container), lines)
 
     async def _whole_log(self, process: str, container: Any) -> str:
-        """Return what a process has logged in its earlier containers and in this one."""
-        text = self._earlier.get(process, "") + await _logged(container)
+        """Return the log of a process, including its earlier containers."""
+        text = self._earlier_logs.get(process, "") + await _read_log(container)
         self._log_lines[container.id] = count_lines(text)
         return text
 
     async def logs(self) -> dict[str, str | None]:
-        found: dict[str, str | None] = {}
+        logs: dict[str, str | None] = {}
         for process, container in self._containers.items():
             try:
                 text = await self._whole_log(process, container)
-            except EnvironmentFailed:  # somebody removed it
-                found[process] = None
+            except EnvironmentFailed:  # the container was removed
+                logs[process] = None
                 continue
-            found[process] = text
+            logs[process] = text
             (self._run_dir / "logs" / f"{process}.log").write_text(text)
         for id, i in self._exit_index.items():  # a container logs nothing after its exit
             self.exits[i] = replace(self.exits[i], log_lines=self._log_lines.get(id))
-        return found
+        return logs
 
     async def stop(self) -> None:
         self._killed |= dict.fromkeys(c.id for c in self._containers.values())
@@ -247,5 +250,5 @@ class DockerEnvironment(ContainerEnvironment):
         )
 
 
-async def _logged(container: Any) -> str:
+async def _read_log(container: Any) -> str:
     return str((await in_thread(container.logs)).decode(errors="replace"))

@@ -1,5 +1,7 @@
-"""Containers that run already have a disk and clocks of their own if their owner has added the
-library. Their data is reached by the path of its volume on this machine."""
+"""Disk and clock faults for existing containers, whose owner must preload the library.
+
+The harness reaches a container's data through the path of its volume on this machine.
+"""
 
 from __future__ import annotations
 
@@ -12,24 +14,27 @@ from harness.environments.preload.orders import DATA, NAME, Machine, library
 from harness.environments.shell import LocalShell, as_root
 from harness.errors import UsageError
 
-INSIDE = f"/{NAME}"
+PATH_IN_CONTAINER = f"/{NAME}"
 
 
 def machine_of(container: Any) -> Machine:
-    """Return the disk and the clocks of a container. Raises `UsageError`, with the lines of compose
-    that it lacks."""
+    """Return the handle for a container's disk and clocks.
+
+    Raises `UsageError`, with the Compose settings to add, if the container lacks the library.
+    """
     config = container.attrs["Config"]
     variables = dict(each.partition("=")[::2] for each in config["Env"] or ())
     data = PurePosixPath(variables.get(DATA) or config["WorkingDir"] or "/data")
     mounts = {PurePosixPath(each["Destination"]): each for each in container.attrs["Mounts"]}
     volume = next((each for each in (data, *data.parents) if each in mounts), None)
     if volume is None or DATA not in variables or NAME not in variables.get("LD_PRELOAD", ""):
-        volumes = [f"{library()}:{INSIDE}:ro", *([str(data)] if volume is None else [])]
+        volumes = [f"{library()}:{PATH_IN_CONTAINER}:ro", *([str(data)] if volume is None else [])]
         raise UsageError(
             f"container {container.name} does not load the library that injects disk and clock "
             f"faults; add these settings to the service {service_of(container)} and restart it: "
             f"`volumes: {json.dumps(volumes)}` and `environment: "
-            f"{{LD_PRELOAD: {INSIDE}, {DATA}: {data}}}`, where {data} is its data directory"
+            f"{{LD_PRELOAD: {PATH_IN_CONTAINER}, {DATA}: {data}}}`, where {data} is its "
+            "data directory"
         )
-    here = PurePosixPath(mounts[volume]["Source"], data.relative_to(volume))
-    return Machine(shell=LocalShell(*as_root()), library=str(library()), data=str(here))
+    host_path = PurePosixPath(mounts[volume]["Source"], data.relative_to(volume))
+    return Machine(shell=LocalShell(*as_root()), library=str(library()), data=str(host_path))

@@ -1,5 +1,4 @@
-"""Other programs than the processes of a run, such as an application that is tested: the ports at
-which they reach the servers, and the file of what they say to them."""
+"""The fault proxy's ports for applications under test, and the recording of their traffic."""
 
 from __future__ import annotations
 
@@ -12,21 +11,23 @@ from pathlib import Path
 from socket import socket
 from typing import Any, Final
 
-from harness.environments.fault_proxy.links import Accepted, Link, Pair, Port, numbers_of
-from harness.environments.fault_proxy.tls import Secured
+from harness.environments.fault_proxy.links import Accepted, Link, Pair, Port, resolve_host
+from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.plugins import Rewriter, rewriters
 from harness.environments.ports import LOOPBACK
 from harness.inputs.credentials import Credentials
 from harness.native._core import Traffic
 
-# A database may run for weeks beside programs that nobody is testing at the moment.
-MOST_COMMANDS: Final = 50_000_000
-MOST_BYTES: Final = 8 << 30
+# Limits of a recording. A database may stay up for weeks with applications connected to it.
+MAX_RECORDED_COMMANDS: Final = 50_000_000
+MAX_RECORDED_BYTES: Final = 8 << 30
 
 
-class Programs:
-    """What the fault proxy does for other programs. They use the links of a run, and so meet with
-    its faults."""
+class ApplicationPorts:
+    """The proxy commands that serve applications.
+
+    Applications connect through the links of a client host, so they are subject to its faults.
+    """
 
     def __init__(
         self,
@@ -34,41 +35,45 @@ class Programs:
         links: Mapping[Pair, Link],
         port: Callable[[str, Accepted], Awaitable[int]],
     ) -> None:
-        """`port`: opens a port for connections to a process, and returns its number."""
+        """`port` opens a port for connections to a process, and returns its number."""
         self._traffic = traffic
         self._links = links
         self._port = port
         self._rewriters: list[Rewriter] = []
-        self.secured: Secured | None = None  # if they reach the servers with TLS
-        self._followed: Port | None = None  # at which they reach the primary
-        self._primary: Pair | None = None  # the link that leads to it now
-        self._record: str | None = None  # the file of what they say, while the harness needs it
+        self.secured: TlsTerminator | None = None  # set if applications must use TLS
+        self._primary_port: Port | None = None  # the port that follows the primary
+        self._primary: Pair | None = None  # the link to the current primary
+        self._record: str | None = None  # the recording to delete if the harness is killed
 
     async def do_public(self, source: str, sink: str, hosts: Sequence[str]) -> int:
-        """Return a new port on which other programs use the link of `source`, and are recorded.
-        `hosts`: what other servers call the host of this one. Where they name it to these programs,
-        they are made to name the port."""
+        """Open a port on which applications reach `sink` through the link of `source`; return it.
+
+        The traffic is recorded. `hosts` are the names under which other servers know `sink`.
+        Replies that contain those names are rewritten to point to the new port.
+        """
         link = self._links[source, sink]
         port = await self._port(sink, partial(self._accept, (source, sink)))
         if not self._rewriters:
             self._rewriters = rewriters()
             # Not a bound method: the collector cannot free a cycle through the native object.
             self._traffic.rename(partial(_rewritten, self._rewriters))
-        known = {each: None for host in hosts for each in (host, *await numbers_of(host))}
+        known = {each: None for host in hosts for each in (host, *await resolve_host(host))}
         for rewriter in self._rewriters:
             rewriter.add(sink, known, link.to[1], (LOOPBACK, port))
         return port
 
     async def do_follow(self, source: str, sink: str) -> int:
-        """Have one port for other programs lead to a process, the primary from now on, and return
-        it. Connections to the former one are reset, as managed databases with one address do."""
+        """Point the primary's port at `sink`, and return the port.
+
+        Connections to the former primary are reset, as by a managed database with one endpoint.
+        """
         former, self._primary = self._primary, (source, sink)
-        if self._followed is None:
-            self._followed = Port(self._accept_for_primary)
-            await self._followed.open()
+        if self._primary_port is None:
+            self._primary_port = Port(self._accept_for_primary)
+            await self._primary_port.open()
         elif former is not None and former != self._primary:
             self._traffic.reset_all(self._links[former].there.number)
-        return self._followed.number
+        return self._primary_port.number
 
     async def _accept_for_primary(self, sock: socket) -> None:
         assert self._primary is not None
@@ -78,33 +83,40 @@ class Programs:
         await self._links[pair].accept(sock, recorded_as=pair[1], secured=self.secured)
 
     async def do_secure(self, folder: str, servers: Mapping[str, Any] | None) -> None:
-        """Let other programs in with TLS only, see `Secured`. `servers`: fields of `Credentials`
-        for these; None if they are without."""
+        """Require TLS from applications.
+
+        `servers` holds the fields of `Credentials` for the servers; None if they do not use TLS.
+        """
         context = None if servers is None else Credentials(**servers).context()
-        self.secured = Secured(Path(folder), context)
+        self.secured = TlsTerminator(Path(folder), context)
 
     async def do_record(
-        self, path: str, most_bytes: int = MOST_BYTES, most_commands: int = MOST_COMMANDS
+        self,
+        path: str,
+        most_bytes: int = MAX_RECORDED_BYTES,
+        most_commands: int = MAX_RECORDED_COMMANDS,
     ) -> None:
-        """Record what other programs say to the servers, see `recording.frames`, until it
-        is too much. The file has their values, so only this user may read it, and it goes if the
-        harness is killed."""
+        """Record the applications' traffic up to a limit, in the format of `recording.frames`.
+
+        The file contains application data, so only this user may read it, and it is deleted if the
+        harness is killed.
+        """
         file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         self._traffic.record(file, most_bytes, most_commands)
         self._record = path
 
     async def do_leave_record(self) -> None:
-        """The harness ends by itself, and has done with the file what it wants."""
+        """Keep the recording at exit, because the harness is shutting down normally."""
         self._record = None
 
     def delete_record(self) -> None:
-        """Delete the file, unless the harness has said that it ends by itself."""
+        """Delete the recording, unless the harness has announced a normal shutdown."""
         if self._record is not None:
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(self._record)
 
     async def do_heard(self) -> tuple[int, int, int]:
-        """Return how many connections and commands there were, and how many of these may write."""
+        """Return the numbers of recorded connections, commands, and commands that may write."""
         return self._traffic.heard()
 
     async def do_origins(self) -> list[str]:
@@ -112,13 +124,12 @@ class Programs:
         return sorted(set().union(*(link.origins for link in self._links.values())))
 
     async def do_end_recording(self) -> str | None:
-        """Complete the file, and record no more. Return why it does not have all that was said;
-        None if it does."""
+        """Stop recording and flush the file. Return why it is incomplete, or None."""
         code = self._traffic.end_recording()
         if code == errno.EFBIG:
             return (
-                f"the traffic exceeded the recording limit of {MOST_COMMANDS:,} commands or "
-                f"{MOST_BYTES >> 30} GiB"
+                f"the traffic exceeded the recording limit of {MAX_RECORDED_COMMANDS:,} commands "
+                f"or {MAX_RECORDED_BYTES >> 30} GiB"
             )
         return os.strerror(code) if code else None
 

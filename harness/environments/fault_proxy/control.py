@@ -1,4 +1,4 @@
-"""The proxy process, as seen by the harness: it is started, commanded, and stopped here."""
+"""The harness's side of the fault proxy: starts the process, sends commands, and stops it."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ class ProxyControl:
         self._log = log
         self._seed = seed
         self._process: asyncio.subprocess.Process | None = None
-        self._answers: dict[int, asyncio.Future[Any]] = {}
+        self._pending: dict[int, asyncio.Future[Any]] = {}
         self._reader: asyncio.Task[None] | None = None
-        self._ids = 0
+        self._last_id = 0
         self._shaped: set[tuple[str, str]] = set()
         self.ended = False  # whether the proxy's output has ended
 
@@ -53,30 +53,31 @@ class ProxyControl:
         assert self._process is not None
         assert self._process.stdout is not None
         while line := await self._process.stdout.readline():
-            answer = json.loads(line)
-            future = self._answers.pop(answer["id"], None)
+            reply = json.loads(line)
+            future = self._pending.pop(reply["id"], None)
             if future is None or future.done():
                 continue
-            if "error" in answer:
+            if "error" in reply:
                 future.set_exception(
-                    EnvironmentFailed(f"the fault proxy reported an error: {answer['error']}")
+                    EnvironmentFailed(f"the fault proxy reported an error: {reply['error']}")
                 )
             else:
-                future.set_result(answer["ok"])
-        for future in self._answers.values():
+                future.set_result(reply["ok"])
+        for future in self._pending.values():
             if not future.done():
                 future.set_exception(EnvironmentFailed(f"the fault proxy exited; see {self._log}"))
-        self._answers.clear()
+        self._pending.clear()
         self.ended = True
 
     async def ask(self, do: str, **args: Any) -> Any:
+        """Send a command to the proxy, and return its result. Raises `EnvironmentFailed`."""
         process = self._process
         if process is None or process.stdin is None or process.returncode is not None:
             raise EnvironmentFailed(f"the fault proxy is not running; see {self._log}")
-        self._ids += 1
+        self._last_id += 1
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self._answers[self._ids] = future
-        request = json.dumps({"id": self._ids, "do": do, "args": args})
+        self._pending[self._last_id] = future
+        request = json.dumps({"id": self._last_id, "do": do, "args": args})
         try:
             process.stdin.write(request.encode() + b"\n")
             async with asyncio.timeout(30):
@@ -86,8 +87,8 @@ class ProxyControl:
 
     async def link(self, source: str, sink: str, to: Address, port_name: str = CLIENT) -> int:
         """Open a port of this machine on which `source` reaches `sink`, and return it."""
-        where = {"host": to[0], "port": to[1], "port_name": port_name}
-        return int(await self.ask("link", source=source, sink=sink, **where))
+        destination = {"host": to[0], "port": to[1], "port_name": port_name}
+        return int(await self.ask("link", source=source, sink=sink, **destination))
 
     async def common(
         self,
@@ -97,50 +98,60 @@ class ProxyControl:
         port_name: str = CLIENT,
         outside: str = "",
     ) -> int:
-        """Open a port of this machine on which all the sources reach `sink`, and return it. They
-        must be guarded. `outside`: the source whose link applications use."""
-        where = {"host": to[0], "port": to[1], "port_name": port_name}
-        return int(await self.ask("common", sources=sources, sink=sink, outside=outside, **where))
+        """Open a local port that all `sources` share to reach `sink`, and return it.
+
+        The sources must be guarded, so that the proxy can identify them. `outside` is the source
+        whose link carries the connections of applications.
+        """
+        destination = {"host": to[0], "port": to[1], "port_name": port_name}
+        return int(
+            await self.ask("common", sources=sources, sink=sink, outside=outside, **destination)
+        )
 
     async def public(self, source: str, sink: str, hosts: Sequence[str]) -> int:
-        """Open a port of this machine on which other programs reach `sink` by the link of `source`,
-        and return it. They are recorded. `hosts`: what other servers call its host."""
+        """Open a local port on which applications reach `sink`, and return it.
+
+        Their traffic uses the link of `source` and is recorded. `hosts` are the names under which
+        other servers know `sink`.
+        """
         return int(await self.ask("public", source=source, sink=sink, hosts=hosts))
 
     async def secure(self, folder: Path, servers: Credentials | None = None) -> None:
-        """Require TLS from applications, see `tls`. `servers`: the TLS settings for connecting to
-        the servers; None if they do not use TLS."""
-        names = "tls_ca", "tls_cert", "any_name"  # and no password
-        its = None if servers is None else {name: getattr(servers, name) for name in names}
-        await self.ask("secure", folder=str(folder), servers=its)
+        """Require TLS from applications, see `tls`.
 
-    async def record(self, path: Path, **most: int) -> None:
-        """Record what other programs say to the servers, see `recording.frames`. `most`:
-        `most_bytes` and `most_commands` of it."""
-        await self.ask("record", path=str(path), **most)
+        `servers` holds the TLS settings for connecting to the servers; None if they do not use TLS.
+        """
+        names = "tls_ca", "tls_cert", "any_name"  # the password is not sent
+        settings = None if servers is None else {name: getattr(servers, name) for name in names}
+        await self.ask("secure", folder=str(folder), servers=settings)
+
+    async def record(self, path: Path, **limits: int) -> None:
+        """Record the applications' traffic in the format of `recording.frames`.
+
+        `limits` may set `most_bytes` and `most_commands`.
+        """
+        await self.ask("record", path=str(path), **limits)
 
     async def follow(self, source: str, sink: str) -> int:
-        """Have one port for other programs lead to a process, the primary from now on, and return
-        it."""
+        """Point the primary's port for applications at `sink`, and return the port."""
         return int(await self.ask("follow", source=source, sink=sink))
 
     async def heard(self) -> Heard:
-        """Return what was recorded so far."""
+        """Return the counts of the traffic recorded so far."""
         return Heard(*await self.ask("heard"))
 
     async def origins(self) -> Collection[str]:
-        """Return the local addresses of all connections that it has opened."""
+        """Return the local addresses of all connections that the proxy has opened."""
         return frozenset(await self.ask("origins"))
 
     async def end_recording(self) -> None:
-        """Complete the file of what was recorded, and record no more. Raises `EnvironmentFailed` if
-        it does not have all."""
-        if (lacks := await self.ask("end_recording")) is not None:
-            raise EnvironmentFailed(lacks)
+        """Stop recording and flush the file. Raises `EnvironmentFailed` if it is incomplete."""
+        if (reason := await self.ask("end_recording")) is not None:
+            raise EnvironmentFailed(reason)
 
     @asynccontextmanager
     async def starting(self) -> AsyncIterator[None]:
-        """Start a process in here, and have it guarded: its connections wait until it is known."""
+        """Hold connections from unknown callers while a process is started and guarded."""
         await self.ask("starting", begins=True)
         try:
             yield
@@ -150,8 +161,10 @@ class ProxyControl:
     async def guard(
         self, process: str, pid: int, *, guard: bool, marker: int | None = None
     ) -> None:
-        """Have a process group killed when the harness ends, or no longer. `marker`: that of a
-        `ProcessTree`, whose other members are killed too."""
+        """Register a process group to be killed when the harness exits, or unregister it.
+
+        With the `marker` of a `ProcessTree`, the whole tree is killed.
+        """
         await self.ask("guard", process=process, pid=pid, guard=guard, marker=marker)
 
     async def refuse(self, sink: str, *, refuse: bool) -> None:
@@ -159,14 +172,13 @@ class ProxyControl:
         await self.ask("refuse", sink=sink, refuse=refuse)
 
     async def died(self, process: str, *, drop_held: bool) -> None:
-        """Refuse connections to a process that was killed. `drop_held`: also drop the bytes from it
-        that links hold."""
+        """Refuse connections to a killed process; with `drop_held`, also drop its held bytes."""
         await self.refuse(process, refuse=True)
         if drop_held:
             await self.ask("drop", source=process)
 
     async def lead(self, sink: str, to: Address) -> None:
-        """Have new connections to a process lead to another address: it has moved."""
+        """Forward new connections to a process to its new address."""
         await self.ask("lead", sink=sink, host=to[0], port=to[1])
 
     async def apply(self, grudge: Grudge) -> None:
@@ -209,8 +221,8 @@ class ProxyControl:
 
     async def close(self) -> None:
         if self._process is not None and self._process.stdin is not None:
-            leave = {"id": 0, "do": "leave_record", "args": {}}  # nobody waits for the answer
-            with suppress(OSError):  # it has ended already
+            leave = {"id": 0, "do": "leave_record", "args": {}}  # the reply is not awaited
+            with suppress(OSError):  # the proxy has already exited
                 self._process.stdin.write(json.dumps(leave).encode() + b"\n")
             self._process.stdin.close()
             try:

@@ -1,4 +1,4 @@
-"""Links of the fault proxy, up to where the native core copies the bytes: ports, and connecting."""
+"""Accepts and opens the fault proxy's connections, then hands them to the native core."""
 
 from __future__ import annotations
 
@@ -9,30 +9,32 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from harness.environments.fault_proxy.tls import Secured
+from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.ports import LOOPBACK
 from harness.host import Address
 from harness.inputs.addresses import is_socket, shown
 from harness.native._core import Traffic
 
 BACKLOG: Final = 512
-TRY_AGAIN_S: Final = 1.0
-Found = tuple[int, int, int, str, Any]  # as `socket.getaddrinfo` returns them
+ACCEPT_RETRY_S: Final = 1.0
+AddressInfo = tuple[int, int, int, str, Any]  # a result of `socket.getaddrinfo`
 Pair = tuple[str, str]  # source and sink
 Accepted = Callable[[socket.socket], Awaitable[None]]
 
 
 @dataclass
 class Flow:
-    """The traffic from one process to another. `number`: in the native core."""
+    """The traffic from one process to another. `number` is its id in the native core."""
 
     number: int
     cut: bool = False
 
 
 class Port:
-    """A port of this machine, at which connections are accepted or refused. `accepted`: is given
-    each one. A port that refuses stays bound: else another run may get it, and our callers."""
+    """A local port that accepts or refuses connections, and passes each one to `accepted`.
+
+    A closed port stays bound. Otherwise another run could take it and receive this run's clients.
+    """
 
     def __init__(self, accepted: Accepted) -> None:
         self.number = 0
@@ -41,21 +43,21 @@ class Port:
         self._socket: socket.socket | None = None
         self._open: set[asyncio.Future[None]] = set()
 
-    def _bound(self) -> socket.socket:
+    def _bound_socket(self) -> socket.socket:
         if self._socket is None:
-            made = socket.socket()
+            sock = socket.socket()
             try:
-                made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                made.bind((LOOPBACK, self.number))
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                sock.bind((LOOPBACK, self.number))
             except OSError:
-                made.close()
+                sock.close()
                 raise
-            self._socket, self.number = made, made.getsockname()[1]
+            self._socket, self.number = sock, sock.getsockname()[1]
         return self._socket
 
     async def open(self) -> None:
         if self._listening is None:
-            listener = self._bound()
+            listener = self._bound_socket()
             listener.listen(BACKLOG)
             listener.setblocking(False)
             self._listening = asyncio.create_task(self._listen(listener))
@@ -65,8 +67,8 @@ class Port:
         while True:
             try:
                 sock, _ = await loop.sock_accept(listener)
-            except OSError:  # no descriptor is left
-                await asyncio.sleep(TRY_AGAIN_S)
+            except OSError:  # out of file descriptors
+                await asyncio.sleep(ACCEPT_RETRY_S)
                 continue
             task = asyncio.ensure_future(self._accepted(sock))
             self._open.add(task)
@@ -76,9 +78,9 @@ class Port:
         if self._listening is not None:
             self._listening.cancel()
             await asyncio.gather(self._listening, return_exceptions=True)
-            self._bound().close()
+            self._bound_socket().close()
             self._listening = self._socket = None
-            self._bound()
+            self._bound_socket()
 
 
 class Link:
@@ -89,20 +91,23 @@ class Link:
         self.there = there
         self.back = back
         self.to = to
-        self.origins: set[str] = set()  # from where connections were led on
+        self.origins: set[str] = set()  # local addresses of the outgoing connections
         self._healed = asyncio.Event()
 
     async def accept(
-        self, sock: socket.socket, recorded_as: str = "", secured: Secured | None = None
+        self, sock: socket.socket, recorded_as: str = "", secured: TlsTerminator | None = None
     ) -> None:
-        """Connect an accepted socket to the process; during a cut, once it has healed.
-        `recorded_as`: the name of the process, if the connection is to be recorded. `secured`: TLS
-        ends here."""
+        """Connect an accepted socket to the destination, waiting for any partition to heal first.
+
+        Args:
+            recorded_as: The destination's process name, if the connection is to be recorded.
+            secured: Terminates TLS, if the client must use it.
+        """
         if secured is not None:
             await self._wait_for_healing()
             try:
                 sock = await secured.from_program(sock)
-            except OSError:  # it does not trust us, or has no TLS
+            except OSError:  # the client rejected the certificate, or does not use TLS
                 return
         flows = self.there.number, self.back.number
         connection = self._traffic.accept(sock.detach(), *flows, recorded_as)
@@ -110,18 +115,18 @@ class Link:
             self._traffic.reset(connection)  # the client has given up
             return
         try:
-            dialled = await connected(self.to)
+            upstream = await connected(self.to)
             if not is_socket(self.to):
-                self.origins.add(shown(dialled.getsockname()[:2]))
+                self.origins.add(shown(upstream.getsockname()[:2]))
             if secured is not None:
-                dialled = await secured.to_server(dialled, self.to[0])
+                upstream = await secured.to_server(upstream, self.to[0])
         except OSError:
             self._traffic.reset(connection)
         else:
-            self._traffic.connect(connection, dialled.detach())
+            self._traffic.connect(connection, upstream.detach())
 
     async def _wait_for_healing(self) -> bool:
-        """Return whether there was a cut, when it has healed."""
+        """Wait until neither direction is cut. Return whether it was necessary to wait."""
         waited = False
         while self.there.cut or self.back.cut:
             waited = True
@@ -138,11 +143,11 @@ async def connected(to: Address) -> socket.socket:
     """Return a socket that is connected to an address; raises `OSError`."""
     loop = asyncio.get_running_loop()
     if is_socket(to):
-        found: Sequence[Found] = [(socket.AF_UNIX, socket.SOCK_STREAM, 0, "", to[0])]
+        resolved: Sequence[AddressInfo] = [(socket.AF_UNIX, socket.SOCK_STREAM, 0, "", to[0])]
     else:
-        found = await _resolved(to)
+        resolved = await _resolved(to)
     error = OSError(f"the host name {to[0]} does not resolve to an address")
-    for family, kind, protocol, _, address in found:
+    for family, kind, protocol, _, address in resolved:
         sock = socket.socket(family, kind, protocol)
         sock.setblocking(False)
         try:
@@ -155,17 +160,17 @@ async def connected(to: Address) -> socket.socket:
     raise error
 
 
-async def numbers_of(host: str) -> list[str]:
-    """Return the addresses of a host; none if its name is not known here."""
+async def resolve_host(host: str) -> list[str]:
+    """Return the IP addresses of a host; none if its name does not resolve."""
     try:
-        found = await _resolved((host, 0))
+        resolved = await _resolved((host, 0))
     except OSError:
         return []
-    return [address[0] for *_, address in found]
+    return [address[0] for *_, address in resolved]
 
 
-async def _resolved(to: Address) -> Sequence[Found]:
-    """Look an address up, without a thread if it is a number."""
+async def _resolved(to: Address) -> Sequence[AddressInfo]:
+    """Resolve an address. Numeric addresses need no resolver thread."""
     with contextlib.suppress(OSError):
         return socket.getaddrinfo(
             *to, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST | socket.AI_NUMERICSERV

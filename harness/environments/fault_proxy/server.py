@@ -30,7 +30,7 @@ from functools import partial
 from socket import socket
 from typing import Any
 
-from harness.environments.fault_proxy.applications import Programs
+from harness.environments.fault_proxy.applications import ApplicationPorts
 from harness.environments.fault_proxy.callers import caller
 from harness.environments.fault_proxy.links import Accepted, Flow, Link, Pair, Port
 from harness.environments.nodes import CLIENT, link_on, on_port
@@ -38,7 +38,7 @@ from harness.environments.process_tree import ProcessTree
 from harness.native._core import Traffic
 
 COUNTERS = ("passed", "held_total", "delayed", "held_now", "dropped")
-KNOWN_SOON_S = 0.005
+CALLER_POLL_S = 0.005
 
 
 class Proxy:
@@ -50,10 +50,10 @@ class Proxy:
         self.links: dict[Pair, Link] = {}
         self.ports: dict[str, list[Port]] = {}  # by sink
         self.port_names: dict[str, None] = {CLIENT: None}
-        self.guarded: dict[int, str] = {}  # processes by the id of their group
-        self.trees: dict[int, ProcessTree] = {}  # of the servers among them, by the same id
-        self.programs = Programs(self.traffic, self.links, self._port)
-        self.starting = 0  # how many processes are being started, and not guarded yet
+        self.guarded: dict[int, str] = {}  # process names by process group id
+        self.trees: dict[int, ProcessTree] = {}  # the servers' process trees, by group id
+        self.programs = ApplicationPorts(self.traffic, self.links, self._port)
+        self.starting = 0  # processes that are starting and not yet guarded
 
     def flow(self, source: str, sink: str) -> Flow:
         if (source, sink) not in self.flows:
@@ -86,22 +86,26 @@ class Proxy:
     async def do_common(
         self, sources: Sequence[str], sink: str, host: str, port: int, port_name: str, outside: str
     ) -> int:
-        """Create links; return the port on which all of the sources reach `sink`. `outside`: the
-        source whose link applications use, which are recorded; if empty, they are refused."""
+        """Create links, and return the port that all `sources` share to reach `sink`.
+
+        `outside` is the source whose link carries, and records, the connections of applications. If
+        it is empty, applications are refused.
+        """
         for source in sources:
             self._link((source, sink), port_name, (host, port))
         return await self._port(sink, partial(self._accept_any, sink, port_name, outside))
 
     async def _accept_any(self, sink: str, port_name: str, outside: str, sock: socket) -> None:
-        """Accept a connection of whoever has opened it, unless it has no link."""
+        """Pass a connection on a shared port to its caller's link; close it if there is none."""
         try:
             ends = sock.getpeername(), sock.getsockname()
         except OSError:  # it was reset meanwhile
             sock.close()
             return
         found = caller(*ends, self.guarded, self.trees.values())
-        while not found and self.starting:  # it would escape partitions, as another program
-            await asyncio.sleep(KNOWN_SOON_S)
+        # A starting node that is mistaken for an application would escape partitions.
+        while not found and self.starting:
+            await asyncio.sleep(CALLER_POLL_S)
             found = caller(*ends, self.guarded, self.trees.values())
         link = self.links.get(link_on((found or outside, sink), port_name))
         if link is None:
@@ -136,7 +140,7 @@ class Proxy:
             self.traffic.shape(self.flows[pair].number, delay_s, jitter_s, bytes_per_s)
 
     async def do_lead(self, sink: str, host: str, port: int) -> None:
-        """Have new connections to a process lead to another address: it has moved."""
+        """Forward new connections to a process to its new address."""
         for (_, to), link in self.links.items():
             if to == sink:
                 link.to = (host, port)
@@ -173,15 +177,16 @@ class Proxy:
         return totals
 
     async def do_starting(self, begins: bool) -> None:
-        """A process is being started, or is guarded by now, or has failed to start. Meanwhile a
-        caller that is not known may be that process."""
+        """Count a process start as begun or finished; meanwhile unknown callers must wait."""
         self.starting += 1 if begins else -1
 
     async def do_guard(
         self, pid: int, process: str, guard: bool, marker: int | None = None
     ) -> None:
-        """Kill a process group when the harness ends, and with a marker its whole process tree;
-        with `guard` false, no longer do so."""
+        """Register a process group to be killed when the harness exits, or unregister it.
+
+        With a marker, the whole process tree is killed.
+        """
         self.guarded.pop(pid, None)
         self.trees.pop(pid, None)
         if guard:
@@ -207,13 +212,13 @@ async def serve(seed: int) -> None:
         while line := await reader.readline():
             request = json.loads(line)
             try:
-                answer = {
+                reply = {
                     "id": request["id"],
                     "ok": await proxy.handle(request["do"], request["args"]),
                 }
             except Exception as e:
-                answer = {"id": request["id"], "error": f"{type(e).__name__}: {e}"}
-            sys.stdout.write(json.dumps(answer) + "\n")
+                reply = {"id": request["id"], "error": f"{type(e).__name__}: {e}"}
+            sys.stdout.write(json.dumps(reply) + "\n")
             sys.stdout.flush()
     finally:
         proxy.kill_guarded()

@@ -1,6 +1,6 @@
-"""Connections with TLS, as plain ones that the fault proxy can copy and record.
+"""Terminates TLS, so that the fault proxy can forward and record plaintext.
 
-Each gets a pair of sockets: TLS ends at one of them, and the other one has the plain bytes.
+Each TLS connection is relayed to one end of a socket pair. The proxy uses the other end.
 """
 
 from __future__ import annotations
@@ -12,48 +12,55 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, cast
 
-Begin = Callable[["_Half"], Awaitable[Any]]
+Handshake = Callable[["_Half"], Awaitable[Any]]
 
 
-class Secured:
-    """TLS for other programs, and for the servers if they have it. `folder`: for what programs need
-    to trust us. `servers`: how to speak to these; None: without TLS."""
+class TlsTerminator:
+    """Converts the TLS connections of applications and servers to plaintext sockets.
+
+    Args:
+        folder: Receives the CA files that applications must trust.
+        servers: The context for connecting to the servers; None if they do not use TLS.
+    """
 
     def __init__(self, folder: Path, servers: ssl.SSLContext | None = None) -> None:
         from harness.environments.fault_proxy.certificates import (
-            certified,  # slow, and needed only for TLS
+            create_server_context,  # slow, and needed only for TLS
         )
 
-        self._own = certified(folder)
+        self._server_context = create_server_context(folder)
         self._servers = servers
 
     async def from_program(self, accepted: socket.socket) -> socket.socket:
-        """Return what has the plain bytes of a program's connection. Raises OSError."""
+        """Return a plaintext socket for an application's connection. Raises OSError."""
         loop = asyncio.get_running_loop()
-        return await _plain(
-            lambda half: loop.connect_accepted_socket(lambda: half, accepted, ssl=self._own)
+        return await _plaintext_socket(
+            lambda half: loop.connect_accepted_socket(
+                lambda: half, accepted, ssl=self._server_context
+            )
         )
 
-    async def to_server(self, dialled: socket.socket, host: str) -> socket.socket:
-        """Return what has the plain bytes of a connection to a server. Raises OSError."""
+    async def to_server(self, upstream: socket.socket, host: str) -> socket.socket:
+        """Return a plaintext socket for a connection to a server. Raises OSError."""
         if self._servers is None:
-            return dialled
+            return upstream
         loop, context = asyncio.get_running_loop(), self._servers
-        return await _plain(
+        return await _plaintext_socket(
             lambda half: loop.create_connection(
-                lambda: half, sock=dialled, ssl=context, server_hostname=host
+                lambda: half, sock=upstream, ssl=context, server_hostname=host
             )
         )
 
 
 class _Half(asyncio.Protocol):
-    """One of two connections; what comes from it goes to the other one."""
+    """One side of a relay, which writes the data that it receives to the other side."""
 
     other: _Half
     transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast(asyncio.Transport, transport)  # those of uvloop are none
+        # Uvloop's transports are not subclasses.
+        self.transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
         if self.other.transport is not None:
@@ -72,8 +79,8 @@ class _Half(asyncio.Protocol):
             self.other.transport.close()
 
 
-async def _plain(begin: Begin) -> socket.socket:
-    """Return a socket with the plain bytes of a connection. `begin`: shakes hands on that."""
+async def _plaintext_socket(handshake: Handshake) -> socket.socket:
+    """Return a plaintext socket for the TLS connection that `handshake` establishes."""
     loop = asyncio.get_running_loop()
     inner, outer = socket.socketpair()
     for end in (inner, outer):
@@ -82,7 +89,7 @@ async def _plain(begin: Begin) -> socket.socket:
     plain.other, secured.other = secured, plain
     await loop.connect_accepted_socket(lambda: plain, outer)
     try:
-        await begin(secured)
+        await handshake(secured)
     except BaseException:
         inner.close()
         raise

@@ -1,8 +1,8 @@
-"""The links of a run where processes have real addresses.
+"""Link faults for environments whose processes have real IP addresses.
 
-Links of clients go through the proxy, one client host a port; links between processes are cut by
-the kernel, where the process is that no longer hears. What a cut of the kernel stops is dropped,
-and TCP sends it again after healing.
+Client links go through the fault proxy, with one port for each client host. Links between processes
+are cut by firewall rules at the receiver. The kernel drops those packets, and TCP retransmits them
+after the partition heals.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ Pair = tuple[str, str]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Placed:
-    """Where a process runs now.
+class Location:
+    """The current network location of a process.
 
     Attributes:
         zone: The network namespace or host that has its firewall rules.
@@ -47,73 +47,75 @@ class Placed:
 
 @dataclass
 class _Zone:
-    """What our table holds in a namespace or on a host."""
+    """The rules and delays that are installed in one network namespace or host."""
 
     shell: Shell
     text: str = ""
-    unsure: bool = False  # whether the last script failed, so that the kernel may hold anything
+    dirty: bool = False  # the last script failed, so the kernel's state is unknown
     delays: tuple[tuple[Pair, Delay], ...] = ()
-    by_line: bool = False  # whether the delay line has them, and not netem
-    had: dict[str, int] = field(default_factory=dict)  # counted by earlier tables, and lost since
+    uses_delay_line: bool = False  # whether `delay_line` applies the delays, rather than netem
+    saved_counts: dict[str, int] = field(
+        default_factory=dict
+    )  # totals of counters that no longer exist
 
 
-class CutNetwork:
-    """`Network` by the proxy and the kernel. `table`: the name of our table of nftables."""
+class KernelNetwork:
+    """Implements `Network` with the fault proxy and the kernel. `table` is the nftables table."""
 
     def __init__(self, proxy: ProxyControl, client_hosts: Sequence[str], table: str) -> None:
         self.why_not_nodes: str | None = None
         self._has_netem = True
-        self._python = ""  # that runs delay lines
-        self._why_no_line: str | None = None
+        self._python = ""  # the interpreter for `delay_line`
+        self._delay_line_error: str | None = None
         self._proxy = proxy
         self._clients = frozenset(client_hosts)
         self._table = table
-        self._placed: dict[str, Placed] = {}
+        self._locations: dict[str, Location] = {}
         self._zones: dict[str, _Zone] = {}
         self._grudge: Grudge = {}
-        self._lost: dict[Pair, float] = {}
+        self._loss_rates: dict[Pair, float] = {}
         self._delays: dict[Pair, Delay] = {}
-        self._silent: dict[Pair, list[tuple[int, int]]] = {}  # the ports of connections
-        self._numbers: dict[tuple[str, str, str], str] = {}  # counters by kind and pair
+        self._silent: dict[Pair, list[tuple[int, int]]] = {}  # ports of blackholed connections
+        self._counter_names: dict[tuple[str, str, str], str] = {}  # counter names by kind and pair
         self._lock = asyncio.Lock()
 
     async def examine(self, shell: Shell, python: str, kernel: str = "this kernel") -> None:
-        """Find out how packets can be delayed where a shell runs, with root's rights."""
-        no_netem = await shaping.why_not(shell, kernel)
-        no_line = await shaping.why_no_line(shell, python)
+        """Detect whether netem or `delay_line` works on the machine of a root shell."""
+        no_netem = await shaping.netem_error(shell, kernel)
+        no_line = await shaping.delay_line_error(shell, python)
         self._python = python
         self._has_netem = self._has_netem and no_netem is None
-        self._why_no_line = self._why_no_line or no_line
-        if not self._has_netem and self._why_no_line is not None:
-            lacks = no_netem or "the kernel of a host has no netem"
+        self._delay_line_error = self._delay_line_error or no_line
+        if not self._has_netem and self._delay_line_error is not None:
+            reason = no_netem or "the kernel of a host has no netem"
             self.why_not_nodes = (
-                f"{lacks}, and the user-space fallback for delaying packets cannot run "
-                f"({self._why_no_line})"
+                f"{reason}, and the user-space fallback for delaying packets cannot run "
+                f"({self._delay_line_error})"
             )
 
-    # --- where processes are
+    # --- locations of processes
 
-    async def placed(self, process: str, placed: Placed) -> None:
-        """Note where a process runs; what is cut now is cut there too."""
-        self._placed[process] = placed
+    async def placed(self, process: str, placed: Location) -> None:
+        """Record where a process runs, and apply the current faults there."""
+        self._locations[process] = placed
         zone = self._zones.get(placed.zone)
         if zone is None:
             self._zones[placed.zone] = _Zone(placed.shell)
-        elif zone.shell is not placed.shell:  # a namespace of the same name, but a new one
-            self._zones[placed.zone] = _Zone(placed.shell, had=zone.had)
+        elif zone.shell is not placed.shell:  # a new namespace with the same name
+            self._zones[placed.zone] = _Zone(placed.shell, saved_counts=zone.saved_counts)
         await self._update()
 
     async def leaving(self, process: str) -> None:
-        """Note that the namespace of a process is about to vanish with its counters."""
-        placed = self._placed.pop(process, None)
+        """Save the counters of a process's namespace, which is about to be destroyed."""
+        placed = self._locations.pop(process, None)
         zone = self._zones.get(placed.zone) if placed is not None else None
         if zone is None or not zone.text:
             return
         try:
-            found = await self._counted(zone)
+            found = await self._counts(zone)
         except EnvironmentFailed:
             return
-        zone.had = found
+        zone.saved_counts = found
         zone.text, zone.delays = "", ()
 
     # --- Network
@@ -129,7 +131,7 @@ class CutNetwork:
 
     async def heal(self) -> None:
         self._grudge = {}
-        self._lost.clear()
+        self._loss_rates.clear()
         self._delays.clear()
         self._silent.clear()
         await self._proxy.heal()
@@ -154,24 +156,24 @@ class CutNetwork:
             await self._delay((source, sink), **times, bytes_per_s=bytes_per_s)
 
     async def garble(self, source: str, sink: str, share: float) -> None:
-        """Repeat or reorder a share of the packets between two processes; clients have none."""
-        if share and self._why_no_line is not None:
+        """Duplicate or reorder a share of the packets between two processes; not for clients."""
+        if share and self._delay_line_error is not None:
             raise EnvironmentFailed(
-                f"cannot duplicate or reorder packets in this environment: {self._why_no_line}"
+                f"cannot duplicate or reorder packets in this environment: {self._delay_line_error}"
             )
         if source not in self._clients:
             await self._delay((source, sink), garbled=share)
 
     async def _delay(self, pair: Pair, **changes: Any) -> None:
         before = self._delays.pop(pair, None)
-        if pair[1] in self._placed:
-            usual = Delay(sink=self._placed[pair[1]].end)
-            after = replace(before or usual, sink=usual.sink, **changes)
-            if after != usual:
+        if pair[1] in self._locations:
+            no_delay = Delay(sink=self._locations[pair[1]].end)
+            after = replace(before or no_delay, sink=no_delay.sink, **changes)
+            if after != no_delay:
                 self._delays[pair] = after
         try:
             await self._update()
-        except EnvironmentFailed:  # it must not fail all later updates, too
+        except EnvironmentFailed:  # a delay that cannot be applied must not break later updates
             self._delays.pop(pair, None)
             raise
 
@@ -179,20 +181,23 @@ class CutNetwork:
         await self._proxy.silence(pairs, silent=silent)
         for source, sink in pairs:
             self._silent.pop((source, sink), None)
-            if silent and source in self._placed and sink in self._placed:
-                own, other = self._placed[source], self._placed[sink]
+            if silent and source in self._locations and sink in self._locations:
+                own, other = self._locations[source], self._locations[sink]
                 listed = await own.shell.run(firewall.CONNECTIONS)
                 self._silent[source, sink] = firewall.connections(listed, own.end, other.end)
         await self._update()
 
     async def lose(self, source: str, sink: str, share: float) -> None:
-        """Lose a share of the segments between two processes. Links of clients lose none: the
-        proxy's connections to the servers are those of the harness, too."""
+        """Drop a share of the segments between two processes.
+
+        Client links are exempt, because the proxy's connections to the servers cannot be told apart
+        from the harness's control connections.
+        """
         if source in self._clients or sink in self._clients:
             return
-        self._lost.pop((source, sink), None)
+        self._loss_rates.pop((source, sink), None)
         if share:
-            self._lost[source, sink] = share
+            self._loss_rates[source, sink] = share
         await self._update()
 
     async def reset(self, source: str, sink: str) -> int:
@@ -200,63 +205,67 @@ class CutNetwork:
 
     async def stats(self) -> dict[Pair, dict[str, int]]:
         found = await self._proxy.stats()
-        zones = [zone for zone in self._zones.values() if zone.text or zone.had or zone.delays]
+        zones = [
+            zone for zone in self._zones.values() if zone.text or zone.saved_counts or zone.delays
+        ]
         counted: dict[str, int] = {}
-        for each in await asyncio.gather(*(self._counted(zone) for zone in zones)):
+        for each in await asyncio.gather(*(self._counts(zone) for zone in zones)):
             for name, value in each.items():
                 counted[name] = counted.get(name, 0) + value
-        for (kind, source, sink), name in self._numbers.items():
-            of_pair = found.setdefault((source, sink), {"held_total": 0, "lost": 0, "delayed": 0})
-            of_pair.setdefault("lost", 0)
-            of_pair[kind] = of_pair.get(kind, 0) + counted.get(name, 0)
-        for of_pair in found.values():
-            of_pair.setdefault("lost", 0)
+        for (kind, source, sink), name in self._counter_names.items():
+            pair_stats = found.setdefault(
+                (source, sink), {"held_total": 0, "lost": 0, "delayed": 0}
+            )
+            pair_stats.setdefault("lost", 0)
+            pair_stats[kind] = pair_stats.get(kind, 0) + counted.get(name, 0)
+        for pair_stats in found.values():
+            pair_stats.setdefault("lost", 0)
         return found
 
-    async def _counted(self, zone: _Zone) -> dict[str, int]:
-        """Return what the counters of a zone have counted so far, bytes or packets."""
+    async def _counts(self, zone: _Zone) -> dict[str, int]:
+        """Return the totals of a zone's counters, in bytes or packets."""
         try:
-            return await self._counted_now(zone)
+            return await self._read_counts(zone)
         except ZoneGone:
-            return dict(zone.had)
+            return dict(zone.saved_counts)
 
-    async def _counted_now(self, zone: _Zone) -> dict[str, int]:
-        total = dict(zone.had)
-        lost = {name for (kind, _, _), name in self._numbers.items() if kind == "lost"}
+    async def _read_counts(self, zone: _Zone) -> dict[str, int]:
+        total = dict(zone.saved_counts)
+        lost = {name for (kind, _, _), name in self._counter_names.items() if kind == "lost"}
         if zone.text:
             out = await zone.shell.run(f"nft -j list counters table inet {self._table}\n")
-            for name, (packets, size) in firewall.counted(out).items():
+            for name, (packets, size) in firewall.parse_counters(out).items():
                 total[name] = total.get(name, 0) + (packets if name in lost else size)
         if zone.delays:
-            sent = await self._sent(zone)
+            sent = await self._delayed_bytes(zone)
             for i, (pair, _) in enumerate(zone.delays, 1):
                 name = self._counter("delayed", pair)
                 total[name] = total.get(name, 0) + sent.get(i, 0)
         return total
 
-    async def _sent(self, zone: _Zone) -> dict[int, int]:
-        """Return the bytes of each delay, by its number from 1."""
-        if not zone.by_line:
-            return shaping.sent(await zone.shell.run(shaping.sent_script()))
-        said = await zone.shell.run(shaping.line_script(self._table, self._python, None))
-        return dict(enumerate(json.loads(said), 1))
+    async def _delayed_bytes(self, zone: _Zone) -> dict[int, int]:
+        """Return the bytes that each delay has sent, by its 1-based index."""
+        if not zone.uses_delay_line:
+            return shaping.parse_sent_bytes(await zone.shell.run(shaping.sent_script()))
+        output = await zone.shell.run(shaping.delay_line_script(self._table, self._python, None))
+        return dict(enumerate(json.loads(output), 1))
 
     # --- rules
 
     def _counter(self, kind: str, pair: Pair) -> str:
-        return self._numbers.setdefault((kind, *pair), f"c{len(self._numbers)}")
+        return self._counter_names.setdefault((kind, *pair), f"c{len(self._counter_names)}")
 
     def _rules(self, zone: str) -> list[Rule]:
-        """Return the rules of a zone: those of the processes in it."""
+        """Return the firewall rules for the processes in a zone."""
         rules = []
-        for sink, placed in self._placed.items():
+        for sink, placed in self._locations.items():
             if placed.zone != zone or sink in self._clients:
                 continue
             cut = self._grudge.get(sink, frozenset())
-            for source, other in self._placed.items():
+            for source, other in self._locations.items():
                 pair = source, sink
                 kind = "held_total" if source in cut else "lost"
-                lost = 1000 if source in cut else round(self._lost.get(pair, 0) * 1000)
+                lost = 1000 if source in cut else round(self._loss_rates.get(pair, 0) * 1000)
                 if lost:
                     counter = self._counter(kind, pair)
                     rules.append(
@@ -276,7 +285,7 @@ class CutNetwork:
         return rules
 
     async def _update(self) -> None:
-        """Bring the table of every zone to the present state."""
+        """Apply the current faults in every zone."""
         async with self._lock:
             done = await asyncio.gather(
                 *map(self._update_zone, list(self._zones)), return_exceptions=True
@@ -288,38 +297,40 @@ class CutNetwork:
     async def _update_zone(self, name: str) -> None:
         zone = self._zones[name]
         try:
-            await self._bring_up_to_date(name, zone)
-        except ZoneGone:  # when it comes back, it has no rules
-            zone.text, zone.delays, zone.unsure = "", (), False
+            await self._apply_to_zone(name, zone)
+        except ZoneGone:  # it will come back without rules
+            zone.text, zone.delays, zone.dirty = "", (), False
 
-    async def _bring_up_to_date(self, name: str, zone: _Zone) -> None:
-        here = {process for process, placed in self._placed.items() if placed.zone == name}
+    async def _apply_to_zone(self, name: str, zone: _Zone) -> None:
+        here = {process for process, placed in self._locations.items() if placed.zone == name}
         if not here:
             return
         rules = self._rules(name)
         text = firewall.ruleset(self._table, rules, dict.fromkeys(r.counter for r in rules))
-        unsure, zone.unsure = zone.unsure, True
-        if unsure or (text != zone.text and (rules or zone.text)):
+        dirty, zone.dirty = zone.dirty, True
+        if dirty or (text != zone.text and (rules or zone.text)):
             await zone.shell.run(f"nft -f - <<'RULES'\n{text}RULES\n")
             zone.text = text
         delays = tuple((pair, d) for pair, d in self._delays.items() if pair[0] in here)
-        if delays != zone.delays or (unsure and self.why_not_nodes is None):
-            zone.had = await self._kept(zone)
-            await self._slow_down(zone, [delay for _, delay in delays])
+        if delays != zone.delays or (dirty and self.why_not_nodes is None):
+            zone.saved_counts = await self._counts_with_delays(zone)
+            await self._apply_delays(zone, [delay for _, delay in delays])
             zone.delays = delays
-        zone.unsure = False
+        zone.dirty = False
 
-    async def _slow_down(self, zone: _Zone, delays: Sequence[Delay]) -> None:
-        by_line = bool(delays) and (not self._has_netem or any(each.garbled for each in delays))
-        if zone.by_line and not by_line:
-            await zone.shell.run(shaping.line_script(self._table, self._python, []))
-        zone.by_line = by_line
-        if by_line:
-            await zone.shell.run(shaping.line_script(self._table, self._python, delays))
+    async def _apply_delays(self, zone: _Zone, delays: Sequence[Delay]) -> None:
+        uses_delay_line = bool(delays) and (
+            not self._has_netem or any(each.garbled for each in delays)
+        )
+        if zone.uses_delay_line and not uses_delay_line:
+            await zone.shell.run(shaping.delay_line_script(self._table, self._python, []))
+        zone.uses_delay_line = uses_delay_line
+        if uses_delay_line:
+            await zone.shell.run(shaping.delay_line_script(self._table, self._python, delays))
         else:
-            await zone.shell.run(shaping.slow_script(self._table, delays))
+            await zone.shell.run(shaping.netem_script(self._table, delays))
 
-    async def _kept(self, zone: _Zone) -> dict[str, int]:
-        """Return `had` with what the present delays have counted, before they are replaced."""
-        of_delays = replace(zone, text="")
-        return await self._counted(of_delays)
+    async def _counts_with_delays(self, zone: _Zone) -> dict[str, int]:
+        """Return the saved totals plus the counts of the current delays, which will be replaced."""
+        delays_only = replace(zone, text="")
+        return await self._counts(delays_only)

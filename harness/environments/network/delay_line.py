@@ -2,14 +2,15 @@
 
     python3 delay_line.py NAME MARK LINES
 
-It runs where the packets are sent, as root, with nothing but Python's own library. A rule routes
-packets with the mark to a device of the name (TUN); a process reads them there, and sends them on
-by a raw socket when they are due. LINES is JSON: a list of `Delay`s, empty to end the process, or
-null to leave it as it is. The call prints the bytes of each line since it was given.
+The script runs as root on the sending host and uses only the standard library. A routing rule sends
+packets that carry MARK to the TUN device NAME. A background process reads them there, and sends
+them through a raw socket when they are due. LINES is JSON: a list of `Delay`s, an empty list to
+stop the process, or null to change nothing. The script prints the bytes that each line has handled
+since it was configured.
 
-If the process dies its device and route go with it, and packets take their usual way. It ends when
-the device is deleted, or is the last one of its namespace. A proxy for TCP was rejected: servers
-would see its address, and it has no packets to repeat.
+If the process dies, its device and route disappear and packets take their normal route. It exits
+when the device is deleted, or is the last one in its namespace. A TCP proxy would not work here:
+servers would see its address, and it has no packets to duplicate.
 """
 
 from __future__ import annotations
@@ -31,43 +32,48 @@ from typing import Any
 
 PROCESS = "harness-delay"  # its name in /proc/PID/comm
 TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
-PACKETS_MAX = 10_000  # that wait; more are dropped, as by a router
-BEHIND_S = 2.0  # how long a packet may wait for a throttled line
-LATE_S = 0.02  # by up to so much a packet is overtaken
+MAX_QUEUED_PACKETS = 10_000  # further packets are dropped, as by a router
+MAX_BACKLOG_S = 2.0  # the longest that a packet waits for a throttled line
+MAX_REORDER_S = 0.02  # the most extra delay for a reordered packet
 TCP = 6
 
 
 class Line:
-    """The packets to one process. `free_at`: when it has sent all. `due`: of the last packet."""
+    """The delay settings and state for the packets to one process.
 
-    def __init__(self, given: dict[str, Any]) -> None:
-        self.given = given
+    Attributes:
+        free_at: When a throttled line will have sent its backlog.
+        due: When the last packet is due.
+    """
+
+    def __init__(self, settings: dict[str, Any]) -> None:
+        self.settings = settings
         self.bytes = 0
         self.free_at = self.due = 0.0
 
     def takes(self, address: str, port: int | None) -> bool:
-        sink = self.given["sink"]
+        sink = self.settings["sink"]
         return address in sink["addresses"] and (not sink["listens"] or port in sink["listens"])
 
     def times(self, size: int, now: float, rng: random.Random) -> list[float]:
-        """Return when a packet is sent on: never, once, or twice."""
-        given = self.given
-        if given["bytes_per_s"]:
-            if self.free_at > now + BEHIND_S:
+        """Return the times at which to send a packet: none to drop it, two to duplicate it."""
+        settings = self.settings
+        if settings["bytes_per_s"]:
+            if self.free_at > now + MAX_BACKLOG_S:
                 return []
-            now = self.free_at = max(now, self.free_at) + size / given["bytes_per_s"]
-        delay_s = (given["delay_ms"] + rng.uniform(-1, 1) * given["jitter_ms"]) / 1000
+            now = self.free_at = max(now, self.free_at) + size / settings["bytes_per_s"]
+        delay_s = (settings["delay_ms"] + rng.uniform(-1, 1) * settings["jitter_ms"]) / 1000
         self.due = max(self.due, now + delay_s)
-        if rng.random() >= given["garbled"]:
-            self.bytes += 0 if given["garbled"] else size
+        if rng.random() >= settings["garbled"]:
+            self.bytes += 0 if settings["garbled"] else size
             return [self.due]
         self.bytes += size
-        late = self.due + rng.uniform(0, LATE_S)
+        late = self.due + rng.uniform(0, MAX_REORDER_S)
         return rng.choice(([late], [self.due, late]))
 
 
 def destination(packet: bytes) -> tuple[int, str, int | None]:
-    """Return the family, the address and the port of TCP to which a packet goes."""
+    """Return a packet's address family, destination address and TCP port."""
     if packet[0] >> 4 == 4:
         family, address, protocol, at = socket.AF_INET, packet[16:20], packet[9], packet[0] % 16 * 4
     else:
@@ -77,7 +83,7 @@ def destination(packet: bytes) -> tuple[int, str, int | None]:
 
 
 class Delayer:
-    """The device, and the packets that wait."""
+    """The TUN device and the queue of delayed packets."""
 
     def __init__(self, name: str, mark: int) -> None:
         self.lines: list[Line] = []
@@ -93,73 +99,74 @@ class Delayer:
         for family, flag in ((socket.AF_INET, "-4"), (socket.AF_INET6, "-6")):
             try:
                 raw = self._raw[family] = socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW)
-                raw.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark + 1)  # not to come back
-                for words in (f"route add default dev {name}", f"rule add fwmark {mark} pref 1"):
-                    argv = ["ip", flag, *words.split(), "table", str(mark)]
-                    subprocess.run(argv, check=words.startswith("route"), capture_output=True)
+                # Avoids a routing loop.
+                raw.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark + 1)
+                for command in (f"route add default dev {name}", f"rule add fwmark {mark} pref 1"):
+                    argv = ["ip", flag, *command.split(), "table", str(mark)]
+                    subprocess.run(argv, check=command.startswith("route"), capture_output=True)
             except (OSError, subprocess.CalledProcessError):
                 if family == socket.AF_INET:
                     raise
 
     def take(self) -> None:
-        """Read what the device has. Raises `OSError` if it was deleted."""
+        """Queue the packets that the device has received. Raises `OSError` if it was deleted."""
         with contextlib.suppress(BlockingIOError):
             for _ in range(256):
                 packet, now = os.read(self.device, 1 << 16), time.monotonic()
                 _, address, port = destination(packet)
                 line = next((each for each in self.lines if each.takes(address, port)), None)
                 for due in [now] if line is None else line.times(len(packet), now, self._rng):
-                    if len(self._waiting) < PACKETS_MAX:
+                    if len(self._waiting) < MAX_QUEUED_PACKETS:
                         heapq.heappush(self._waiting, (due, next(self._order), packet))
 
     def send(self, until: float) -> float:
-        """Send what is due until then; return how long nothing more is, at most a second."""
+        """Send the packets due by `until`. Return the time until the next one, at most a second."""
         while self._waiting and self._waiting[0][0] <= until:
             packet = heapq.heappop(self._waiting)[2]
             family, address, _ = destination(packet)
-            with contextlib.suppress(OSError):  # it is lost, as any packet may be
+            with contextlib.suppress(OSError):  # counts as packet loss
                 self._raw[family].sendto(packet, socket.MSG_DONTWAIT, (address, 0))
         return min(1.0, self._waiting[0][0] - until) if self._waiting else 1.0
 
 
 def serve(delayer: Delayer, listener: socket.socket) -> None:
-    """Pass packets on, and take new lines, until there are none."""
-    looked = time.monotonic()
+    """Forward packets and accept new settings, until no delay is left."""
+    last_check = time.monotonic()
     while True:
         watched = [delayer.device, listener.fileno()]
         ready = select.select(watched, [], [], delayer.send(time.monotonic()))[0]
         if delayer.device in ready:
             delayer.take()
-        if listener.fileno() in ready and not answer(delayer, listener):
+        if listener.fileno() in ready and not handle_request(delayer, listener):
             return
-        if time.monotonic() > looked + 1:
-            looked = time.monotonic()
-            if len(socket.if_nameindex()) <= 2:  # this one and the loopback
+        if time.monotonic() > last_check + 1:
+            last_check = time.monotonic()
+            if len(socket.if_nameindex()) <= 2:  # only the TUN device and loopback are left
                 return
 
 
-def answer(delayer: Delayer, listener: socket.socket) -> bool:
-    """Answer a call; return whether to go on."""
-    with listener.accept()[0] as caller, caller.makefile("rw") as talk:
+def handle_request(delayer: Delayer, listener: socket.socket) -> bool:
+    """Handle one request on the control socket. Return whether to keep running."""
+    with listener.accept()[0] as caller, caller.makefile("rw") as stream:
         peer = caller.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
         if struct.unpack("3i", peer)[1] != os.geteuid():
             return True
-        given = json.loads(talk.readline())
+        settings = json.loads(stream.readline())
         counted = [line.bytes for line in delayer.lines]
-        if given is not None:
-            delayer.lines = [Line(each) for each in given]
+        if settings is not None:
+            delayer.lines = [Line(each) for each in settings]
             delayer.send(float("inf"))
-        if given == []:
+        if settings == []:
             delayer.take()
             delayer.send(float("inf"))
             listener.close()
             os.close(delayer.device)
-        talk.write(json.dumps(counted) + "\n")
-    return bool(given != [])
+        stream.write(json.dumps(counted) + "\n")
+    return bool(settings != [])
 
 
 def start(name: str, mark: int) -> None:
-    """Start the process, which outlives this one."""
+    """Fork the background process, which outlives this script."""
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(f"\0{name}")
     listener.listen()

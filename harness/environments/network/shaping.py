@@ -1,8 +1,8 @@
-"""Delays of links between nodes, as text: by netem where the kernel has it, else by `delay_line`.
+"""Generates the scripts that delay packets between nodes, with netem or else with `delay_line`.
 
-A class of a queue of our own (htb) at the network device delays what nftables puts into it, by the
-priority of packets; everything else passes. A device with a queue that somebody configured is left
-alone.
+For netem, an htb qdisc is added to the network device, with one class for each delay. nftables
+assigns packets to a class by setting their priority; all other packets pass undelayed. A device
+that already has a custom qdisc is left alone.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from harness.environments.network.firewall import PRIORITY, Endpoint, family
 from harness.environments.shell import Shell
 
 HANDLE = "1f"
-# Those of the network namespace; /sys may be that of another one.
+# Lists the devices of the current network namespace; /sys may show another namespace.
 _DEVICES = "$(sed -n 's/^ *\\([^:]*\\):.*/\\1/p' /proc/self/net/dev)"
-# Tried in a namespace of its own, so that no device of the machine is touched.
+# Probes netem in a temporary namespace, so that no device of the machine is touched.
 PROBE = (
     "PATH=$PATH:/usr/sbin:/sbin\n"
     "unshare --net sh -c 'ip link set lo up && tc qdisc add dev lo root netem delay 1ms' 2>&1 "
@@ -30,26 +30,29 @@ PROBE = (
 )
 
 
-async def why_not(shell: Shell, kernel: str = "this kernel") -> str | None:
-    """Return why there are no delays where a shell runs, with root's rights; None if there are."""
-    said = (await shell.run(PROBE)).strip()
-    return f"{kernel} has no netem ({said[:80]})" if said else None
+async def netem_error(shell: Shell, kernel: str = "this kernel") -> str | None:
+    """Return why netem is unusable on the machine of a root shell; None if it works."""
+    output = (await shell.run(PROBE)).strip()
+    return f"{kernel} has no netem ({output[:80]})" if output else None
 
 
-async def why_no_line(shell: Shell, python: str) -> str | None:
-    """Return why `delay_line` can't run where a shell does, with root's rights; None if it can."""
+async def delay_line_error(shell: Shell, python: str) -> str | None:
+    """Return why `delay_line` is unusable on the machine of a root shell; None if it works."""
     probe = (
         f"{shlex.quote(python)} -c 'import sys; assert sys.version_info >= (3, 7), sys.version' && "
         "unshare --net sh -c 'ip tuntap add dev t mode tun && ip rule add fwmark 1 table 1'"
     )
-    said = (await shell.run(f"PATH=$PATH:/usr/sbin:/sbin\n({probe}) 2>&1 || true\n")).strip()
-    return said.rpartition("\n")[2][:80] or None
+    output = (await shell.run(f"PATH=$PATH:/usr/sbin:/sbin\n({probe}) 2>&1 || true\n")).strip()
+    return output.rpartition("\n")[2][:80] or None
 
 
 @dataclass(frozen=True, kw_only=True)
 class Delay:
-    """How packets to a process are slowed down, by the host that sends them. `garbled`: the share
-    that is repeated or overtaken."""
+    """The shaping that a sending host applies to the packets for one process.
+
+    Attributes:
+        garbled: The share of packets that are duplicated or reordered.
+    """
 
     sink: Endpoint
     delay_ms: float = 0.0
@@ -59,13 +62,13 @@ class Delay:
 
 
 def leaf(delay: Delay) -> str:
-    """Return the queue that delays."""
+    """Return the netem qdisc for a delay."""
     rate = f" rate {round(delay.bytes_per_s * 8)}bit" if delay.bytes_per_s else ""
     return f"netem delay {delay.delay_ms:g}ms {delay.jitter_ms:g}ms{rate}"
 
 
-def slow_script(table: str, delays: Sequence[Delay], kind: str | None = None) -> str:
-    """Return the script that slows down exactly these. `kind`: another queue than `leaf`."""
+def netem_script(table: str, delays: Sequence[Delay], kind: str | None = None) -> str:
+    """Return a script that installs exactly these delays. `kind` overrides the leaf qdisc."""
     if not delays:
         return stop_script(table)
     rules = _chain(table)
@@ -110,19 +113,21 @@ def _rules(table: str, sink: Endpoint, action: str) -> list[str]:
     ]
 
 
-def _line(table: str) -> tuple[str, int]:
-    """Return the device of a run's delay line, and its mark, which is that of its routes, too."""
+def _device_and_mark(table: str) -> tuple[str, int]:
+    """Return a run's TUN device and its packet mark, which also numbers its routing table."""
     number = zlib.crc32(table.encode()) & 0xFFFE
     return f"harness{number:04x}", 0x48000000 | number
 
 
-def line_script(table: str, python: str, delays: Sequence[Delay] | None) -> str:
-    """Return the script that has the delay line slow down exactly these; with None it changes
-    nothing. Its last line of output is the bytes of each until then, as JSON."""
-    device, mark = _line(table)
-    given = json.dumps(None if delays is None else [asdict(each) for each in delays])
+def delay_line_script(table: str, python: str, delays: Sequence[Delay] | None) -> str:
+    """Return a script that configures `delay_line` with exactly these delays; None keeps them.
+
+    The script's last line of output is a JSON list of the bytes that each previous delay handled.
+    """
+    device, mark = _device_and_mark(table)
+    settings = json.dumps(None if delays is None else [asdict(each) for each in delays])
     source = Path(__file__).with_name("delay_line.py").read_text()
-    call = shlex.join([python, "-I", "-S", "-", device, str(mark), given])
+    call = shlex.join([python, "-I", "-S", "-", device, str(mark), settings])
     script = f"set -e\n{call} <<'PYTHON'\n{source}PYTHON\n"
     if not delays:
         return script if delays is None else script + stop_script(table)
@@ -133,8 +138,8 @@ def line_script(table: str, python: str, delays: Sequence[Delay] | None) -> str:
 
 
 def stop_script(table: str) -> str:
-    """Return the script that takes our queues and delay line away, and our rules for them."""
-    device, mark = _line(table)
+    """Return a script that removes the run's qdiscs, its delay line, and their rules."""
+    device, mark = _device_and_mark(table)
     return (
         f"nft delete chain inet {table} output 2>/dev/null || true\n"
         f"ip link del {device} 2>/dev/null || true\n"
@@ -146,7 +151,7 @@ def stop_script(table: str) -> str:
 
 
 def sent_script() -> str:
-    """Return the script that prints what each class has sent."""
+    """Return a script that prints the statistics of each htb class."""
     return (
         f"for dev in {_DEVICES}; do\n"
         f"  if tc qdisc show dev $dev root | grep -q ' {HANDLE}: '; then\n"
@@ -156,8 +161,8 @@ def sent_script() -> str:
     )
 
 
-def sent(output: str) -> dict[int, int]:
-    """Return the bytes by number of class, over all devices."""
+def parse_sent_bytes(output: str) -> dict[int, int]:
+    """Parse the output of `sent_script` into bytes by class number, summed over all devices."""
     classes = re.findall(rf"class htb {HANDLE}:([0-9a-f]+) .*\n *Sent (\d+) bytes", output)
     total: Counter[int] = Counter()
     for minor, size in classes:

@@ -1,5 +1,9 @@
-"""Disks and clocks of real processes, by a library that they load first (harness/native/preload).
+"""Disk and clock faults for real processes, through an LD_PRELOAD library (harness/native/preload).
 
-`machines` gives an environment the capabilities, `orders` speaks to the library, `journal` reads
-what it has recorded, `audit` finds what bypassed it, and `power` undoes what was not synced.
+Modules:
+    machines: Adds the disk and clock capabilities to an environment.
+    control: Sends commands to the library.
+    journal: Parses the file operations that the library has recorded.
+    audit: Finds changes that bypassed the library.
+    power: Simulates a power loss by undoing unsynced writes.
 """

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from harness.environments.preload.orders import OWN
+from harness.environments.preload.orders import STATE_DIR
 
 # In the order of `enum Bypass` in machine.h.
 BYPASSES: Final = (
@@ -25,17 +25,17 @@ UNWATCHED: Final = (
     "no fsync call was observed, and this kernel cannot report system calls that bypass libc"
 )
 MAX_REASONS: Final = 3
-_UNLISTED: Final = frozenset({OWN, "lost+found"})  # the library skips these folders
+_UNLISTED: Final = frozenset({STATE_DIR, "lost+found"})  # the library skips these folders
 
 
-class Listed(NamedTuple):
-    """The state of a file. `modified`: in nanoseconds since 1970."""
+class FileStat(NamedTuple):
+    """A file's metadata from stat. `modified` is in nanoseconds since 1970."""
 
     inode: int
     size: int
     modified: int = 0
 
-    def differs_from(self, earlier: Listed) -> bool:
+    def differs_from(self, earlier: FileStat) -> bool:
         """Return whether the file has changed. Some versions of stat print only whole seconds."""
         unit = 1 if self.modified % 10**9 else 10**9
         return (self.size, self.modified // unit) != (earlier.size, earlier.modified // unit)
@@ -56,7 +56,7 @@ class Audit:
     found: list[str] = field(default_factory=list)
     allowed: set[tuple[str, int]] = field(default_factory=set)
     expected: dict[str, int] = field(default_factory=dict)
-    untouched: dict[int, Listed] = field(default_factory=dict)
+    untouched: dict[int, FileStat] = field(default_factory=dict)
     has_writes: bool = False
     _changed: list[str] = field(default_factory=list)
 
@@ -68,13 +68,13 @@ class Audit:
         elif kind == "V":
             self._move_folder(f"{names[0]}/", f"{names[1]}/")
         elif kind == "O":
-            now = Listed(*values)
+            now = FileStat(*values)
             if now.differs_from(self.untouched.pop(now.inode, now)):
                 self._changed.append(names[0])
             if not now.size:  # whoever created the file, it has no content to account for
                 self.allowed.add((names[0], now.inode))
         elif kind == "N":
-            self.untouched[values[0]] = Listed(*values)
+            self.untouched[values[0]] = FileStat(*values)
         elif kind == "C":
             self.untouched.pop(values[0], None)
         elif kind in "RU":
@@ -96,7 +96,7 @@ class Audit:
         self.expected = {moved(name): inode for name, inode in self.expected.items()}
 
     def reasons(
-        self, listed: Mapping[str, Listed], durable: Mapping[int, int], ignored: Collection[str]
+        self, listed: Mapping[str, FileStat], durable: Mapping[int, int], ignored: Collection[str]
     ) -> tuple[str, ...]:
         """Return the first reasons why the journal is incomplete; none if it explains the files.
 
@@ -111,7 +111,7 @@ class Audit:
         return tuple(dict.fromkeys([*self.found, *changes]))[:MAX_REASONS]
 
     def _differences(
-        self, listed: Mapping[str, Listed], durable: Mapping[int, int]
+        self, listed: Mapping[str, FileStat], durable: Mapping[int, int]
     ) -> Iterator[tuple[str, str]]:
         yield from ((name, "changed") for name in self._changed)
         for name, file in sorted(listed.items()):

@@ -1,29 +1,34 @@
-"""Reads the journal of the preloaded library: what is on a disk, and what is only in its cache.
+"""Parses the preloaded library's journal to determine which changes are durable.
 
-A line is a letter, a number that was taken before the call began, and what follows here. Names are
-in hexadecimal, relative to the data directory; a file that is made with O_TMPFILE has none.
+Each line has a letter, a sequence number taken before the call began, and the fields below. Names
+are hexadecimal and relative to the data directory; a file created with O_TMPFILE has none.
 
-    S inode size      a file was synced          F inode size      its sync failed
-    D inode size      a folder was synced        B                 all names and files were
-    C inode name      a file was made            U inode name      a name was removed
-    K inode           it syncs each write        L inode name      a hard link was made
-    V old new         a folder was renamed       Z kind            a call bypassed the library
-    N inode size mtime name          the file existed when the journal began
-    O inode size mtime name          from here on, the library accounts for its changes
-    X inode inode name name          two files exchanged their names
-    R inode size old new             it was renamed; the size is 0 unless it replaced another
-    W inode size offset length at    bytes were overwritten; the file `before` has them, from `at`
-    T inode size offset length at    bytes were cut off
+    S inode size: a file was synced
+    F inode size: a file's sync failed
+    D inode size: a directory was synced
+    B: all names and files were synced
+    C inode name: a file was created
+    U inode name: a name was unlinked
+    K inode: the file syncs every write
+    L inode name: a hard link was created
+    V old new: a directory was renamed
+    Z kind: a call bypassed the library
+    N inode size mtime name: the file existed when the journal began
+    O inode size mtime name: from here on, the library accounts for the file's changes
+    X inode inode name name: two files exchanged their names
+    R inode size old new: a file was renamed; the size is 0 unless it replaced another
+    W inode size offset length at: bytes were overwritten; saved in the file `before`, from `at`
+    T inode size offset length at: bytes were truncated
 
-The model is what ext4 and XFS may do, not the least that POSIX allows: a server that is
-right on the disks that people have must not be accused. Changes of names reach the disk in order;
-the sync of a folder covers all, and that of a file its own name. See Pillai et al., "All File
-Systems Are Not Created Equal", OSDI 2014. A sync that fails marks its pages as clean, so no later
-one writes them, unless they change again: Rebello et al., "Can Applications Recover from fsync
-Failures?", ATC 2020.
+The model is the behaviour of ext4 and XFS, not the weakest that POSIX allows, to avoid false
+positives for servers that are correct on real file systems. Directory changes reach the disk in
+order. Syncing a directory persists all of them, and syncing a file persists its own name. See
+Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014. A failed sync marks its pages
+clean, so later syncs skip them unless they change again. See Rebello et al., "Can Applications
+Recover from fsync Failures?", ATC 2020.
 
-The two differ where a file replaces another one by a rename without having been synced. ext4 writes
-its data first (auto_da_alloc); on XFS the name may come to stand for an empty file.
+The two file systems differ when an unsynced file is renamed over another. ext4 writes the data
+first (auto_da_alloc); on XFS the name may end up referring to an empty file.
 """
 
 from __future__ import annotations
@@ -41,7 +46,14 @@ _NUMBERS: Final = {"C": 1, "L": 1, "U": 1, "R": 2, "X": 2, "V": 0, "N": 3, "O": 
 
 
 class Overwrite(NamedTuple):
-    """Bytes that a file had. `size`: of the file before. `cuts`: whether they were cut off."""
+    """An overwrite or truncation of existing bytes.
+
+    Attributes:
+        number: The sequence number of its journal line.
+        size: The file's size before the change.
+        at: The offset of the old bytes in the file `before`.
+        cuts: Whether the change was a truncation.
+    """
 
     number: int
     size: int
@@ -51,10 +63,15 @@ class Overwrite(NamedTuple):
     cuts: bool
 
 
-class Renaming(NamedTuple):
-    """A change of names. `old`: None if the file was made; `new`: None if it was removed. `writes`:
-    how many bytes of the file are on the disk before the change is. `exchanged`: the inode that
-    went from `new` to `old` at the same time."""
+class DirectoryChange(NamedTuple):
+    """A directory change: a file was created, linked, renamed or unlinked.
+
+    Attributes:
+        old: The previous name; None for a new name.
+        new: The new name; None for an unlink.
+        writes: How many bytes of the file become durable before the change does.
+        exchanged: The inode that moved from `new` to `old` at the same time.
+    """
 
     number: int
     inode: int
@@ -66,8 +83,15 @@ class Renaming(NamedTuple):
 
 @dataclass
 class File:
-    """`synced`: its size on the disk, `as_of` the line with this number. `overwrites`: since
-    then. `holes`: ranges that a failed sync has dropped. `is_safe`: it can lose nothing."""
+    """The durable state of a file.
+
+    Attributes:
+        synced: Its size on disk.
+        as_of: The sequence number at which it had that size.
+        overwrites: The overwrites and truncations since then.
+        holes: The byte ranges that a failed sync dropped.
+        is_safe: Whether it syncs every write, and so cannot lose data.
+    """
 
     synced: int = 0
     as_of: int = 0
@@ -77,22 +101,28 @@ class File:
 
     @property
     def clean(self) -> int:
-        """How many of its first bytes no append has to write again."""
+        """The length of the synced prefix that has not been truncated since."""
         return min([self.synced, *(each.offset for each in self.overwrites if each.cuts)])
 
 
 @dataclass
 class Cache:
-    """`files`: by inode. `names`: changes that are not on the disk, in order. `is_known`: whether
-    the journal has listed the files of the start. `audit`: what the directory should contain."""
+    """The state of a data directory's page cache, according to the journal.
+
+    Attributes:
+        files: The state of each file, by inode.
+        names: The directory changes that are not durable yet, in order.
+        is_known: Whether the journal has listed the initial files.
+        audit: What the directory should contain.
+    """
 
     files: dict[int, File] = field(default_factory=lambda: defaultdict(File))
-    names: list[Renaming] = field(default_factory=list)
+    names: list[DirectoryChange] = field(default_factory=list)
     is_known: bool = False
     audit: Audit = field(default_factory=Audit)
 
     def settle(self, count: int) -> None:
-        """Take the first changes of names to be on the disk."""
+        """Mark the first `count` directory changes as durable."""
         for change in self.names[:count]:
             file = self.files[change.inode] if change.writes else None
             if file is not None and file.as_of < change.number:
@@ -102,41 +132,42 @@ class Cache:
 
 
 def read(journal: str, *, renames_write: bool = True) -> Cache:
-    """Return the state after the lines of a journal. `renames_write`: as on ext4."""
+    """Return the state after replaying a journal. `renames_write` selects ext4's behaviour."""
     cache = Cache()
     lines = [line.split() for line in journal.splitlines()]
-    for kind, number, *rest in sorted(lines, key=lambda words: int(words[1])):
+    for kind, number, *rest in sorted(lines, key=lambda fields: int(fields[1])):
         first_name = _NUMBERS.get(kind, len(rest))
-        values = [int(word) for word in rest[:first_name]]
-        names = [os.fsdecode(bytes.fromhex(word)) for word in rest[first_name:]]
+        values = [int(text) for text in rest[:first_name]]
+        names = [os.fsdecode(bytes.fromhex(text)) for text in rest[first_name:]]
         cache.audit.note(kind, values, names)
-        if kind in "BDV":  # a renamed folder stays so, and with it all earlier changes of names
+        # A directory rename is durable, and so are all earlier directory changes.
+        if kind in "BDV":
             cache.is_known |= kind == "B"
             cache.settle(len(cache.names))
         elif kind in "CLRUX":
-            _note_name(cache, kind, int(number), values, names, renames_write)
+            _apply_directory_change(cache, kind, int(number), values, names, renames_write)
         elif kind in "FKSTW":
-            _note_content(cache, kind, int(number), *values)
+            _apply_content_change(cache, kind, int(number), *values)
     return cache
 
 
-def _note_name(
+def _apply_directory_change(
     cache: Cache, kind: str, number: int, values: list[int], names: list[str], renames_write: bool
 ) -> None:
     inode = values[0]
     if kind == "C":
-        cache.files[inode] = File(as_of=number)  # another one may have had the inode
+        cache.files[inode] = File(as_of=number)  # the inode may be reused
     if not names:
         return
     old, new = None if kind in "CL" else names[0], None if kind == "U" else names[-1]
     writes = values[1] if kind == "R" and renames_write else 0
     exchanged = values[1] if kind == "X" else None
-    cache.names.append(Renaming(number, inode, old, new, writes, exchanged))
+    cache.names.append(DirectoryChange(number, inode, old, new, writes, exchanged))
     if new is not None and inode in cache.files and cache.files[inode].is_safe:
         _settle_name(cache, inode)
 
 
-def _note_content(cache: Cache, kind: str, number: int, inode: int, *values: int) -> None:
+def _apply_content_change(cache: Cache, kind: str, number: int, inode: int, *values: int) -> None:
     file = cache.files[inode]
     if kind == "K":
         file.is_safe = True
@@ -147,7 +178,7 @@ def _note_content(cache: Cache, kind: str, number: int, inode: int, *values: int
         size, offset, length, at = values
         change = Overwrite(number, size, offset, length, at, cuts=kind == "T")
         file.overwrites.append(change)
-        # Its first page is written again as a whole, and so is what comes after a cut.
+        # The change rewrites its whole first page, and everything after a truncation.
         page = change.offset // PAGE * PAGE
         file.holes = [(first, min(end, page)) for first, end in file.holes if first < page]
     else:
@@ -161,6 +192,8 @@ def _note_content(cache: Cache, kind: str, number: int, inode: int, *values: int
 
 def _settle_name(cache: Cache, inode: int) -> None:
     named = [
-        i for i, its in enumerate(cache.names) if inode in (its.inode, its.exchanged) and its.new
+        i
+        for i, change in enumerate(cache.names)
+        if inode in (change.inode, change.exchanged) and change.new
     ]
     cache.settle(named[-1] + 1 if named else 0)

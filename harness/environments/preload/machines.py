@@ -1,4 +1,4 @@
-"""The capabilities of disks and clocks, for an environment whose processes load the library."""
+"""Implements disk and clock faults for environments whose processes preload the library."""
 
 from __future__ import annotations
 
@@ -11,30 +11,34 @@ from dataclasses import replace
 
 from harness.environments.preload import orders, power
 from harness.environments.preload.audit import UNWATCHED
-from harness.environments.preload.orders import NAME, OWN, Machine
+from harness.environments.preload.orders import NAME, STATE_DIR, Machine
 from harness.environments.protocol import DiskCall, EnvironmentOptions, LostPower, ProcessSpec
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
 from harness.streams import stream
 
 MILLION = 10**6
-SYSTEM, SYSTEMS = "file-system", ("ext4", "xfs")
+FILE_SYSTEM_OPTION, FILE_SYSTEMS = "file-system", ("ext4", "xfs")
 
 
 class Preloading:
-    """A part of an environment. The library, and the clocks of each host, are beside the data
-    directories; nothing is loaded unless `preload` was called."""
+    """A mixin that gives an environment disk and clock faults.
+
+    The library and each host's clock file are stored next to the data directories. Nothing is
+    loaded unless `preload` was called.
+    """
 
     options: Mapping[str, str] = {
-        SYSTEM: "File system that power-loss faults imitate. A file that replaced another file "
-        "without fsync keeps its data on ext4, but may be empty on xfs. [default: ext4]"
+        FILE_SYSTEM_OPTION: "File system that power-loss faults imitate. A file that replaced "
+        "another file without fsync keeps its data on ext4, but may be empty on xfs. "
+        "[default: ext4]"
     }
     nodes: tuple[str, ...]
     processes: dict[str, str]
     given: EnvironmentOptions
     _preloads = False
-    _cuts = 0
-    _written: frozenset[str] = frozenset()  # names of the files of `ProcessSpec`s
+    _power_losses = 0
+    _written: frozenset[str] = frozenset()  # the files that `ProcessSpec`s have written
 
     def data_dir(self, process: str) -> str:
         raise NotImplementedError
@@ -46,16 +50,16 @@ class Preloading:
         raise NotImplementedError
 
     def shell_of(self, process: str) -> Shell:
-        """Return a shell that sees the files of a process, as its user."""
+        """Return a shell on the host of a process, running as the same user."""
         return LocalShell()
 
     def machine(self, process: str) -> Machine:
-        """Return the disk and the clocks of a process."""
+        """Return the handle for the disk and clocks of a process."""
         data = self.data_dir(process)
-        beside = f"{os.path.dirname(data)}/{OWN}"
-        clock = f"{beside}/clocks-{self.processes[process]}"
+        shared_dir = f"{os.path.dirname(data)}/{STATE_DIR}"
+        clock = f"{shared_dir}/clocks-{self.processes[process]}"
         return Machine(
-            shell=self.shell_of(process), library=f"{beside}/{NAME}", data=data, clock=clock
+            shell=self.shell_of(process), library=f"{shared_dir}/{NAME}", data=data, clock=clock
         )
 
     def _machine(self, process: str) -> Machine:
@@ -66,21 +70,22 @@ class Preloading:
             )
         return self.machine(process)
 
-    def _on(self, hosts: Sequence[str]) -> list[str]:
+    def _processes_on(self, hosts: Sequence[str]) -> list[str]:
         return [process for process, host in self.processes.items() if host in hosts]
 
-    # --- loading it
+    # --- loading the library
 
     def preload(self) -> None:
         orders.library()
-        if self.given.own.get(SYSTEM, "ext4") not in SYSTEMS:
+        if self.given.own.get(FILE_SYSTEM_OPTION, "ext4") not in FILE_SYSTEMS:
             raise UsageError(
-                f"--env-option {SYSTEM}={self.given.own[SYSTEM]}: expected ext4 or xfs"
+                f"--env-option {FILE_SYSTEM_OPTION}={self.given.own[FILE_SYSTEM_OPTION]}: "
+                "expected ext4 or xfs"
             )
         self._preloads = True
 
     async def install_library(self) -> None:
-        """Put the library where processes will find it; call it at the end of `open`."""
+        """Copy the library to every host. Call this at the end of `open`."""
         if not self._preloads:
             return
         content = base64.encodebytes(orders.library().read_bytes()).decode()
@@ -94,13 +99,13 @@ class Preloading:
             await machine.order()
 
     def preloaded(self, spec: ProcessSpec, others: str = "") -> ProcessSpec:
-        """Return how to start a process with the library. `others`: that it would load anyway."""
+        """Return `spec` with the library in LD_PRELOAD. `others` is the inherited LD_PRELOAD."""
         if not self._preloads:
             return spec
         self._written |= set(spec.files)
         machine = self.machine(spec.name)
         path = machine.library
-        if {" ", ":"} & set(path):  # the loader would take it for two
+        if {" ", ":"} & set(path):  # the loader splits LD_PRELOAD at these characters
             path = os.path.relpath(path, machine.data)
         loaded = f"{path} {spec.env.get('LD_PRELOAD', others)}".strip()
         return replace(spec, env={**spec.env, **machine.variables(), "LD_PRELOAD": loaded})
@@ -121,15 +126,17 @@ class Preloading:
 
     async def fail_disk(self, process: str, call: DiskCall, part: float | None) -> int:
         value = 0 if part is None else 1 + round(part * MILLION)
-        told = await self._machine(process).order(call, value)
-        return {"sync": told.failed_syncs, "write": told.failed_writes}.get(call, told.failed_reads)
+        counters = await self._machine(process).order(call, value)
+        return {"sync": counters.failed_syncs, "write": counters.failed_writes}.get(
+            call, counters.failed_reads
+        )
 
     async def power_off(self, nodes: Sequence[str]) -> LostPower:
-        machines = {process: self._machine(process) for process in self._on(nodes)}
+        machines = {process: self._machine(process) for process in self._processes_on(nodes)}
         alive = [process for process in machines if await self.state(process) != "dead"]
         await asyncio.gather(*(self.kill(process, drop_held=True) for process in alive))
-        self._cuts += 1
-        losses = await asyncio.gather(*(self._lose(*each) for each in machines.items()))
+        self._power_losses += 1
+        losses = await asyncio.gather(*(self._discard_unsynced(*each) for each in machines.items()))
         by_process = zip(machines, losses, strict=True)
         return LostPower(
             sum(each.bytes for each in losses),
@@ -137,18 +144,20 @@ class Preloading:
             tuple(f"{process}: {why}" for process, loss in by_process for why in loss.bypassed),
         )
 
-    async def _lose(self, process: str, machine: Machine) -> power.Loss:
+    async def _discard_unsynced(self, process: str, machine: Machine) -> power.Loss:
         counters = await machine.order()
         if counters.unrecorded:
             raise EnvironmentFailed(
                 f"cannot track which data {process} has synced to disk, because "
-                f"{machine.data}/{OWN} is not writable"
+                f"{machine.data}/{STATE_DIR} is not writable"
             )
-        listed = await machine.shell.run(power.looking(machine.data))
-        cache, files = power.seen(listed, renames_write=self.given.own.get(SYSTEM) != "xfs")
+        listed = await machine.shell.run(power.inspect_script(machine.data))
+        cache, files = power.parse_inspection(
+            listed, renames_write=self.given.own.get(FILE_SYSTEM_OPTION) != "xfs"
+        )
         if counters.unwatched and not counters.syncs and cache.audit.has_writes:
             cache.audit.found.append(UNWATCHED)
-        rng = stream(self.given.seed, f"disk/{process}/{self._cuts}")
+        rng = stream(self.given.seed, f"disk/{process}/{self._power_losses}")
         loss = power.loss(machine.data, cache, files, rng, self._written)
         await machine.shell.run(loss.script)
         return loss
@@ -156,7 +165,7 @@ class Preloading:
     # --- clocks
 
     def _clocks(self, node: str) -> Machine:
-        return self._machine(self._on([self.processes.get(node, node)])[0])
+        return self._machine(self._processes_on([self.processes.get(node, node)])[0])
 
     async def drift_clock(self, node: str, ppm: int) -> None:
         await self._clocks(node).order("drift", ppm)
@@ -165,5 +174,5 @@ class Preloading:
         await self._clocks(node).order("jump", ns)
 
     async def clock_error(self, node: str) -> tuple[int, int]:
-        told = await self._clocks(node).order()
-        return told.wall_ns, told.monotonic_ns
+        counters = await self._clocks(node).order()
+        return counters.wall_ns, counters.monotonic_ns

@@ -1,4 +1,4 @@
-"""The preloaded library: where it is, how a process gets it, and what it is told."""
+"""Locates the preloaded library, and sends commands to it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.native import _core
 
 NAME: Final = "libharness-preload.so"
-OWN: Final = ".harness"  # its folder in each data directory
+STATE_DIR: Final = ".harness"  # the library's subdirectory in each data directory
 DATA, CLOCK = "HARNESS_DATA", "HARNESS_CLOCK"
 
 
@@ -28,9 +28,14 @@ def library() -> Path:
 
 
 class Counters(NamedTuple):
-    """What the library has counted for a data directory. `unrecorded`: lines that its journal
-    lacks. `unwatched`: 1 if the kernel refused to report the server's direct system calls.
-    `wall_ns`, `monotonic_ns`: by how much the clocks are ahead."""
+    """The library's counters for a data directory.
+
+    Attributes:
+        unrecorded: The number of lines that could not be written to the journal.
+        unwatched: 1 if the kernel refused to report the server's direct system calls.
+        wall_ns: How far the wall clock is ahead.
+        monotonic_ns: How far the monotonic clock is ahead.
+    """
 
     syncs: int
     failed_syncs: int
@@ -45,8 +50,14 @@ class Counters(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Machine:
-    """The disk and the clocks of a process. `shell`: runs where the paths are valid. `clock`: the
-    file of clocks that it shares; None if it has its own."""
+    """Controls the disk and the clocks of one process.
+
+    Attributes:
+        shell: Runs scripts on the host on which the paths are valid.
+        library: The path of the library.
+        data: The data directory.
+        clock: The clock file shared with other processes; None if the process has its own.
+    """
 
     shell: Shell
     library: str
@@ -54,27 +65,29 @@ class Machine:
     clock: str | None = None
 
     def variables(self) -> dict[str, str]:
-        """Return those that make a process in the data directory use it."""
+        """Return the environment variables that configure the library for this process."""
         return {DATA: self.data} | ({} if self.clock is None else {CLOCK: self.clock})
 
     def script(self, order: str, value: int = 0) -> str:
-        """Return the script that gives an order, see start.c. The loader would take a path with a
-        space or a colon for two."""
-        given = {**self.variables(), "HARNESS_ORDER": f"{order} {value}"}
-        words = " ".join(f"{name}={shlex.quote(text)}" for name, text in given.items())
+        """Return a script that sends a command to the library, see start.c.
+
+        The library's path is relative, because the loader splits LD_PRELOAD at spaces and colons.
+        """
+        variables = {**self.variables(), "HARNESS_ORDER": f"{order} {value}"}
+        assignments = " ".join(f"{name}={shlex.quote(text)}" for name, text in variables.items())
         folder, _, name = self.library.rpartition("/")
         return (
             f"mkdir -p {shlex.quote(self.data)} && cd {shlex.quote(folder)} && "
-            f"{words} LD_PRELOAD=./{name} sh -c : 2>&1 || true\n"
+            f"{assignments} LD_PRELOAD=./{name} sh -c : 2>&1 || true\n"
         )
 
     async def order(self, order: str = "tell", value: int = 0) -> Counters:
-        """Give an order; return the counters after it. Raises `EnvironmentFailed`."""
-        said = (await self.shell.run(self.script(order, value))).strip()
-        first, *numbers = said.rpartition("\n")[2].split() or [""]
+        """Send a command, and return the counters after it. Raises `EnvironmentFailed`."""
+        output = (await self.shell.run(self.script(order, value))).strip()
+        first, *numbers = output.rpartition("\n")[2].split() or [""]
         if first != "harness":
-            why = said.partition("\n")[0][:200] or "sh is statically linked"
+            reason = output.partition("\n")[0][:200] or "sh is statically linked"
             raise EnvironmentFailed(
-                f"cannot preload the fault injection library {self.library} into sh: {why}"
+                f"cannot preload the fault injection library {self.library} into sh: {reason}"
             )
         return Counters(*map(int, numbers))

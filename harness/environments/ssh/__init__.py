@@ -1,7 +1,11 @@
-"""Nodes on hosts that are reached by SSH: started there by the run, or under a supervisor.
+"""Environments whose nodes run on hosts reached over SSH.
 
-`connection`: paramiko, in threads. `hosts`: the hosts of a run, their links, and the watchdog that
-takes everything back where the harness has been gone. `own`: servers that a run starts. `service`:
-servers that run already, under a supervisor. `packages`: what is copied to a host. `scripts`: the
-scripts that run there.
+Modules:
+    managed: Starts the servers of a run.
+    service: Uses servers that a service manager (`supervisors`) already runs.
+    hosts: The hosts of a run, and the watchdog that cleans up if the harness disappears.
+    connection: SSH connections and remote shells, with paramiko.
+    config: Reads the user's OpenSSH configuration.
+    packages: Uploads servers and this package.
+    scripts: The shell scripts that run on the hosts.
 """

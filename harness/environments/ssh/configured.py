@@ -1,8 +1,8 @@
-"""What the user's OpenSSH would do for a host: `ssh -G` prints it.
+"""Resolves the user's OpenSSH configuration for a host, using `ssh -G`.
 
-A reader of ssh_config was rejected: paramiko's follows no Include, and takes each `Match` that it
-does not know for one that holds. It remains for machines without the program, and expands what
-`ssh -G` leaves as it was written: `~` and `%r` in the names of keys, `%h` and `%p` in a command.
+paramiko's ssh_config parser is not enough: it ignores Include, and treats every `Match` that it
+does not know as true. It is the fallback on machines without `ssh`, and it expands what `ssh -G`
+leaves unexpanded: `~` and `%r` in key paths, `%h` and `%p` in a command.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from harness.inputs.addresses import is_ipv6
 from harness.inputs.typed import listed
 from harness.printing import echo
 
-ASK_S = 10.0
+SSH_G_TIMEOUT_S = 10.0
 FILE = Path("~/.ssh/config")
-# All others are the business of OpenSSH alone.
-READ = ("hostname", "user", "port", "identityfile", "proxyjump", "proxycommand",
+# The settings that the harness uses.
+USED_SETTINGS = ("hostname", "user", "port", "identityfile", "proxyjump", "proxycommand",
         "userknownhostsfile", "globalknownhostsfile")  # fmt: skip
 
 
@@ -32,7 +32,7 @@ _HOST = re.compile(r"(?P<host>\[[^\]]+\]|[^:\s]+)(?::(?P<port>\d+))?")
 
 @dataclass(frozen=True)
 class Login:
-    """How to reach a host. `name`: as the user wrote it."""
+    """One entry of --hosts. `name` is the entry as the user wrote it."""
 
     name: str
     host: str
@@ -44,24 +44,28 @@ def parse_hosts(text: str) -> list[Login]:
     """Return the hosts in `[user@]host[:port],…`; raises `UsageError`."""
     logins = []
     for part in listed(text):
-        user, _, place = part.removeprefix("ssh://").rpartition("@")
-        found = _HOST.fullmatch(f"[{place}]" if is_ipv6(place) else place)
-        if found is None or "@" in user:
+        user, _, address = part.removeprefix("ssh://").rpartition("@")
+        settings = _HOST.fullmatch(f"[{address}]" if is_ipv6(address) else address)
+        if settings is None or "@" in user:
             raise UsageError(
                 f"--hosts: {part!r} is not a valid host; expected [user@]host[:port], as in "
                 "root@10.0.0.1"
             )
-        port = int(found["port"]) if found["port"] else None
-        logins.append(Login(part, found["host"].strip("[]"), user or None, port))
+        port = int(settings["port"]) if settings["port"] else None
+        logins.append(Login(part, settings["host"].strip("[]"), user or None, port))
     if len({(login.host, login.port) for login in logins}) < len(logins):
         raise UsageError(f"--hosts {text}: the same host is listed more than once")
     return logins
 
 
 @dataclass(frozen=True, kw_only=True)
-class Configured:
-    """How to reach a host. `known_hosts`: files with keys of hosts; empty: those that are usual.
-    `proxy`: a command whose input and output lead there."""
+class HostConfig:
+    """The resolved connection settings for a host.
+
+    Attributes:
+        known_hosts: Files with host keys; empty for the default files.
+        proxy: A command whose stdin and stdout connect to the host.
+    """
 
     host: str
     port: int = 22
@@ -71,19 +75,24 @@ class Configured:
     proxy: str | None = None
 
 
-def configured(login: Login, *, file: Path | None = None) -> Configured:
-    """Return what OpenSSH's configuration says of a host; what the user gave takes precedence.
-    `file`: instead of the usual ones. Raises `UsageError`."""
-    found = _read(login, file)
-    host, port = str(found.get("hostname", login.host)), login.port or int(found.get("port", 22))
-    known = f"{found.get('userknownhostsfile', '')} {found.get('globalknownhostsfile', '')}"
-    return Configured(
+def host_config(login: Login, *, file: Path | None = None) -> HostConfig:
+    """Return the settings for a host; values in `login` take precedence. Raises `UsageError`.
+
+    `file` replaces the default configuration files.
+    """
+    settings = _read(login, file)
+    host, port = (
+        str(settings.get("hostname", login.host)),
+        login.port or int(settings.get("port", 22)),
+    )
+    known = f"{settings.get('userknownhostsfile', '')} {settings.get('globalknownhostsfile', '')}"
+    return HostConfig(
         host=host,
         port=port,
-        user=login.user or found.get("user"),
-        keys=[key for key in found.get("identityfile", []) if Path(key).is_file()],
+        user=login.user or settings.get("user"),
+        keys=[key for key in settings.get("identityfile", []) if Path(key).is_file()],
         known_hosts=[str(Path(name).expanduser()) for name in known.split()],
-        proxy=_proxy(found, host, port),
+        proxy=_proxy_command(settings, host, port),
     )
 
 
@@ -91,8 +100,8 @@ def _read(login: Login, file: Path | None) -> dict[str, Any]:
     import paramiko
 
     try:
-        text = _asked(login, file)
-        lines = [line for line in text.splitlines() if line.partition(" ")[0] in READ]
+        text = _run_ssh_g(login, file)
+        lines = [line for line in text.splitlines() if line.partition(" ")[0] in USED_SETTINGS]
         config = paramiko.SSHConfig.from_text("\n".join(["Host *", *lines]))
     except FileNotFoundError:
         used = (file or FILE).expanduser()
@@ -107,8 +116,8 @@ def _read(login: Login, file: Path | None) -> dict[str, Any]:
     return dict(config.lookup(login.host))
 
 
-def _asked(login: Login, file: Path | None) -> str:
-    """Return what `ssh -G` prints. Raises FileNotFoundError without the program, `UsageError`."""
+def _run_ssh_g(login: Login, file: Path | None) -> str:
+    """Return the output of `ssh -G`. Raises `UsageError`, or FileNotFoundError without `ssh`."""
     argv = ["ssh", "-G"]
     argv += ["-F", str(file)] if file is not None else []
     argv += ["-l", login.user] if login.user else []
@@ -116,23 +125,25 @@ def _asked(login: Login, file: Path | None) -> str:
     try:
         done = subprocess.run(
             [*argv, "--", login.host], stdin=subprocess.DEVNULL, capture_output=True, text=True,
-            errors="replace", timeout=ASK_S, check=False,
+            errors="replace", timeout=SSH_G_TIMEOUT_S, check=False,
         )  # fmt: skip
     except subprocess.TimeoutExpired as e:
-        raise UsageError(f"--hosts {login.name}: `ssh -G` timed out after {ASK_S:g} s") from e
+        raise UsageError(
+            f"--hosts {login.name}: `ssh -G` timed out after {SSH_G_TIMEOUT_S:g} s"
+        ) from e
     if done.returncode != 0:
-        said = (done.stderr.strip().splitlines() or ["no error output"])[-1]
-        raise UsageError(f"--hosts {login.name}: `ssh -G` rejected the SSH configuration: {said}")
+        reason = (done.stderr.strip().splitlines() or ["no error output"])[-1]
+        raise UsageError(f"--hosts {login.name}: `ssh -G` rejected the SSH configuration: {reason}")
     return done.stdout
 
 
-def _proxy(found: dict[str, Any], host: str, port: int) -> str | None:
-    """Return the command that leads to a host, as OpenSSH makes it for ProxyJump."""
-    jumps = str(found.get("proxyjump", "none"))
+def _proxy_command(settings: dict[str, Any], host: str, port: int) -> str | None:
+    """Return the host's ProxyCommand, or the command that OpenSSH derives from ProxyJump."""
+    jumps = str(settings.get("proxyjump", "none"))
     if jumps != "none":
         *before, last = jumps.split(",")
         through = ["-J", ",".join(before)] if before else []
         url = last if last.startswith("ssh://") else f"ssh://{last}"
         return shlex.join(["ssh", "-o", "BatchMode=yes", *through, "-W", f"[{host}]:{port}", url])
-    command = found.get("proxycommand")
+    command = settings.get("proxycommand")
     return None if command in (None, "none") else str(command)

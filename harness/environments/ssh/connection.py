@@ -1,7 +1,7 @@
-"""A connection to a host by paramiko, and shells on it that stay open.
+"""SSH connections with paramiko, and persistent shells on them.
 
-A shell is a `sh` that reads scripts from one channel, so that a script takes a round trip, not the
-start of a process. Nothing of a script is among the arguments of a process, where others see it.
+A shell is one `sh` that reads scripts from a channel, so a script costs one round trip and no new
+SSH session. Scripts never appear in process arguments, where other users could read them.
 """
 
 from __future__ import annotations
@@ -19,21 +19,27 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from harness.environments.shell import SCRIPT_S
-from harness.environments.ssh.configured import Login, configured
-from harness.environments.ssh.way import Way
+from harness.environments.shell import SCRIPT_TIMEOUT_S
+from harness.environments.ssh.configured import Login, host_config
+from harness.environments.ssh.way import ProxyCommand
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.placement import Place
 
-CONNECT_S = 8.0
-UPLOAD_S = 60.0  # without any progress
+CONNECT_TIMEOUT_S = 8.0
+UPLOAD_TIMEOUT_S = 60.0  # without any progress
 KEEPALIVE_S = 5
 PASSWORD = "HARNESS_SSH_PASSWORD"
 
 
 class HostConnection:
-    """A host. `address`: the one by which it was reached. `here`: that of this machine, as seen
-    from there."""
+    """An SSH connection to one host.
+
+    Attributes:
+        address: The IP address at which the host was reached.
+        here: This machine's address, as the host sees it.
+        user: A shell of the login user.
+        root: A root shell if sudo needs no password; otherwise the same as `user`.
+    """
 
     def __init__(self, login: Login, place: Place) -> None:
         self.login = login
@@ -42,7 +48,7 @@ class HostConnection:
         self.uid = ""
         self._place = place
         self._client: Any = None
-        self._way: Way | None = None
+        self._proxy_command: ProxyCommand | None = None
         self._threads = ThreadPoolExecutor(max_workers=4, thread_name_prefix=f"ssh-{login.name}")
         self.user = RemoteShell(self, "exec sh")
         self.root = self.user
@@ -51,20 +57,20 @@ class HostConnection:
         return await asyncio.get_running_loop().run_in_executor(self._threads, call, *args)
 
     async def open(self) -> None:
-        """Connect; raises `UsageError` for what the user can mend, else `EnvironmentFailed`."""
+        """Connect. Raises `UsageError` for a configuration error, else `EnvironmentFailed`."""
         await self.in_thread(self._connect)
         script = "id -u; echo ${SSH_CONNECTION:--}; sudo -n true 2>/dev/null && echo sudo\ntrue\n"
-        who = (await self.user.run(script)).split()
-        if len(who) < (2 if self.address else 5) or not who[0].isdecimal():
+        fields = (await self.user.run(script)).split()
+        if len(fields) < (2 if self.address else 5) or not fields[0].isdecimal():
             raise EnvironmentFailed(
                 f"host {self.login.name}: the SSH user's login shell is not a POSIX shell"
             )
-        self.uid = who[0]
+        self.uid = fields[0]
         if self.address:
-            self.here = who[1]  # as the host sees this machine
-        else:  # behind another one, which may be a host of the run, too
-            self.address = who[3]
-        if who[0] != "0" and "sudo" in who:
+            self.here = fields[1]  # as the host sees this machine
+        else:  # behind a jump host, which may also be a host of the run
+            self.address = fields[3]
+        if fields[0] != "0" and "sudo" in fields:
             self.root = RemoteShell(self, "exec sudo -n sh")
 
     def _connect(self) -> None:
@@ -75,20 +81,22 @@ class HostConnection:
         client.set_missing_host_key_policy(paramiko.RejectPolicy())
         if self._place.identity is not None and not Path(self._place.identity).is_file():
             raise UsageError(f"--identity {self._place.identity}: no such file")
-        to = configured(login)
-        self._load_host_keys(client, to.known_hosts)
+        destination = host_config(login)
+        self._load_host_keys(client, destination.known_hosts)
         try:
-            self._way = None if to.proxy is None else Way(to.proxy)
+            self._proxy_command = (
+                None if destination.proxy is None else ProxyCommand(destination.proxy)
+            )
             client.connect(
-                to.host,
-                port=to.port,
-                username=to.user,
-                key_filename=self._place.identity or to.keys or None,
-                sock=None if self._way is None else self._way.socket,
+                destination.host,
+                port=destination.port,
+                username=destination.user,
+                key_filename=self._place.identity or destination.keys or None,
+                sock=None if self._proxy_command is None else self._proxy_command.socket,
                 password=os.environ.get(PASSWORD),
-                timeout=CONNECT_S,
-                banner_timeout=CONNECT_S,
-                auth_timeout=CONNECT_S,
+                timeout=CONNECT_TIMEOUT_S,
+                banner_timeout=CONNECT_TIMEOUT_S,
+                auth_timeout=CONNECT_TIMEOUT_S,
             )
         except paramiko.BadHostKeyException as e:
             raise UsageError(
@@ -106,21 +114,23 @@ class HostConnection:
                     f"--hosts {name}: the SSH host key is unknown; verify the key and add it (for "
                     "example with ssh-keyscan) to ~/.ssh/known_hosts or to the --known-hosts file"
                 ) from e
-            raise EnvironmentFailed(f"host {name}: {self._why(e)}") from e
+            raise EnvironmentFailed(f"host {name}: {self._failure_reason(e)}") from e
         except (OSError, EOFError) as e:
-            raise EnvironmentFailed(f"cannot reach host {name}: {self._why(e)}") from e
+            raise EnvironmentFailed(f"cannot reach host {name}: {self._failure_reason(e)}") from e
         transport = client.get_transport()
         transport.set_keepalive(KEEPALIVE_S)
-        if to.proxy is None:
+        if destination.proxy is None:
             self.address = transport.sock.getpeername()[0]
         self._client = client
 
-    def _why(self, error: Exception) -> str:
-        """Return why there is no connection: what leads there knows best."""
-        return (self._way.said() if self._way is not None else "") or str(error)
+    def _failure_reason(self, error: Exception) -> str:
+        """Return why connecting failed, preferring the proxy command's error message."""
+        return (self._proxy_command.last_error() if self._proxy_command is not None else "") or str(
+            error
+        )
 
     def _load_host_keys(self, client: Any, files: Sequence[str]) -> None:
-        """Load the file that the user gave, or those of OpenSSH that exist."""
+        """Load the --known-hosts file, or else the existing files of OpenSSH."""
         given = self._place.known_hosts
         try:
             if given is not None:
@@ -140,40 +150,42 @@ class HostConnection:
         transport = self._client.get_transport()
         if transport is None or not transport.is_active():
             raise OSError("the SSH connection was lost")
-        channel = transport.open_session(timeout=CONNECT_S)
+        channel = transport.open_session(timeout=CONNECT_TIMEOUT_S)
         channel.exec_command(command)
         return channel
 
-    async def upload(self, content: bytes, to: str) -> None:
+    async def upload(self, content: bytes, destination: str) -> None:
         """Write a file on the host. Raises `EnvironmentFailed`."""
-        await self.in_thread(self._upload, content, to)
+        await self.in_thread(self._upload, content, destination)
 
-    def _upload(self, content: bytes, to: str) -> None:
-        """Write it by `cat`: not every host offers SFTP."""
+    def _upload(self, content: bytes, destination: str) -> None:
+        """Upload with `cat`, because not every host offers SFTP."""
         import paramiko
 
         try:
-            channel = self.channel(f"cat > {shlex.quote(to)}")
-            channel.settimeout(UPLOAD_S)
+            channel = self.channel(f"cat > {shlex.quote(destination)}")
+            channel.settimeout(UPLOAD_TIMEOUT_S)
             channel.sendall(content)
             channel.shutdown_write()
             error = channel.makefile_stderr("rb").read().decode(errors="replace").strip()
             if channel.recv_exit_status() != 0:
                 raise OSError(error)
         except (paramiko.SSHException, OSError, EOFError) as e:
-            raise EnvironmentFailed(f"host {self.login.name}: cannot write {to}: {e}") from e
+            raise EnvironmentFailed(
+                f"host {self.login.name}: cannot write {destination}: {e}"
+            ) from e
 
     async def close(self) -> None:
         if self._client is not None:
             with contextlib.suppress(Exception):
-                await asyncio.wait_for(self.in_thread(self._client.close), CONNECT_S)
-        if self._way is not None:
-            self._way.close()
+                await asyncio.wait_for(self.in_thread(self._client.close), CONNECT_TIMEOUT_S)
+        if self._proxy_command is not None:
+            self._proxy_command.close()
         self._threads.shutdown(wait=False, cancel_futures=True)
 
 
 class RemoteShell:
-    """A `sh` on a host, which runs one script after the other."""
+    """A persistent `sh` on a host, which runs one script at a time."""
 
     def __init__(self, connection: HostConnection, command: str) -> None:
         self._connection = connection
@@ -184,9 +196,9 @@ class RemoteShell:
     async def run(self, script: str) -> str:
         out, code, error = await self._connection.in_thread(self._run, script)
         if code != 0:
-            said = (error or out).strip().splitlines() or ["no error output"]
+            lines = (error or out).strip().splitlines() or ["no error output"]
             raise EnvironmentFailed(
-                f"host {self._connection.login.name}: exit code {code}: {said[0][:200]}"
+                f"host {self._connection.login.name}: exit code {code}: {lines[0][:200]}"
             )
         return str(out)
 
@@ -205,21 +217,21 @@ class RemoteShell:
                 channel = self._channel
                 channel.settimeout(1.0)
                 channel.sendall(text.encode())
-                deadline = time.monotonic() + SCRIPT_S
-                out, code = _read(channel.recv, rf"\n{mark} (\d+)\n", deadline)
-                error, _ = _read(channel.recv_stderr, rf"({mark})\n", deadline)
+                deadline = time.monotonic() + SCRIPT_TIMEOUT_S
+                out, code = _read_until(channel.recv, rf"\n{mark} (\d+)\n", deadline)
+                error, _ = _read_until(channel.recv_stderr, rf"({mark})\n", deadline)
             except (paramiko.SSHException, OSError, EOFError, TimeoutError) as e:
                 if self._channel is not None:
                     self._channel.close()
-                self._channel = None  # the next script finds a new one, if there is a connection
+                self._channel = None  # the next script opens a new channel
                 raise EnvironmentFailed(
                     f"host {name}: a script run over SSH did not complete: {e}"
                 ) from e
         return out.decode(errors="replace"), int(code), error.decode(errors="replace")
 
 
-def _read(receive: Callable[[int], bytes], end: str, deadline: float) -> tuple[bytes, bytes]:
-    """Return what a channel brings before a text, and the first group of that text."""
+def _read_until(receive: Callable[[int], bytes], end: str, deadline: float) -> tuple[bytes, bytes]:
+    """Read until the regex `end` matches. Return the preceding bytes and the first group."""
     pattern, found = re.compile(end.encode()), b""
     while True:
         data = None
@@ -232,4 +244,6 @@ def _read(receive: Callable[[int], bytes], end: str, deadline: float) -> tuple[b
         if ended is not None:
             return found[: ended.start()], ended[1]
         if time.monotonic() > deadline:
-            raise TimeoutError(f"the command on the SSH host timed out after {SCRIPT_S:g} s")
+            raise TimeoutError(
+                f"the command on the SSH host timed out after {SCRIPT_TIMEOUT_S:g} s"
+            )

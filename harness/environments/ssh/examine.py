@@ -1,4 +1,4 @@
-"""What hosts have for the harness, before a run needs it."""
+"""Checks whether SSH hosts have the programs and privileges that a run needs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from harness.errors import HarnessError
 from harness.inputs.placement import Place
 
 HOW = "run `harness doctor --hosts …` to check SSH hosts"
-_LOOK = (
+_PROBE = (
     f"{scripts.PATHS}"
     "command -v nft >/dev/null && nft list tables >/dev/null 2>&1 && echo nft\n"
     f"command -v python{VERSION} >/dev/null && echo python\n"
@@ -20,35 +20,35 @@ _LOOK = (
 
 
 async def look_at(place: Place) -> list[tuple[str, bool, str]]:
-    """Return for each host whether links can be cut there, and what it has or lacks, in words."""
+    """Return for each host its name, whether it supports partitions, and a description."""
     servers = [each.name for each in executables().values()]
-    script = _LOOK + "".join(f"command -v {name} >/dev/null && echo {name}\n" for name in servers)
-    found = []
+    script = _PROBE + "".join(f"command -v {name} >/dev/null && echo {name}\n" for name in servers)
+    reports = []
     for login in parse_hosts(place.hosts or ""):
         host = HostConnection(login, place)
         try:
             await host.open()
-            has = (await host.root.run(script + "true\n")).split()
+            installed = (await host.root.run(script + "true\n")).split()
             netem = not (await host.root.run(f"{scripts.PATHS}{shaping.PROBE}")).strip()
         except HarnessError as e:
-            found.append((f"host {login.name}", False, str(e)))
+            reports.append((f"host {login.name}", False, str(e)))
             continue
         finally:
             await host.close()
-        lacks = []
-        if "nft" not in has:
-            lacks.append(
+        notes = []
+        if "nft" not in installed:
+            notes.append(
                 "cannot inject network partitions (install nftables, and log in as root or allow "
                 "sudo)"
             )
-        if not set(servers) & set(has):
-            lacks.append(f"{' and '.join(servers)} are not installed (pass --upload or --binary)")
-        if "python" not in has:
-            lacks.append(f"python{VERSION} is not installed (the memorydb target needs it)")
-        lacks.append(
+        if not set(servers) & set(installed):
+            notes.append(f"{' and '.join(servers)} are not installed (pass --upload or --binary)")
+        if "python" not in installed:
+            notes.append(f"python{VERSION} is not installed (the memorydb target needs it)")
+        notes.append(
             "netem works"
             if netem
             else "netem is not available, so only client connections can be delayed"
         )
-        found.append((f"host {login.name}", "nft" in has, "; ".join(lacks)))
-    return found
+        reports.append((f"host {login.name}", "nft" in installed, "; ".join(notes)))
+    return reports

@@ -1,9 +1,9 @@
-"""The hosts of a run: connections, the watchdog on each, and the links between them.
+"""Manages the SSH hosts of a run: their connections, addresses and watchdogs.
 
-Whoever changes hosts of others must be able to take that back, also when the harness is killed or a
-host can't be reached any more. So a watchdog is installed on each host before a link or a process
-there is touched. It undoes everything when it has had no sign of life for a while, and each later
-script first looks whether that has happened.
+Changes to a host must be undone even if the harness is killed or the host becomes unreachable. A
+watchdog is therefore installed on each host before any link or process there is touched. It undoes
+everything when the harness's heartbeats stop, and later scripts first check whether that has
+happened.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 
-from harness.environments.network.cuts import CutNetwork, Placed
+from harness.environments.network.cuts import KernelNetwork, Location
 from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.shell import Shell
@@ -35,11 +35,15 @@ class Hosts:
         options: EnvironmentOptions,
         name: str,
         tag: str,
-        network: CutNetwork,
+        network: KernelNetwork,
         lost: dict[str, None],
     ) -> None:
-        """`tag`: tells the run from others on the hosts. `lost`: gets the watchdogs that have taken
-        everything back during the run."""
+        """Parse --hosts, without connecting yet.
+
+        Args:
+            tag: Distinguishes this run from others on the hosts.
+            lost: Receives the names of the watchdogs that clean up while the run is still going.
+        """
         if options.place.hosts is None:
             raise UsageError(f"--env {name} requires --hosts [user@]host[:port],…")
         logins = parse_hosts(options.place.hosts)
@@ -48,38 +52,42 @@ class Hosts:
         self.by_node = {f"n{i}": HostConnection(login, options.place)
                         for i, login in enumerate(logins, 1)}  # fmt: skip
         self.network = network
-        self.addresses: dict[str, tuple[str, ...]] = {}  # that by which a host was reached is first
-        self.unless_undone = scripts.unless_undone(self.folder)  # begins a script
+        self.addresses: dict[str, tuple[str, ...]] = {}  # the SSH address comes first
+        self.unless_undone = scripts.unless_undone(self.folder)  # a prefix for scripts
         self._shells = {
             node: _WithNft(host, self.unless_undone) for node, host in self.by_node.items()
         }
         self._undo = ""
         self._lost = lost
-        self._beating: list[asyncio.Task[None]] = []
-        self._opened: dict[str, HostConnection] = {}  # whose folder exists
+        self._heartbeats: list[asyncio.Task[None]] = []
+        self._opened: dict[str, HostConnection] = {}  # hosts on which the run's folder exists
 
     async def open(self, undo_more: str = "true") -> None:
-        """Connect, and begin on each host. `undo_more`: what the watchdog does beside the rest."""
+        """Connect, and install the watchdogs. `undo_more` is an additional cleanup script."""
         hosts = list(self.by_node.values())
-        await together(host.open for host in hosts)
+        await run_concurrently(host.open for host in hosts)
         if len({host.address for host in hosts}) < len(hosts):
             raise UsageError("--hosts: two entries refer to the same host")
-        await together(partial(self._find_addresses, node) for node in self.by_node)
-        often = Counter(a for of_host in self.addresses.values() for a in of_host)
-        self.addresses = {  # several have the address of a bridge for containers
-            node: tuple(a for a in of_host if often[a] == 1)
-            for node, of_host in self.addresses.items()
+        await run_concurrently(partial(self._find_addresses, node) for node in self.by_node)
+        counts = Counter(a for addresses in self.addresses.values() for a in addresses)
+        self.addresses = {  # drop shared addresses, such as that of a container bridge
+            node: tuple(a for a in addresses if counts[a] == 1)
+            for node, addresses in self.addresses.items()
         }
-        if {a for of_host in self.addresses.values() for a in of_host} & {h.here for h in hosts}:
+        if {a for addresses in self.addresses.values() for a in addresses} & {
+            h.here for h in hosts
+        }:
             raise UsageError(
                 "--hosts includes the machine that runs the harness, so client traffic cannot be "
                 "distinguished from traffic between servers; run the harness on another machine"
             )
-        await together(partial(self._begin, node, undo_more) for node in self.by_node)
-        self._beating = [asyncio.create_task(self._beat(host)) for host in hosts]
+        await run_concurrently(
+            partial(self._prepare_host, node, undo_more) for node in self.by_node
+        )
+        self._heartbeats = [asyncio.create_task(self._send_heartbeats(host)) for host in hosts]
 
     async def _find_addresses(self, node: str) -> None:
-        """Note the addresses of a host, which may talk to others by another one than to us."""
+        """Record all addresses of a host, since it may use another one for its peers."""
         host = self.by_node[node]
         found = own_addresses(await host.user.run(scripts.addresses()))
         if host.address not in found:
@@ -89,9 +97,10 @@ class Hosts:
             )
         self.addresses[node] = (host.address, *(a for a in found if a != host.address))
 
-    async def _begin(self, node: str, undo_more: str) -> None:
+    async def _prepare_host(self, node: str, undo_more: str) -> None:
         host = self.by_node[node]
-        with contextlib.suppress(EnvironmentFailed):  # of other users
+        # Leftovers of other users cannot be removed.
+        with contextlib.suppress(EnvironmentFailed):
             await host.root.run(scripts.clean(host.uid))
         await host.user.run(scripts.begin(self.folder))
         self._opened[node] = host
@@ -99,7 +108,7 @@ class Hosts:
         await host.root.run(scripts.install(self.folder, self._undo))
         await self.network.examine(host.root, "python3", f"the kernel of {host.login.name}")
 
-    async def _beat(self, host: HostConnection) -> None:
+    async def _send_heartbeats(self, host: HostConnection) -> None:
         number = 0
         while True:
             number += 1
@@ -109,32 +118,32 @@ class Hosts:
                 if "exit code" in str(e):  # the folder is gone
                     self._lost.setdefault(f"the watchdog of {host.login.name}")
                     return
-            await asyncio.sleep(scripts.BEAT_S)
+            await asyncio.sleep(scripts.HEARTBEAT_INTERVAL_S)
 
     def user_shell(self, node: str) -> Shell:
-        """Return a shell of the user that makes nothing once the watchdog has taken all back."""
+        """Return a user shell that refuses to run scripts once the watchdog has cleaned up."""
         return _UnlessUndone(self.by_node[node].user, self.unless_undone)
 
     async def place(self, process: str, node: str, end: Endpoint, ports: Mapping[str, int]) -> None:
-        """Make a process known to the links. `ports`: its named ports, see `Placed`."""
-        placed = Placed(zone=node, shell=self._shells[node], end=end, ports=ports)
+        """Register a process with the network. `ports` are its named ports, see `Location`."""
+        placed = Location(zone=node, shell=self._shells[node], end=end, ports=ports)
         await self.network.placed(process, placed)
 
     async def close(self) -> None:
-        """Take back everything on the hosts. Where that fails, the watchdog does it."""
-        for beating in self._beating:
-            beating.cancel()
-        await asyncio.gather(*self._beating, return_exceptions=True)
-        await asyncio.gather(*map(self._take_back, self._opened.values()))
+        """Undo all changes on the hosts. If that fails, the watchdog does it later."""
+        for task in self._heartbeats:
+            task.cancel()
+        await asyncio.gather(*self._heartbeats, return_exceptions=True)
+        await asyncio.gather(*map(self._clean_up, self._opened.values()))
         await asyncio.gather(*(host.close() for host in self.by_node.values()))
 
-    async def _take_back(self, host: HostConnection) -> None:
+    async def _clean_up(self, host: HostConnection) -> None:
         try:
             await host.root.run(self._undo or f"rm -rf {self.folder}\n")
         except EnvironmentFailed as e:
             echo(
                 f"{e}; the watchdog process on that host will clean up after the run "
-                f"{scripts.GONE_S} s after the harness's last heartbeat",
+                f"{scripts.HEARTBEAT_TIMEOUT_S} s after the harness's last heartbeat",
                 err=True,
             )
 
@@ -157,7 +166,7 @@ class _UnlessUndone:
 
 
 class _WithNft:
-    """A host's shell for rules, which needs root and nftables there."""
+    """A root shell for firewall rules, with clear errors if nftables or privileges are missing."""
 
     def __init__(self, host: HostConnection, unless_undone: str) -> None:
         self._host = host
@@ -180,8 +189,8 @@ class _WithNft:
             raise
 
 
-async def together(calls: Iterable[Callable[[], Awaitable[None]]]) -> None:
-    """Await calls at the same time; raise the first error once all have ended."""
+async def run_concurrently(calls: Iterable[Callable[[], Awaitable[None]]]) -> None:
+    """Run the calls concurrently. After all have finished, raise the first error."""
     done = await asyncio.gather(*(call() for call in calls), return_exceptions=True)
     for result in done:
         if isinstance(result, BaseException):

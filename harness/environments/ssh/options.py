@@ -1,4 +1,4 @@
-"""The options of hosts, which are read without paramiko."""
+"""Command-line options of the SSH environments; importable without paramiko."""
 
 from __future__ import annotations
 

@@ -22,13 +22,14 @@ from harness.environments.real import OnRealNetwork
 from harness.environments.shell import Shell
 from harness.environments.ssh import packages, scripts
 from harness.environments.ssh.examine import look_at
-from harness.environments.ssh.hosts import Hosts, together
+from harness.environments.ssh.hosts import Hosts, run_concurrently
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
-FIRST, EACH = 17_000, 100  # the ports of a process: the first to listen on, the others to dial from
-LAST = 32_000  # below those from which the kernel dials
+# Each process listens on the first ports of its block, and uses the rest as source ports.
+FIRST_PORT, PORTS_PER_PROCESS = 17_000, 100
+LAST_PORT = 32_000  # below the kernel's ephemeral range
 POLL_S = 1.0
 
 
@@ -50,18 +51,18 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self.processes: dict[str, str] = {node: node for node in self.nodes}
         self._first_port = options.first_port
         self._upload = options.place.upload
-        self._server: Path | None = None  # to upload
-        self._program: str | None = None  # of the server, on the hosts
+        self._server: Path | None = None  # the local server program to upload
+        self._program: str | None = None  # the server's path on the hosts
         self._version_in: Callable[[str], str] | None = None
         self._versions: dict[str, str] = {}  # of that program, by node
         self._package = False  # whether this package is to be uploaded
         self._ports: dict[str, int] = {}
-        self._dials: dict[str, None] = {}  # processes that dial from their own ports
-        self._states: dict[str, str] = {}  # as they were seen last
-        self._seen: dict[str, float] = {}  # when that was
+        self._dials: dict[str, None] = {}  # processes that use their own source ports
+        self._states: dict[str, str] = {}  # the state of each process at the last poll
+        self._polled_at: dict[str, float] = {}  # the time of that poll
         self._starts: dict[str, int] = {}  # how often each process was started
         self._killed: dict[str, None] = {}
-        self._ended: dict[str, None] = {}  # whose exits are recorded
+        self._exited: dict[str, None] = {}  # processes whose exits are recorded
         self._polling: asyncio.Task[None] | None = None
 
     def declare(self, process: str, host: str) -> None:
@@ -83,54 +84,53 @@ class SshEnvironment(OnRealNetwork, Preloading):
         return self._versions.get(self.processes[process], "")
 
     def dials_from(self, process: str) -> tuple[int, int]:
-        """Return the first and the last port from which a process is to open connections, by which
-        its packets are told from those of others on its host."""
+        """Return the first and last source port, which identify a process's packets on its host."""
         self._dials[process] = None
         port = self._ports[process]
-        return port + len(self._port_names), port + EACH - 1
+        return port + len(self._port_names), port + PORTS_PER_PROCESS - 1
 
     # --- hosts
 
     async def open(self) -> None:
         await self.open_helpers()
         await self._hosts.open()
-        await together(partial(self._take_ports, node) for node in self.nodes)
+        await run_concurrently(partial(self._assign_ports, node) for node in self.nodes)
         if self._server is not None:
             archive = await asyncio.to_thread(packages.server_archive, self._server)
             name = self._server.name
-            await self._everywhere(
+            await self._on_all_hosts(
                 lambda host, folder: packages.install_server(host, archive, folder, name)
             )
         if self._package:
             archive = await asyncio.to_thread(packages.package_archive)
-            await self._everywhere(
+            await self._on_all_hosts(
                 lambda host, folder: packages.install_package(host, archive, folder)
             )
-        await together(partial(self._ask_version, node) for node in self.nodes)
+        await run_concurrently(partial(self._query_version, node) for node in self.nodes)
         for process in self.processes:
             await self._place(process)
             await self.link(process)
         await self.install_library()
         self._polling = asyncio.create_task(self._poll())
 
-    async def _everywhere(self, install: Any) -> None:
+    async def _on_all_hosts(self, install: Any) -> None:
         hosts = self._hosts.by_node.values()
-        await together(partial(install, host, self._hosts.folder) for host in hosts)
+        await run_concurrently(partial(install, host, self._hosts.folder) for host in hosts)
 
-    async def _ask_version(self, node: str) -> None:
+    async def _query_version(self, node: str) -> None:
         if self._program is not None and self._version_in is not None:
             # A missing program is reported when it is started.
             script = f"{shlex.quote(self._program)} --version 2>/dev/null || true"
             self._versions[node] = self._version_in(await self._run(node, script))
 
-    async def _take_ports(self, node: str) -> None:
-        """Choose ports on a host, where nothing listens on any of them."""
+    async def _assign_ports(self, node: str) -> None:
+        """Assign a block of unused ports to each process on a host."""
         lines = (await self._hosts.by_node[node].user.run(scripts.listening())).split()
         taken = {int(line.rpartition(":")[2], 16) for line in lines}
         free = self._first_port not in taken
-        if self._first_port is not None:  # it is the node's, with those that it dials from
-            taken |= set(range(self._first_port, self._first_port + EACH))
-        base = FIRST
+        if self._first_port is not None:  # reserve the node's whole block
+            taken |= set(range(self._first_port, self._first_port + PORTS_PER_PROCESS))
+        base = FIRST_PORT
         for process, host in self.processes.items():
             if host != node:
                 continue
@@ -142,16 +142,16 @@ class SshEnvironment(OnRealNetwork, Preloading):
                     )
                 self._ports[process] = self._first_port
                 continue
-            while taken & set(range(base, base + EACH)):
-                base += EACH
-            if base >= LAST:
+            while taken & set(range(base, base + PORTS_PER_PROCESS)):
+                base += PORTS_PER_PROCESS
+            if base >= LAST_PORT:
                 raise EnvironmentFailed(f"no ports are free on {node}")
             self._ports[process] = base
-            base += EACH
+            base += PORTS_PER_PROCESS
 
     async def _place(self, process: str) -> None:
         node, port = self.processes[process], self._ports[process]
-        dials = (port, port + EACH - 1) if process in self._dials else None
+        dials = (port, port + PORTS_PER_PROCESS - 1) if process in self._dials else None
         named = self._named_ports(process)
         address = self._hosts.by_node[node].address
         end = Endpoint(addresses=(address,), listens=(port, *named.values()), dials=dials)
@@ -177,14 +177,14 @@ class SshEnvironment(OnRealNetwork, Preloading):
             raise EnvironmentFailed(
                 f"{spec.name} has no command line, so it cannot run as a real process"
             )
-        if self._states.get(spec.name) == "dead" and spec.name not in self._ended:
+        if self._states.get(spec.name) == "dead" and spec.name not in self._exited:
             await self._run(spec.name, scripts.await_exit(self._hosts.folder, spec.name))
-            await self._look(self.processes[spec.name])  # the start would erase the exit code
+            await self._poll_host(self.processes[spec.name])  # the start would erase the exit code
         await self._place(spec.name)
         self._starts[spec.name] = self._starts.get(spec.name, 0) + 1
         self._killed.pop(spec.name, None)
-        self._ended.pop(spec.name, None)
-        self._seen.pop(spec.name, None)
+        self._exited.pop(spec.name, None)
+        self._polled_at.pop(spec.name, None)
         await self._run(
             spec.name,
             scripts.start(
@@ -200,11 +200,11 @@ class SshEnvironment(OnRealNetwork, Preloading):
         await self.proxy.refuse(spec.name, refuse=False)
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        await self._look(self.processes[process])  # an earlier exit is not the harness' doing
+        await self._poll_host(self.processes[process])  # an earlier exit must not count as expected
         if await self.state(process) != "dead":
             self._killed[process] = None
             await self._run(process, scripts.kill(self._hosts.folder, process))
-        await self._look(self.processes[process])
+        await self._poll_host(self.processes[process])
         await self.proxy.died(process, drop_held=drop_held)
 
     async def wipe(self, process: str) -> None:
@@ -212,18 +212,18 @@ class SshEnvironment(OnRealNetwork, Preloading):
 
     async def pause(self, process: str) -> None:
         await self._run(process, scripts.signal(self._hosts.folder, process, "STOP"))
-        self._seen.pop(process, None)
+        self._polled_at.pop(process, None)
 
     async def resume(self, process: str) -> None:
         await self._run(process, scripts.signal(self._hosts.folder, process, "CONT"))
-        self._seen.pop(process, None)
+        self._polled_at.pop(process, None)
 
     async def state(self, process: str) -> str:
         """Return the state, which is at most `POLL_S` old where no fault has changed it."""
         if process not in self._states:
             return "dead"
-        if time.monotonic() - self._seen.get(process, -POLL_S) >= POLL_S:
-            await self._look(self.processes[process])
+        if time.monotonic() - self._polled_at.get(process, -POLL_S) >= POLL_S:
+            await self._poll_host(self.processes[process])
         return self._states[process]
 
     async def _poll(self) -> None:
@@ -231,10 +231,10 @@ class SshEnvironment(OnRealNetwork, Preloading):
             await asyncio.sleep(POLL_S / 2)
             for node in self.nodes:
                 with contextlib.suppress(EnvironmentFailed):
-                    await self._look(node)
+                    await self._poll_host(node)
 
-    async def _look(self, node: str) -> None:
-        """Note the states of the processes on a host, and which of them have ended."""
+    async def _poll_host(self, node: str) -> None:
+        """Poll the states of the processes on a host, and record their exits."""
         here = [p for p, host in self.processes.items() if host == node and p in self._states]
         if not here:
             return
@@ -242,12 +242,12 @@ class SshEnvironment(OnRealNetwork, Preloading):
         for line in (await self._hosts.by_node[node].user.run(script)).splitlines():
             process, state, *code = line.split()
             if code and int(code[0]) != self._starts[process]:
-                continue  # it is being started again: this is the end before that
-            self._seen[process] = time.monotonic()
+                continue  # the exit of an earlier start
+            self._polled_at[process] = time.monotonic()
             ended = state in ("dead", "Z", "X")
             self._states[process] = "dead" if ended else "paused" if state in "Tt" else "running"
-            if code and process not in self._ended:
-                self._ended[process] = None
+            if code and process not in self._exited:
+                self._exited[process] = None
                 self.exits.append(self._exit(process, code[1], int(code[2])))
 
     def _exit(self, process: str, status: str, log_lines: int) -> Exit:
@@ -263,7 +263,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
             log_lines=log_lines,
         )
 
-    # --- logs, the end
+    # --- logs and shutdown
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
         return tail(await self._log(process), lines)
@@ -275,7 +275,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
         found: dict[str, str | None] = {}
         for node in self.nodes:
             with contextlib.suppress(EnvironmentFailed):
-                await self._look(node)  # notices exits since the last poll
+                await self._poll_host(node)  # notices exits since the last poll
         for process in self._states:
             try:
                 text = found[process] = await self._log(process)

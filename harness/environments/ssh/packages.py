@@ -1,4 +1,4 @@
-"""What is copied to a host: a server with its libraries, or this package for a venv there."""
+"""Uploads a server with its libraries, or this package in a venv, to an SSH host."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 def server_archive(binary: Path) -> bytes:
-    """Return an archive with a server, its libraries and its loader, for any Linux of this
-    architecture."""
+    """Archive a server with its libraries and loader, to run on any Linux of this architecture."""
     return _archive({f"{Path(name).name}": path for name, path in server_files(binary).items()})
 
 
@@ -38,7 +37,7 @@ def _archive(files: dict[str, Path]) -> bytes:
 
 
 async def install_server(host: HostConnection, archive: bytes, folder: str, name: str) -> None:
-    """Unpack a server at a host; `folder`/server starts it there."""
+    """Unpack a server on a host, and create the launcher script `folder`/server."""
     await host.upload(archive, f"{folder}/server.tar.gz")
     await host.user.run(
         f"set -e\nmkdir {folder}/lib\ntar -xzf {folder}/server.tar.gz -C {folder}/lib\n"
@@ -49,8 +48,10 @@ async def install_server(host: HostConnection, archive: bytes, folder: str, name
 
 
 async def install_package(host: HostConnection, archive: bytes, folder: str) -> None:
-    """Make a venv at a host, and unpack this package into it. Raises `EnvironmentFailed` where the
-    host lacks the Python for which its compiled parts are made."""
+    """Create a venv on a host, and unpack this package into it.
+
+    Raises `EnvironmentFailed` if the host lacks the Python version of the compiled extensions.
+    """
     found = (await host.user.run(f"command -v python{VERSION} || true\n")).strip()
     if not found:
         raise EnvironmentFailed(

@@ -1,10 +1,10 @@
-"""The scripts that run on hosts, for POSIX sh.
+"""Generates the POSIX sh scripts that run on SSH hosts.
 
 Each run has a folder on each host. For each process it contains NAME.sh, which runs the process;
 NAME.keep, which starts NAME.sh and records the exit in NAME.code; NAME.pid; NAME.marker (see
-`harness.environments.process_tree`); and data/NAME. For the run it contains `beat`, which the
-harness renews; `undo.sh`, which cleans up; and `watchdog.sh`, which runs `undo.sh` when `beat` has
-not changed for `GONE_S`.
+`harness.environments.process_tree`); and data/NAME. For the run it contains `beat`, the harness's
+heartbeat; `undo.sh`, which cleans up; and `watchdog.sh`, which runs `undo.sh` when `beat` has not
+changed for `HEARTBEAT_TIMEOUT_S`.
 """
 
 from __future__ import annotations
@@ -17,43 +17,47 @@ from harness.environments.network.shaping import stop_script
 from harness.environments.process_tree import new_marker
 from harness.environments.ssh.process_tree import FUNCTIONS, set_marker
 
-BEAT_S = 1.0
-GONE_S = 30
-TRIES = 20  # of the watchdog, each after as long, to take everything back
+HEARTBEAT_INTERVAL_S = 1.0
+HEARTBEAT_TIMEOUT_S = 30
+CLEANUP_ATTEMPTS = 20  # of the watchdog, one heartbeat timeout apart
 FOLDERS = "/var/tmp/harness-run-"
 PATHS = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n"
 
 
 def begin(folder: str) -> str:
-    """Make the folder of a run, which must be new. It is removed if no watchdog follows, because
-    the harness was killed."""
-    forsaken = (
-        f"for i in $(seq {GONE_S}); do sleep 1; "
+    """Create the run's folder, which must not exist yet.
+
+    The folder removes itself if the harness is killed before the watchdog starts.
+    """
+    remove_if_abandoned = (
+        f"for i in $(seq {HEARTBEAT_TIMEOUT_S}); do sleep 1; "
         f"[ -e {folder} ] && [ ! -e {folder}/watched ] || exit; done; rm -rf {folder}"
     )
     return (
         f"umask 077\nmkdir {folder} {folder}/data && echo 0 > {folder}/beat || exit 1\n"
-        f"setsid sh -c '{forsaken}' >/dev/null 2>&1 </dev/null &\n"
+        f"setsid sh -c '{remove_if_abandoned}' >/dev/null 2>&1 </dev/null &\n"
     )
 
 
 def beat(folder: str, number: int) -> str:
-    """Renew the sign of life. It fails where the watchdog has taken everything back."""
+    """Write a heartbeat. Fails if the watchdog has already cleaned up."""
     return f"[ -e {folder}/beat ] && echo {number} > {folder}/beat\n"
 
 
 def unless_undone(folder: str) -> str:
-    """End the script where the watchdog has taken everything back: nobody would undo it again."""
+    """Abort the script if the watchdog has cleaned up, since nothing would undo further changes."""
     return (
         f"[ -e {folder}/beat ] || {{ echo the watchdog has already ended this run >&2; exit 1; }}\n"
     )
 
 
 def undo(folder: str, table: str, more: str = "true") -> str:
-    """Take back what a run did: rules, queues, processes, files. `more`: what else there is; if it
-    fails, the folder stays, so that it is tried again.
+    """Remove the run's firewall rules, qdiscs, processes and files.
 
-    After a restart of the host a process id may be somebody else's: ours work in the folder."""
+    `more` is an additional cleanup script. If it fails, the folder is kept for another attempt.
+    After a reboot a pid may belong to another process, so a pid is trusted only if its working
+    directory is inside the folder.
+    """
     return (
         f"{PATHS}{FUNCTIONS}"
         "undo() {\nfailed=\n"
@@ -70,7 +74,7 @@ def undo(folder: str, table: str, more: str = "true") -> str:
         '  tree_signal KILL "$pid" "$(cat "${file%.pid}.marker")"\n'
         "done\n"
         '[ -z "$failed" ] || return 1\n'
-        # What started the processes notes their ends in the folder, a moment later.
+        # The wrapper scripts record the exits in the folder a moment later.
         f"for i in $(seq 100); do rm -rf {folder} && sleep 0.05; [ -e {folder} ] || break; done\n"
         "}\n"
         "undo\n"
@@ -83,8 +87,9 @@ def watchdog(folder: str) -> str:
         f"while [ -e {folder}/beat ]; do\n"
         f"  now=$(cat {folder}/beat)\n"
         '  if [ "$now" = "$last" ]; then silent=$((silent + 1)); else silent=0 last=$now; fi\n'
-        f"  if [ $silent -ge {GONE_S} ]; then\n"
-        f"    for i in $(seq {TRIES}); do sh {folder}/undo.sh && exit; sleep {GONE_S}; done\n"
+        f"  if [ $silent -ge {HEARTBEAT_TIMEOUT_S} ]; then\n"
+        f"    for i in $(seq {CLEANUP_ATTEMPTS}); do sh {folder}/undo.sh && exit; "
+        f"sleep {HEARTBEAT_TIMEOUT_S}; done\n"
         "    exit\n"
         "  fi\n"
         "  sleep 1\n"
@@ -95,21 +100,24 @@ def watchdog(folder: str) -> str:
 def install(folder: str, undo_text: str) -> str:
     """Write the scripts of a run, and start the watchdog, which outlives the connection."""
     text = ["set -e", "umask 077", _write(f"{folder}/watchdog.sh", watchdog(folder).encode())]
-    # systemd may kill what a login has started when it ends (KillUserProcesses), but not a scope.
+    # systemd may kill a session's processes at logout (KillUserProcesses), but not those in a
+    # scope.
     scope = "systemd-run --quiet --scope"
     text.append(f"{scope} true 2>/dev/null && scope='{scope}' || scope=")
     text.append(f"setsid $scope sh {folder}/watchdog.sh >/dev/null 2>&1 </dev/null &")
-    # Last: a folder with this file and without a watchdog is taken back by whoever finds it.
+    # Written last, because other runs clean up any folder that has undo.sh but no watchdog.
     text.append(_wait(f"-e {folder}/watched", "the cleanup watchdog did not start"))
     text.append(_write(f"{folder}/undo.sh", undo_text.encode()))
     return "\n".join(text) + "\n"
 
 
 def clean(uid: str) -> str:
-    """Take back what runs of a user left whose watchdog is gone too, as after a restart of the
-    host. Anybody may make folders there: only those that nobody else can write to are looked at.
-    One that is older than a minute and has no undo.sh is that of a run that never began."""
-    running = "^([^ ]*/)?sh $folder/watchdog.sh"  # systemd-run gives the shell its whole path
+    """Clean up after a user's earlier runs whose watchdog is gone, for example after a reboot.
+
+    Anyone can create folders in /var/tmp, so only those that only this user can write to are
+    considered. A folder without undo.sh that is older than a minute is from a run that never began.
+    """
+    running = "^([^ ]*/)?sh $folder/watchdog.sh"  # systemd-run uses the shell's full path
     return (
         f"for folder in {FOLDERS}*; do\n"
         '  [ -d "$folder" ] && [ ! -L "$folder" ] || continue\n'
@@ -133,7 +141,7 @@ def start(
     files: Mapping[str, bytes],
     number: int,
 ) -> str:
-    """Start a process in its data directory, for the `number`th time; print what went wrong."""
+    """Start a process in its data directory, and print any error. `number` counts its starts."""
     base, data = f"{folder}/{process}", f"{folder}/data/{process}"
     exports = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in env.items())
     marker = new_marker()
@@ -143,14 +151,14 @@ def start(
     lines += [_write(f"{data}/{name}", content) for name, content in files.items()]
     lines += [
         _write(f"{base}.sh", command.encode()),
-        _write(f"{base}.keep", _keep(base, number, marker).encode()),
+        _write(f"{base}.keep", _wrapper(base, number, marker).encode()),
         f"setsid sh {base}.keep >> {base}.log 2>&1 </dev/null &",
         _wait(f"-s {base}.pid", "the process did not start"),
     ]
     return "\n".join(lines) + "\n"
 
 
-def _keep(base: str, number: int, marker: int) -> str:
+def _wrapper(base: str, number: int, marker: int) -> str:
     """Run a process and wait for its exit; if it launches a daemon that listens on a port, wait for
     the daemon. Then kill the remaining descendants, and write the number of the start, the exit
     code (`?` for a daemon) and the number of lines in the log."""
@@ -220,11 +228,11 @@ def addresses() -> str:
     return "cat /proc/net/fib_trie /proc/net/if_inet6 2>/dev/null || true\n"
 
 
-def _wait(condition: str, otherwise: str) -> str:
-    """Wait up to 10 s for a condition of `test`, then end the script with an error."""
+def _wait(condition: str, message: str) -> str:
+    """Wait up to 10 s for a condition of `test`, and otherwise exit with an error message."""
     return (
         f"for i in $(seq 500); do [ {condition} ] && break; sleep 0.02; done\n"
-        f"[ {condition} ] || {{ echo {otherwise} >&2; exit 1; }}"
+        f"[ {condition} ] || {{ echo {message} >&2; exit 1; }}"
     )
 
 

@@ -9,7 +9,7 @@ from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.protocol import EnvironmentOptions, Exit
 from harness.environments.real import OnRealNetwork
 from harness.environments.ssh import supervisors
-from harness.environments.ssh.hosts import Hosts, together
+from harness.environments.ssh.hosts import Hosts, run_concurrently
 from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
@@ -41,11 +41,11 @@ class SshServiceEnvironment(OnRealNetwork):
 
     async def open(self) -> None:
         await self.open_helpers()
-        # A service that was not found running is not ours to start.
+        # Cleanup must not start a service that was not running at the beginning.
         found = f"{self._hosts.folder}/found"
         restore = f"[ -e {found} ] || exit 0\n{self._functions}{supervisors.RESTORE}"
         await self._hosts.open(restore)
-        await together(partial(self._find, node, found) for node in self.nodes)
+        await run_concurrently(partial(self._require_running, node, found) for node in self.nodes)
         for node in self.nodes:
             listens = (await self._run(node, supervisors.PORTS)).split()
             ports = {self._port, *(int(port.rpartition(":")[2], 16) for port in listens)}
@@ -53,8 +53,8 @@ class SshServiceEnvironment(OnRealNetwork):
             await self._hosts.place(node, node, end, {})
             await self.link(node)
 
-    async def _find(self, node: str, mark: str) -> None:
-        state, pid = await self._look(node)
+    async def _require_running(self, node: str, mark: str) -> None:
+        state, pid = await self._query_state(node)
         if state == "dead":
             name = self._hosts.by_node[node].login.name
             raise UsageError(f"the service is not running on {name}; start it before the test")
@@ -64,7 +64,7 @@ class SshServiceEnvironment(OnRealNetwork):
     async def _run(self, node: str, script: str) -> str:
         return await self._hosts.by_node[node].root.run(self._functions + script)
 
-    async def _look(self, node: str) -> tuple[str, str]:
+    async def _query_state(self, node: str) -> tuple[str, str]:
         """Return the state of a server and its process id."""
         state, *pid = (await self._run(node, supervisors.STATE)).split()
         known = {"dead": "dead", "Z": "dead", "X": "dead", "T": "paused", "t": "paused"}
@@ -74,11 +74,11 @@ class SshServiceEnvironment(OnRealNetwork):
         return self._hosts.by_node[process].address, self._port
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        await self.state(process)  # notices a server that has ended by itself before
+        await self.state(process)  # notices an earlier crash
         self._killed.setdefault(process)
         await self._run(process, self._hosts.unless_undone + supervisors.KILL)
-        state, pid = await self._look(process)
-        if state != "dead":  # somebody has started it again
+        state, pid = await self._query_state(process)
+        if state != "dead":  # something has restarted it
             self._pids[process] = pid
             self._killed.pop(process)
         self.exits.append(Exit(process=process, code=-9, time=self.now(), expected=True))
@@ -86,7 +86,7 @@ class SshServiceEnvironment(OnRealNetwork):
 
     async def revive(self, process: str) -> None:
         await self._run(process, supervisors.START)
-        self._pids[process] = (await self._look(process))[1]
+        self._pids[process] = (await self._query_state(process))[1]
         self._killed.pop(process, None)
         await self.proxy.refuse(process, refuse=False)
 
@@ -97,9 +97,8 @@ class SshServiceEnvironment(OnRealNetwork):
         await self._run(process, supervisors.RESUME)
 
     async def state(self, process: str) -> str:
-        """Return the state. A server that ended by itself, and that its supervisor may have started
-        again, is noticed by its process id."""
-        state, pid = await self._look(process)
+        """Return the state. A changed pid reveals a crash, even after an automatic restart."""
+        state, pid = await self._query_state(process)
         if process in self._killed:
             return state
         known = self._pids.pop(process, None)
@@ -116,7 +115,7 @@ class SshServiceEnvironment(OnRealNetwork):
 
     async def logs(self) -> dict[str, str | None]:
         for node in self.nodes:
-            await self.state(node)  # notices servers that ended by themselves
+            await self.state(node)  # notices crashes
         return {}
 
     async def stop(self) -> None:

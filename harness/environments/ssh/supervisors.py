@@ -1,4 +1,4 @@
-"""Supervisors of servers on hosts, as functions of sh: systemd, runit, supervisord, OpenRC."""
+"""Shell functions that control a service under systemd, runit, supervisord or OpenRC."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from harness.environments.ssh.scripts import PATHS
 
 
 def functions(service: str) -> str:
-    """Return the definitions of `service_pid`, `service_start` and `service_stop` for whichever
-    supervisor of the host has a service of this name; the script ends if none has."""
+    """Return sh definitions of `service_pid`, `service_start` and `service_stop`.
+
+    They use whichever service manager on the host knows `service`. The script fails if none does.
+    """
     name = shlex.quote(service)
     return f"""{PATHS}{FUNCTIONS}
 service_cgroup=
@@ -54,7 +56,7 @@ state=$(sed "s/.*) //" /proc/$pid/stat 2>/dev/null | cut -c1)
 case "$state" in [Tt]) state=$(service_tree tree_state);; esac
 echo "${state:-Z}" $pid
 """
-# The supervisor would start a killed server again at once: it is told to leave it stopped.
+# Stop the service after the kill, because the service manager would otherwise restart it.
 KILL = """
 service_alive && service_tree tree_signal KILL
 service_stop
@@ -67,8 +69,8 @@ for i in $(seq 50); do service_alive && exit 0; sleep 0.1; done
 echo "the service did not start: $said" >&2
 exit 1
 """
-# What gives the service back as it was found, running. A supervisor may refuse to start a server
-# that has just ended several times, and a server that can't read its data ends at once.
+# Returns the service to the running state. It retries, because a service manager may refuse to
+# start a server that has just exited repeatedly, and a server with unreadable data exits at once.
 RESTORE = """
 started=
 for i in 1 2 3 4 5 6 7 8; do

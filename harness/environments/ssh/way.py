@@ -1,7 +1,7 @@
-"""The way to a host that a command makes, as ProxyJump and ProxyCommand ask for.
+"""Connects to an SSH host through a command, for ProxyJump and ProxyCommand.
 
-The command has one end of a pair of sockets as input and output. paramiko's own `ProxyCommand`
-reads from pipes by a loop of its own, and leaves process and pipes behind.
+The command's stdin and stdout are one end of a socket pair. paramiko's own `ProxyCommand` is not
+used, because it reads pipes in its own loop and leaks the process and the pipes.
 """
 
 from __future__ import annotations
@@ -12,33 +12,33 @@ import subprocess
 import tempfile
 
 
-class Way:
-    """`socket`: leads to the host. Raises OSError if the command can't be run."""
+class ProxyCommand:
+    """A running proxy command; `socket` connects to the host. Raises OSError if it cannot start."""
 
     def __init__(self, command: str) -> None:
-        self.socket, theirs = socket.socketpair()
-        self._said = tempfile.TemporaryFile()  # noqa: SIM115  # closed by `close`
-        with theirs:
+        self.socket, child_end = socket.socketpair()
+        self._stderr = tempfile.TemporaryFile()  # noqa: SIM115  # closed by `close`
+        with child_end:
             try:
                 self._process = subprocess.Popen(
                     shlex.split(command),
-                    stdin=theirs.fileno(),
-                    stdout=theirs.fileno(),
-                    stderr=self._said,
+                    stdin=child_end.fileno(),
+                    stdout=child_end.fileno(),
+                    stderr=self._stderr,
                 )
             except (OSError, ValueError):
                 self.socket.close()
-                self._said.close()
+                self._stderr.close()
                 raise
 
-    def said(self) -> str:
-        """Return the last line that the command has printed about an error."""
-        self._said.seek(0)
-        lines = self._said.read().decode(errors="replace").strip().splitlines()
+    def last_error(self) -> str:
+        """Return the last line of the command's error output."""
+        self._stderr.seek(0)
+        lines = self._stderr.read().decode(errors="replace").strip().splitlines()
         return lines[-1] if lines else ""
 
     def close(self) -> None:
         self.socket.close()
         self._process.kill()
         self._process.wait()
-        self._said.close()
+        self._stderr.close()

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness.environments.preload import orders, power
-from harness.environments.preload.orders import OWN, Counters, Machine
+from harness.environments.preload.orders import STATE_DIR, Counters, Machine
 from harness.environments.shell import LocalShell
 
 
@@ -46,7 +46,9 @@ class Bench:
     def cut(self, rng: random.Random | None = None, *, ext4: bool = False) -> dict[str, bytes]:
         """Cut the power; return the files that are left."""
         shell, data = LocalShell(), str(self.data)
-        cache, files = power.seen(asyncio.run(shell.run(power.looking(data))), renames_write=ext4)
+        cache, files = power.parse_inspection(
+            asyncio.run(shell.run(power.inspect_script(data))), renames_write=ext4
+        )
         loss = power.loss(data, cache, files, rng or Nothing())
         asyncio.run(shell.run(loss.script))
         self.bypassed = loss.bypassed
@@ -54,7 +56,7 @@ class Bench:
 
     def files(self) -> dict[str, bytes]:
         found = {str(p.relative_to(self.data)): p for p in self.data.rglob("*") if p.is_file()}
-        return {name: p.read_bytes() for name, p in found.items() if not name.startswith(OWN)}
+        return {name: p.read_bytes() for name, p in found.items() if not name.startswith(STATE_DIR)}
 
 
 @pytest.fixture

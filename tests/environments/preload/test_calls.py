@@ -178,9 +178,11 @@ def test_a_file_that_the_harness_writes_is_no_bypass(bench: Bench) -> None:
     bench.python("")
     (bench.data / "password.conf").write_bytes(b"x")
     data = str(bench.data)
-    listed = subprocess.check_output(["sh", "-c", power.looking(data)], text=True)
-    assert power.loss(data, *power.seen(listed), Nothing()).bypassed
-    assert not power.loss(data, *power.seen(listed), Nothing(), {"password.conf"}).bypassed
+    listed = subprocess.check_output(["sh", "-c", power.inspect_script(data)], text=True)
+    assert power.loss(data, *power.parse_inspection(listed), Nothing()).bypassed
+    assert not power.loss(
+        data, *power.parse_inspection(listed), Nothing(), {"password.conf"}
+    ).bypassed
 
 
 def test_without_the_filter_a_server_that_never_syncs_is_suspected(
@@ -191,4 +193,4 @@ def test_without_the_filter_a_server_that_never_syncs_is_suspected(
     for steps, bypassed in (("write", (UNWATCHED,)), ("write fsync write", ())):
         (bench.data / "a").write_bytes(b"a")
         bench.run(program, "forbid-seccomp", "listen", "open-append", *steps.split())
-        assert asyncio.run(env._lose("n1", bench.machine)).bypassed == bypassed
+        assert asyncio.run(env._discard_unsynced("n1", bench.machine)).bypassed == bypassed
