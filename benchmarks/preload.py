@@ -19,7 +19,7 @@ from collections.abc import Iterator
 import redis
 
 from harness.environments.ports import Ports
-from harness.environments.preload.orders import DATA, library
+from harness.environments.preload.control import DATA, library
 from harness.redis.binaries import find_server
 
 # The command, how many are sent at once, and appendfsync.

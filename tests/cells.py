@@ -18,8 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from harness.environments.dependencies import PACKAGES, package_files, server_files
 from harness.environments.docker import image
-from harness.environments.files_needed import PACKAGES, package_files, server_files
 from harness.redis.binaries import find_server
 from tests.support.dockerd import Engine, docker_engine
 from tests.support.hosts import ssh_hosts

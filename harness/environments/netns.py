@@ -20,8 +20,8 @@ from typing import Any
 
 from harness.environments.local import LocalProcesses
 from harness.environments.network import delay_line, tcp
-from harness.environments.network.cuts import Location
 from harness.environments.network.firewall import Endpoint, table_name
+from harness.environments.network.kernel import Location
 from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec

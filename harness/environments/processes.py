@@ -22,7 +22,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from harness.environments.ports import listening
-from harness.environments.preload.orders import STATE_DIR
+from harness.environments.preload.control import STATE_DIR
 from harness.environments.process_tree import STOPPED, ProcessTree, new_marker, set_marker, status
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
 from harness.errors import EnvironmentFailed

@@ -11,7 +11,7 @@ from typing import Any
 
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.guard import Guard, clean_earlier_runs
-from harness.environments.network.cuts import KernelNetwork
+from harness.environments.network.kernel import KernelNetwork
 from harness.environments.nodes import CLIENT, link_on, undeclared_port
 from harness.environments.plugins import announced_hosts
 from harness.environments.ports import LOOPBACK

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.environments.dependencies import server_files
 from harness.environments.docker import image
 from harness.environments.docker.engine import RUN_ON_ENGINE_HOST, has_local_gateway
-from harness.environments.files_needed import server_files
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
 from harness.redis import discovery

@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from harness.environments.network.cuts import KernelNetwork, Location
 from harness.environments.network.firewall import Endpoint
+from harness.environments.network.kernel import KernelNetwork, Location
 from harness.errors import EnvironmentFailed
 
 

@@ -77,8 +77,8 @@ def test_a_command_line_is_parsed_without_the_environments() -> None:
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     loaded = set(done.stdout.split())
     assert "harness.environments.ssh.options" in loaded
-    assert not loaded & {"docker", "paramiko", "harness.environments.ssh.own",
-                         "harness.environments.docker.own"}  # fmt: skip
+    assert not loaded & {"docker", "paramiko", "harness.environments.ssh.managed",
+                         "harness.environments.docker.managed"}  # fmt: skip
 
 
 def test_the_list_of_commands_is_printed_without_a_specification() -> None:

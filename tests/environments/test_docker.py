@@ -18,8 +18,8 @@ import docker
 import pytest
 import redis.exceptions as rx
 
+from harness.environments.dependencies import PACKAGES, package_files, server_files
 from harness.environments.docker import image
-from harness.environments.files_needed import PACKAGES, package_files, server_files
 from harness.environments.ports import LOOPBACK, Ports
 from harness.inputs.credentials import Credentials
 from harness.redis import discovery

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from harness.cli.list_ import places
+from harness.environments.dependencies import server_files
 from harness.environments.docker import image
-from harness.environments.files_needed import server_files
-from harness.environments.preload.orders import library
+from harness.environments.preload.control import library
 from harness.nemesis import catalogue
 from harness.redis.binaries import find_server
 from tests.conftest import MACHINE

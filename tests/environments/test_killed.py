@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.environments.dependencies import server_files
 from harness.environments.docker import image
-from harness.environments.files_needed import server_files
 from harness.redis.binaries import find_server
 from tests.conftest import MACHINE
 from tests.environments import short_watchdog

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.environments.ssh import connection
-from harness.environments.ssh.configured import HostConfig, Login, host_config, parse_hosts
+from harness.environments.ssh.config import HostConfig, Login, host_config, parse_hosts
 from harness.environments.ssh.connection import HostConnection
 from harness.errors import EnvironmentFailed, UsageError
 from harness.spec import Place

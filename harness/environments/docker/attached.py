@@ -34,7 +34,7 @@ from harness.environments.docker.engine import (
 )
 from harness.environments.docker.preloaded import machine_of
 from harness.environments.plugins import find_servers
-from harness.environments.preload.orders import Machine
+from harness.environments.preload.control import Machine
 from harness.environments.processes import count_lines, tail
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.shell import LocalShell, as_root

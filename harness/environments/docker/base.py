@@ -7,8 +7,8 @@ import contextlib
 from typing import Any
 
 from harness.environments.docker.engine import ExitWatcher, in_thread, shell_of, state_of
-from harness.environments.network.cuts import Location
 from harness.environments.network.firewall import Endpoint, table_name
+from harness.environments.network.kernel import Location
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
 from harness.environments.processes import was_killed

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from harness.environments.files_needed import Files
+from harness.environments.dependencies import Files
 from harness.errors import UsageError
 
 REPOSITORY = "harness-image"

@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from harness.environments.docker.containers import service_of
-from harness.environments.preload.orders import DATA, NAME, Machine, library
+from harness.environments.preload.control import DATA, NAME, Machine, library
 from harness.environments.shell import LocalShell, as_root
 from harness.errors import UsageError
 

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from harness.environments.preload.orders import STATE_DIR
+from harness.environments.preload.control import STATE_DIR
 
 # In the order of `enum Bypass` in machine.h.
 BYPASSES: Final = (

@@ -9,9 +9,9 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from harness.environments.preload import orders, power
+from harness.environments.preload import control, power
 from harness.environments.preload.audit import UNWATCHED
-from harness.environments.preload.orders import NAME, STATE_DIR, Machine
+from harness.environments.preload.control import NAME, STATE_DIR, Machine
 from harness.environments.protocol import DiskCall, EnvironmentOptions, LostPower, ProcessSpec
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
@@ -76,7 +76,7 @@ class Preloading:
     # --- loading the library
 
     def preload(self) -> None:
-        orders.library()
+        control.library()
         if self.given.own.get(FILE_SYSTEM_OPTION, "ext4") not in FILE_SYSTEMS:
             raise UsageError(
                 f"--env-option {FILE_SYSTEM_OPTION}={self.given.own[FILE_SYSTEM_OPTION]}: "
@@ -88,7 +88,7 @@ class Preloading:
         """Copy the library to every host. Call this at the end of `open`."""
         if not self._preloads:
             return
-        content = base64.encodebytes(orders.library().read_bytes()).decode()
+        content = base64.encodebytes(control.library().read_bytes()).decode()
         for process in {host: process for process, host in self.processes.items()}.values():
             machine = self.machine(process)
             path = shlex.quote(machine.library)

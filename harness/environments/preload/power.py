@@ -18,8 +18,8 @@ from typing import Final, NamedTuple
 
 from harness.environments.preload import journal
 from harness.environments.preload.audit import FileStat
+from harness.environments.preload.control import STATE_DIR
 from harness.environments.preload.journal import Cache, DirectoryChange, File
-from harness.environments.preload.orders import STATE_DIR
 
 SECTOR: Final = 512
 # An awk program that keeps only the latest of consecutive syncs of a file; there may be millions.

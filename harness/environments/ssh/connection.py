@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any
 
 from harness.environments.shell import SCRIPT_TIMEOUT_S
-from harness.environments.ssh.configured import Login, host_config
-from harness.environments.ssh.way import ProxyCommand
+from harness.environments.ssh.config import Login, host_config
+from harness.environments.ssh.proxy_command import ProxyCommand
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.placement import Place
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from harness.environments.network import shaping
 from harness.environments.plugins import executables
 from harness.environments.ssh import scripts
-from harness.environments.ssh.configured import parse_hosts
+from harness.environments.ssh.config import parse_hosts
 from harness.environments.ssh.connection import HostConnection
 from harness.environments.ssh.packages import VERSION
 from harness.errors import HarnessError

@@ -16,12 +16,12 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 
-from harness.environments.network.cuts import KernelNetwork, Location
 from harness.environments.network.firewall import Endpoint, table_name
+from harness.environments.network.kernel import KernelNetwork, Location
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.shell import Shell
 from harness.environments.ssh import scripts
-from harness.environments.ssh.configured import parse_hosts
+from harness.environments.ssh.config import parse_hosts
 from harness.environments.ssh.connection import HostConnection
 from harness.errors import EnvironmentFailed, UsageError
 from harness.printing import echo

@@ -8,7 +8,7 @@ import sys
 import tarfile
 from pathlib import Path
 
-from harness.environments.files_needed import PACKAGES, package_files, server_files
+from harness.environments.dependencies import PACKAGES, package_files, server_files
 from harness.environments.ssh.connection import HostConnection
 from harness.errors import EnvironmentFailed
 

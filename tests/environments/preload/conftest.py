@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.preload import orders, power
-from harness.environments.preload.orders import STATE_DIR, Counters, Machine
+from harness.environments.preload import control, power
+from harness.environments.preload.control import STATE_DIR, Counters, Machine
 from harness.environments.shell import LocalShell
 
 
@@ -28,7 +28,7 @@ class Bench:
         self.data = folder
         self.bypassed: tuple[str, ...] = ()  # the reasons that the last cut gave
         folder.mkdir()
-        self.machine = Machine(shell=LocalShell(), library=str(orders.library()), data=str(folder))
+        self.machine = Machine(shell=LocalShell(), library=str(control.library()), data=str(folder))
         self.env = {**os.environ, **self.machine.variables(), "LD_PRELOAD": self.machine.library}
 
     def order(self, order: str = "tell", value: int = 0) -> Counters:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.environments.files_needed import PACKAGES, package_files
+from harness.environments.dependencies import PACKAGES, package_files
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from harness.environments.dependencies import PACKAGES, package_files, server_files
 from harness.environments.docker import image
 from harness.environments.docker.base import ContainerEnvironment
 from harness.environments.docker.engine import (
@@ -25,7 +26,6 @@ from harness.environments.docker.engine import (
     require_tools,
     state_of,
 )
-from harness.environments.files_needed import PACKAGES, package_files, server_files
 from harness.environments.network import tcp
 from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
