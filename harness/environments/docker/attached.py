@@ -22,7 +22,7 @@ from harness.environments.docker.containers import (
     common_network,
     containers_with_labels,
     names_of,
-    reject_auto_remove,
+    refuse_removed,
     service_of,
 )
 from harness.environments.docker.engine import (
@@ -81,7 +81,7 @@ class AttachedContainers(ContainerEnvironment):
         self._client = connect()
         found = find_servers(containers_with_labels(self._client, labels), port, credentials)
         for node in found.nodes:
-            reject_auto_remove(node.container)
+            refuse_removed(node.container)
         self._network_name = common_network([each.container for each in found.nodes])
         self._others = {service_of(container): container for container in found.others}
         servers = {f"n{i}": each for i, each in enumerate(found.nodes, 1)}
@@ -103,7 +103,7 @@ class AttachedContainers(ContainerEnvironment):
                 f"database nodes: {', '.join(self._others) or 'none'}"
             )
         container = self._containers[process] = self._others[process]
-        reject_auto_remove(container)
+        refuse_removed(container)
         if not container.attrs["NetworkSettings"]["Networks"].get(self._network_name):
             raise UsageError(
                 f"container {container.name} is not connected to {self._network_name}, the Docker "

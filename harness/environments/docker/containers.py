@@ -79,7 +79,7 @@ def started_at(container: Any) -> float:
     return datetime.fromisoformat(text[:19]).replace(tzinfo=UTC).timestamp()
 
 
-def reject_auto_remove(container: Any) -> None:
+def refuse_removed(container: Any) -> None:
     """Raise `UsageError` for a container that Docker deletes when it exits (--rm)."""
     if container.attrs["HostConfig"].get("AutoRemove"):
         raise UsageError(
