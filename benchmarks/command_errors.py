@@ -20,9 +20,9 @@ from pathlib import Path
 from harness import pipeline
 from harness.history.operations import Pair
 from harness.redis.checkers.commands import error_in
-from harness.redis.workloads.command_arguments import HOMES
+from harness.redis.workloads.command_arguments import KEYS_PER_KIND
 from harness.redis.workloads.command_docs import read_docs
-from harness.redis.workloads.command_generator import LONG_TIMES, Drawer
+from harness.redis.workloads.command_generator import LONG_TIMES, CommandGenerator
 from harness.results import Run, plan_run
 from harness.spec import Spec
 from harness.verdicts import WORDS
@@ -36,10 +36,10 @@ Errors = set[tuple[str, str]]
 
 def possible(model: CommandModel) -> Errors:
     """Return the errors that commands can give. All refuse a wrong number of arguments (ERR)."""
-    names, rng = [f"k{i}" for i in range(sum(HOMES.values()))], random.Random(1)
+    names, rng = [f"k{i}" for i in range(sum(KEYS_PER_KIND.values()))], random.Random(1)
     found: Errors = set()
     for command in filter(lambda c: model.follows(c.words), read_docs(*model.documented())):
-        drawer, name = Drawer(model, [command]), " ".join(command.words)
+        drawer, name = CommandGenerator(model, [command]), " ".join(command.words)
         found.add((name, "ERR"))
         calls = [
             drawer.draw(

@@ -1,16 +1,19 @@
-"""Pure generators of operations, and combinators of them.
+"""Pure generators of operations, and their combinators.
 
-The interpreter chooses a free worker and calls `next(context)`, which returns for that worker
-  - `None`: exhausted, for every worker;
-  - `(op, generator)`: an invocation now, and the successor of the generator;
-  - `(Later(time), generator)`: no operation before that time;
-  - `(PENDING, generator)`: no operation until another one completes.
-The interpreter passes each invocation and completion to `update(context, op)`, which returns the
-successor of the generator. Generators are immutable and have no clock: the context has the time,
-the worker and the worker's own random stream. A stream is drawn from only for an operation: a
-generator that has none for the worker draws nothing, or keeps its draw (`Mix`). So a client's
-operations depend on its stream alone, not on other clients or faults, as long as it shares with
-other workers no generator that ends or takes turns (`Phases`, `AnyOf` of the same workers).
+The interpreter chooses a free worker and calls `next(context)`, which returns one of:
+- `None`: the generator is exhausted, for every worker.
+- `(op, generator)`: an operation to invoke now, and the generator's successor.
+- `(Later(time), generator)`: no operation for this worker before that time.
+- `(PENDING, generator)`: no operation for this worker until another operation completes.
+
+The interpreter passes each invocation and completion to `update(context, op)`, which also returns
+the successor. Generators are immutable and have no clock: the context provides the time, the worker
+and the worker's own random stream.
+
+A generator consumes random numbers only to produce an operation. If it has no operation for the
+worker, it consumes none or saves its choice for later (`Mix`). A worker's operations therefore
+depend on its own stream, not on other workers or on faults. The exception is a shared generator
+that ends or alternates (`Phases`, or `AnyOf` over the same workers).
 
 Modelled on jepsen.generator (https://github.com/jepsen-io/jepsen, generator.clj).
 """
@@ -40,8 +43,12 @@ PENDING: Final = Pending()
 
 
 class Later(msgspec.Struct, frozen=True):
-    """There is no operation before `time`. `everyone`: for any worker, not only the context's, and
-    whatever completes until then."""
+    """The result of `next` when there is no operation before a given time.
+
+    Attributes:
+        time: Nanoseconds since the start of the run.
+        everyone: Whether the delay applies to all workers, whatever completes in the meantime.
+    """
 
     time: int
     everyone: bool = False
@@ -50,11 +57,16 @@ class Later(msgspec.Struct, frozen=True):
 class Context(msgspec.Struct, frozen=True):
     """The state that a generator may use.
 
-    `time`: nanoseconds since the start of the run. `worker`: the free worker that the next
-    operation is for; `process`: its process; `rng`: its random stream. `free`: bit set of the
-    workers without an operation. `workers`: bit set of the workers that this generator may use.
-    `concurrency`: the number of clients. In an update `worker` and `process` are those of the
-    operation.
+    In `update`, `worker` and `process` are those of the operation.
+
+    Attributes:
+        time: Nanoseconds since the start of the run.
+        worker: The free worker that the next operation is for.
+        process: The worker's current process.
+        rng: The worker's random stream.
+        free: Bit set of the workers without an operation in flight.
+        workers: Bit set of the workers that this generator may use.
+        concurrency: The number of clients.
     """
 
     time: int
@@ -78,8 +90,8 @@ class Context(msgspec.Struct, frozen=True):
         )
 
 
-Answer = Op | Later | Pending
-Step = tuple[Answer, "Generator"] | None
+NextResult = Op | Later | Pending
+Step = tuple[NextResult, "Generator"] | None
 
 
 class Generator(Protocol):
@@ -93,8 +105,10 @@ class Generator(Protocol):
 def invocation(
     ctx: Context, f: str, value: Any = None, *, node: str | None = None, how: str | None = None
 ) -> Op:
-    """Return an invocation by the context's worker. `node`: the node that it is intended for.
-    `how`: see `Op`."""
+    """Return an invocation by the context's worker.
+
+    `node` selects the node to send it to, and `how` names a variant of the operation; see `Op`.
+    """
     return Op(-1, ctx.time, "invoke", ctx.process, f, value, None, node, how=how)
 
 
@@ -114,7 +128,7 @@ _NOTHING: Final = Nothing()
 
 
 class Repeat(_Stateless, frozen=True):
-    """Endless invocations of the pairs (f, value) that `draw(rng)` returns."""
+    """Repeats forever: invokes each pair (f, value) that `draw(rng)` returns."""
 
     draw: Callable[[random.Random], tuple[str, Any]]
 
@@ -133,7 +147,7 @@ class Once(_Stateless, frozen=True):
 
 
 class Phases(msgspec.Struct, frozen=True):
-    """One generator after the other; `phases` also waits for completions in between."""
+    """Runs generators in sequence. `phases` also waits for completions between them."""
 
     parts: tuple[Generator, ...]
 
@@ -152,7 +166,7 @@ class Phases(msgspec.Struct, frozen=True):
 
 
 class Cycle(msgspec.Struct, frozen=True):
-    """Generators made by `make()`, one after the other: `times` of them (None: without end)."""
+    """Runs the generators that `make()` returns in sequence, `times` times or forever (None)."""
 
     make: Callable[[], Generator]
     times: int | None = None
@@ -179,15 +193,15 @@ class Cycle(msgspec.Struct, frozen=True):
 
 
 class Mix(msgspec.Struct, frozen=True):
-    """Takes each operation from a part drawn uniformly; an exhausted part is removed.
+    """Takes each operation from a uniformly chosen part, and removes exhausted parts.
 
-    A worker draws one part per operation, and waits for it if it is slow. While that part has
-    nothing for the worker before another operation completes, as it may be for other workers, the
-    next parts are asked instead, without drawing again.
+    A worker chooses one part per operation, and waits for that part if it returns `Later`. If it
+    returns `PENDING`, for example because it is restricted to other workers, the following parts
+    are tried without consuming another random number.
     """
 
     parts: tuple[Generator, ...]
-    chosen: Mapping[int, int] = {}  # worker -> index of the part that it has drawn
+    chosen: Mapping[int, int] = {}  # worker -> index of the part that it has chosen
 
     def next(self, ctx: Context, /) -> Step:
         parts, chosen = self.parts, dict(self.chosen)
@@ -196,10 +210,10 @@ class Mix(msgspec.Struct, frozen=True):
         i = chosen.get(ctx.worker)
         if i is None:
             i = chosen[ctx.worker] = ctx.rng.randrange(len(parts)) if len(parts) > 1 else 0
-        left = len(parts)  # how many parts were not asked
-        waits: Later | None = None
-        while left:
-            left -= 1
+        untried = len(parts)
+        delay: Later | None = None
+        while untried:
+            untried -= 1
             step = parts[i].next(ctx)
             if step is None:
                 parts = parts[:i] + parts[i + 1 :]
@@ -208,23 +222,23 @@ class Mix(msgspec.Struct, frozen=True):
                 chosen = {w: (p - (p > i)) % len(parts) for w, p in chosen.items()}
                 i %= len(parts)
                 continue
-            answer, changed = step
+            result, changed = step
             parts = (*parts[:i], changed, *parts[i + 1 :])
-            if isinstance(answer, Op):
+            if isinstance(result, Op):
                 del chosen[ctx.worker]
-                return answer, Mix(parts, chosen)
-            if isinstance(answer, Later):
-                waits = answer if len(parts) == 1 else Later(answer.time)
+                return result, Mix(parts, chosen)
+            if isinstance(result, Later):
+                delay = result if len(parts) == 1 else Later(result.time)
                 break
             i = (i + 1) % len(parts)
-        return waits or PENDING, Mix(parts, chosen)
+        return delay or PENDING, Mix(parts, chosen)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
-        parts = _updated(self.parts, ctx, op)
+        parts = _update_all(self.parts, ctx, op)
         return self if parts is self.parts else replace(self, parts=parts)
 
 
-class _Around(msgspec.Struct, frozen=True):
+class _Wrapper(msgspec.Struct, frozen=True):
     """The base of a generator that wraps another one and passes updates to it."""
 
     inner: Generator
@@ -234,7 +248,7 @@ class _Around(msgspec.Struct, frozen=True):
         return self if inner is self.inner else replace(self, inner=inner)  # type: ignore[return-value]
 
 
-class Limit(_Around, frozen=True):
+class Limit(_Wrapper, frozen=True):
     """Ends the inner generator after `count` operations."""
 
     count: int
@@ -245,7 +259,7 @@ class Limit(_Around, frozen=True):
         return step[0], Limit(step[1], self.count - isinstance(step[0], Op))
 
 
-class TimeLimit(_Around, frozen=True):
+class TimeLimit(_Wrapper, frozen=True):
     """Ends the inner generator `nanos` nanoseconds after `next` was first called."""
 
     nanos: int
@@ -255,16 +269,16 @@ class TimeLimit(_Around, frozen=True):
         ends = ctx.time + self.nanos if self.ends is None else self.ends
         if ctx.time >= ends or (step := self.inner.next(ctx)) is None:
             return None
-        answer = step[0]
-        if isinstance(answer, Later) and answer.time >= ends:
-            if answer.everyone:
+        result = step[0]
+        if isinstance(result, Later) and result.time >= ends:
+            if result.everyone:
                 return None
-            answer = Later(ends)
-        return answer, TimeLimit(step[1], self.nanos, ends)
+            result = Later(ends)
+        return result, TimeLimit(step[1], self.nanos, ends)
 
 
-class Stagger(_Around, frozen=True):
-    """Invocations about `nanos` nanoseconds apart: each gap is drawn from [0, 2 x nanos)."""
+class Stagger(_Wrapper, frozen=True):
+    """Spaces invocations `nanos` nanoseconds apart on average, uniformly in [0, 2 * nanos)."""
 
     nanos: int
     due: int | None = None
@@ -279,11 +293,12 @@ class Stagger(_Around, frozen=True):
         if not isinstance(step[0], Op):
             return step[0], Stagger(step[1], self.nanos, due)
         gap = ctx.rng.randrange(2 * self.nanos) if self.nanos else 0
+        # Keep to the schedule, but catch up on at most one second after a stall.
         return step[0], Stagger(step[1], self.nanos, max(due, ctx.time - NANOS) + gap)
 
 
-class Delay(_Around, frozen=True):
-    """Invocations at least `nanos` nanoseconds apart."""
+class Delay(_Wrapper, frozen=True):
+    """Spaces invocations at least `nanos` nanoseconds apart."""
 
     nanos: int
     due: int = 0
@@ -298,7 +313,7 @@ class Delay(_Around, frozen=True):
         return step[0], Delay(step[1], self.nanos, due)
 
 
-class Synchronize(_Around, frozen=True):
+class Synchronize(_Wrapper, frozen=True):
     """Waits until every worker that it may use is free, then acts as the inner generator."""
 
     started: bool = False
@@ -310,9 +325,10 @@ class Synchronize(_Around, frozen=True):
         return step and (step[0], Synchronize(step[1], True))
 
 
-class UntilOk(_Around, frozen=True):
-    """Operations of the inner generator until one of them is ok."""
+class UntilOk(_Wrapper, frozen=True):
+    """Runs the inner generator until one of its operations completes with `ok`."""
 
+    # processes with an operation from this generator in flight
     mine: frozenset[int | str] = frozenset()
     done: bool = False
 
@@ -340,15 +356,16 @@ class On(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         if not self.workers >> ctx.worker & 1:
-            # Only one of its workers can find it exhausted; if it may use none of them, it is.
+            # Only its own workers can detect exhaustion. If the context excludes them all, the
+            # generator can never run and counts as exhausted.
             return (PENDING, self) if ctx.workers & self.workers else None
         step = self.inner.next(ctx.restrict(self.workers))
         if step is None:
             return None
-        answer = step[0]
-        if isinstance(answer, Later) and answer.everyone and ctx.workers & ~self.workers:
-            answer = Later(answer.time)
-        return answer, On(self.workers, step[1])
+        result = step[0]
+        if isinstance(result, Later) and result.everyone and ctx.workers & ~self.workers:
+            result = Later(result.time)
+        return result, On(self.workers, step[1])
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if not self.workers >> ctx.worker & 1:
@@ -358,10 +375,10 @@ class On(msgspec.Struct, frozen=True):
 
 
 class AnyOf(msgspec.Struct, frozen=True):
-    """The first operation that one of several generators has for a worker.
+    """Takes each operation from the first of several generators that has one for the worker.
 
-    They are asked in turn, beginning after the one that gave the last operation, so that none
-    starves; usually they are for different workers.
+    The generators are tried round-robin, starting after the one that produced the last operation,
+    so that none starves. They are usually restricted to different workers.
     """
 
     parts: tuple[Generator, ...]
@@ -370,7 +387,7 @@ class AnyOf(msgspec.Struct, frozen=True):
     def next(self, ctx: Context, /) -> Step:
         parts: list[Generator] | tuple[Generator, ...] = self.parts
         count = len(parts)
-        waits: Later | None = None
+        delay: Later | None = None
         exhausted, everyone = 0, True
         for k in range(count):
             i = (self.first + k) % count
@@ -380,26 +397,26 @@ class AnyOf(msgspec.Struct, frozen=True):
                 exhausted += 1
                 after: Generator = _NOTHING
             else:
-                answer, after = step
-                if isinstance(answer, Op):
-                    return answer, AnyOf((*parts[:i], after, *parts[i + 1 :]), (i + 1) % count)
-                if isinstance(answer, Later):
-                    everyone = everyone and answer.everyone
-                    waits = answer if waits is None or answer.time < waits.time else waits
+                result, after = step
+                if isinstance(result, Op):
+                    return result, AnyOf((*parts[:i], after, *parts[i + 1 :]), (i + 1) % count)
+                if isinstance(result, Later):
+                    everyone = everyone and result.everyone
+                    delay = result if delay is None or result.time < delay.time else delay
                 else:
                     everyone = False
             if after is not part:
                 parts = (*parts[:i], after, *parts[i + 1 :])
         if exhausted == count:
             return None
-        return (Later(waits.time, everyone) if waits else PENDING), AnyOf(tuple(parts), self.first)
+        return (Later(delay.time, everyone) if delay else PENDING), AnyOf(tuple(parts), self.first)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
-        parts = _updated(self.parts, ctx, op)
+        parts = _update_all(self.parts, ctx, op)
         return self if parts is self.parts else AnyOf(parts, self.first)
 
 
-def _updated(parts: tuple[Generator, ...], ctx: Context, op: Op) -> tuple[Generator, ...]:
+def _update_all(parts: tuple[Generator, ...], ctx: Context, op: Op) -> tuple[Generator, ...]:
     """Return the parts after an update; the same tuple if none of them changed."""
     after = parts
     for i, part in enumerate(parts):
@@ -410,13 +427,12 @@ def _updated(parts: tuple[Generator, ...], ctx: Context, op: Op) -> tuple[Genera
 
 
 def phases(*parts: Generator) -> Generator:
-    """Run parts one after the other; each begins when all operations of the one before have
-    completed."""
+    """Run generators in sequence; each starts after all earlier operations have completed."""
     return Phases(tuple(Synchronize(part) for part in parts))
 
 
 def mix(*parts: Generator) -> Generator:
-    """Take each operation from a part drawn uniformly, see `Mix`."""
+    """Take each operation from a uniformly chosen generator; see `Mix`."""
     return Mix(parts)
 
 
@@ -425,10 +441,12 @@ def rate(per_second: float, inner: Generator) -> Generator:
     return Stagger(inner, round(NANOS / per_second)) if per_second else inner
 
 
-def shares(count: int, percent: int) -> Sequence[int]:
-    """Divide `count` workers into two kinds, and return those of the first: about `percent` of
-    them. Of two workers or more, each kind gets at least one. A worker's kind does not depend on
-    `count`."""
+def split_workers(count: int, percent: int) -> Sequence[int]:
+    """Return about `percent` percent of the workers 0 to `count` - 1.
+
+    Worker 0 is always included and worker 1 never, so that neither group is empty. Whether a worker
+    is included does not depend on `count`.
+    """
     first = [0]
     first += [w for w in range(2, count) if (w - 1) * percent // 100 > (w - 2) * percent // 100]
     return [w for w in first if w < count]

@@ -15,22 +15,27 @@ SLOTS = 16384
 EVERY_SLOT = ((0, SLOTS - 1),)
 
 
-def parted(count: int) -> list[tuple[int, int]]:
-    """Return all slots in as many ranges, (first, last) each."""
+def split_slots(count: int) -> list[tuple[int, int]]:
+    """Split all slots evenly into `count` inclusive ranges (first, last)."""
     ends = [SLOTS * i // count for i in range(count + 1)]
     return [(first, last - 1) for first, last in itertools.pairwise(ends)]
 
 
 def slot_of(key: str) -> int:
-    """Return the slot of a key: that of its text between the first braces, if it has such."""
+    """Return the hash slot of a key, from its hash tag `{...}` if it has one."""
     tag, closed, _ = key.partition("{")[2].partition("}")
     return crc_hqx((tag if tag and closed else key).encode("latin-1"), 0) % SLOTS
 
 
 @dataclass(frozen=True, kw_only=True)
 class Shard:
-    """`slots`: ranges, (first, last) each. `primary`: one of `nodes`, None if it is not known.
-    `rival`: another one that claims to be the primary, too."""
+    """A primary and its replicas, which serve a set of slots.
+
+    Attributes:
+        slots: Inclusive ranges (first, last).
+        primary: One of `nodes`, or None if unknown.
+        rival: A second node that claims to be the primary (split brain).
+    """
 
     name: str = "s1"
     slots: Sequence[tuple[int, int]] = EVERY_SLOT
@@ -50,13 +55,15 @@ class Shard:
 
 @dataclass(frozen=True)
 class Topology:
-    """The shards of a target as they are now, as far as they are known."""
+    """The current shards of a target, as far as the harness knows them."""
 
     shards: Sequence[Shard]
 
     def of_keys(self, keys: Iterable[str]) -> Shard | None:
-        """Return the shard of some keys; None if they are in several, or in no shard. Without keys:
-        the only shard, None if there are several."""
+        """Return the shard that serves all the keys, or None if there is no such shard.
+
+        Without keys, return the only shard, or None if there are several.
+        """
         only = self.shards[0] if len(self.shards) == 1 else None
         if only is not None and only.slots == EVERY_SLOT:
             return only
@@ -84,8 +91,10 @@ class Topology:
         return node in self.primaries
 
     def with_primary(self, node: str) -> Topology:
-        """Return the topology with a node as the primary of its shard; another shard whose primary
-        is not known gets its first node."""
+        """Return a copy in which `node` is the primary of its shard.
+
+        Any other shard without a known primary gets its first node as the primary.
+        """
         return Topology(
             tuple(
                 replace(

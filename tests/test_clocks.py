@@ -11,7 +11,7 @@ from harness import pipeline
 from harness.history.events import ClocksSeen
 from harness.history.files import read_history
 from harness.history.recorded import Recorded
-from harness.redis.probes.clocks import union
+from harness.redis.probes.clocks import offset_bounds
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.live import redis_server
@@ -40,7 +40,7 @@ r.get("k")
 def test_bounds_hold_for_all_that_was_seen(
     answers: list[tuple[int, int]], bounds: tuple[int, int]
 ) -> None:
-    assert union([(low * MS, high * MS) for low, high in answers]) == (
+    assert offset_bounds([(low * MS, high * MS) for low, high in answers]) == (
         bounds[0] * MS,
         bounds[1] * MS,
     )

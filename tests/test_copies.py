@@ -157,7 +157,7 @@ def test_a_difference_is_told_with_both_values(
 ) -> None:
     found = compared(primary(), replica(command))
     assert found.count == 1
-    assert found.looks == replica_data.LOOKS
+    assert found.looks == replica_data.STABLE_ROUNDS
     (told,) = found.differences
     assert (told.key, told.primary, told.node) == (key, "n1", "n2")
     assert at_primary in told.at_primary

@@ -25,7 +25,7 @@ from harness.redis.checkers.client_cache import STALE
 from harness.redis.checkers.driver import INVENTED, TWICE
 from harness.redis.drivers import BUILT_IN
 from harness.redis.drivers.calls import COMMANDS
-from harness.redis.drivers.protocol import Answer, Driver
+from harness.redis.drivers.protocol import Driver, DriverReply
 from harness.spec import Spec
 from tests.conftest import ROOT, require
 from tests.support.external_servers import ask
@@ -97,7 +97,7 @@ def test_what_a_driver_tells_has_no_password_and_it_ends_with_its_input(tmp_path
     async def guard(pid: int, on: bool) -> None:
         pass
 
-    async def main() -> Answer:
+    async def main() -> DriverReply:
         program = Program(shlex.join([sys.executable, "-c", LEAKS]), log, given, guard)
         async with program.started(talks=True) as process:
             driver = Driver(process, program.log, program.hide)

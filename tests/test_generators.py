@@ -25,7 +25,7 @@ from harness.generators import (
     mix,
     phases,
     rate,
-    shares,
+    split_workers,
 )
 from harness.history import NEMESIS, Op
 from tests.support.simulator import invocations, quick, simulate
@@ -195,11 +195,11 @@ def test_a_part_that_is_not_due_does_not_delay_the_others() -> None:
 
 @pytest.mark.parametrize("percent", [0, 20, 50, 79, 100])
 def test_shares_are_kept_and_do_not_depend_on_later_workers(percent: int) -> None:
-    of_many = shares(1000, percent)
+    of_many = split_workers(1000, percent)
     for count in range(1, 40):
-        assert list(shares(count, percent)) == [w for w in of_many if w < count]
-        assert 0 in shares(count, percent)
-        assert 1 not in shares(count, percent)
+        assert list(split_workers(count, percent)) == [w for w in of_many if w < count]
+        assert 0 in split_workers(count, percent)
+        assert 1 not in split_workers(count, percent)
     assert abs(len(of_many) - percent * 10) <= 2
 
 

@@ -20,7 +20,7 @@ from harness.history.application_events import OthersSeen, TrafficSeen
 from harness.history.files import read_history
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.redis.probes.bypass import Others
+from harness.redis.probes.bypass import BypassProbe
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.conditions import wait_until
@@ -205,13 +205,13 @@ def test_a_loss_is_told_where_others_only_read(
     reserved = Ports()
     port = reserved.take()
     processes = [redis_process(any_server, tmp_path / "data", port)]
-    meet, client_lists = Others._meet, []
+    meet, client_lists = BypassProbe._note_foreign_clients, []
 
-    async def record_client_list(others: Others, node: str, listed: str) -> None:
+    async def record_client_list(others: BypassProbe, node: str, listed: str) -> None:
         await meet(others, node, listed)
         client_lists.append(listed)
 
-    monkeypatch.setattr(Others, "_meet", record_client_list)
+    monkeypatch.setattr(BypassProbe, "_note_foreign_clients", record_client_list)
 
     def restart() -> None:
         # The restart disconnects the reader, so the run must have polled CLIENT LIST before it.

@@ -7,7 +7,7 @@ import socket
 from collections import Counter
 
 from harness.history.application_events import OthersSeen
-from harness.redis.probes.bypass import Others
+from harness.redis.probes.bypass import BypassProbe
 
 
 class Server:
@@ -44,7 +44,7 @@ def seen(*, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)) -
             return []
 
         async def ask() -> OthersSeen:
-            others = Others(["n1"], lambda node: server, none)
+            others = BypassProbe(["n1"], lambda node: server, none)
             async with others.watched():
                 said = Counter({("n1", b"SET"): answered, ("n1", b"EVAL"): scripts[1]})
                 texts = ["redis.call('SET', KEYS[1], 1)"] * scripts[1]

@@ -18,7 +18,7 @@ from harness.generators import Context, Step
 from harness.history import NEMESIS, Op, read_history
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
-from harness.redis.workloads.commands import Commands
+from harness.redis.workloads.commands import RandomCommands
 from harness.redis.workloads.wait import LIVE_KEYS
 from harness.results import plan_run
 from harness.spec import Spec
@@ -101,10 +101,10 @@ def test_each_command_takes_one_number_whatever_was_answered(
 ) -> None:
     """Which command it is depends on what is there, so histories differ. But with one fault less a
     client's tenth command is chosen by the same number, and not by what would be another's."""
-    chosen = Commands.next
+    chosen = RandomCommands.next
     numbers: dict[int, list[int]] = {}
 
-    def next(self: Commands, ctx: Context) -> Step:
+    def next(self: RandomCommands, ctx: Context) -> Step:
         state = ctx.rng.getstate()
         step = chosen(self, ctx)
         if step is not None and isinstance(step[0], Op):
@@ -114,7 +114,7 @@ def test_each_command_takes_one_number_whatever_was_answered(
             assert ctx.rng.getstate() == after, "one number"
         return step
 
-    monkeypatch.setattr(Commands, "next", next)
+    monkeypatch.setattr(RandomCommands, "next", next)
     found = []
     for faults in (2, 1):
         numbers.clear()

@@ -39,7 +39,7 @@ def find_server(kind: str, option: str | None = None) -> Path:
 def _executable(name: str, source: str) -> Path:
     found = shutil.which(name)
     if found is not None:
-        return Path(found).absolute()  # not resolved: some binaries act by the name of the link
+        return Path(found).absolute()  # not resolved: some binaries depend on their name
     for wheel in dict.fromkeys(wheel for wheels in _WHEELS.values() for wheel in wheels):
         for candidate in wheel_binaries(wheel):
             if candidate.name == name:
@@ -76,7 +76,7 @@ def version_of(binary: Path) -> str:
 
 
 def version_in(printed: str) -> str:
-    """Return the product and version in what `--version` prints; nothing if there is none."""
+    """Extract the product and version from `--version` output; empty if there is none."""
     words = printed.split()
     return next((f"{words[0]} {word[2:]}" for word in words if word.startswith("v=")), "")
 

@@ -19,13 +19,13 @@ from harness.environments.protocol import CanRevive, CanStart, CanWatchPoints
 from harness.errors import EnvironmentFailed
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
 from harness.history.sentences import counted
-from harness.redis.client import ConnectFailed, Guiding, RedisConnection
-from harness.redis.probes.clocks import Clocks
+from harness.redis.client import ConnectFailed, RedisConnection, SupportsDiscovery
+from harness.redis.probes.clocks import ClockProbe
 from harness.redis.probes.recovery import await_write
 from harness.redis.probes.replica_data import compare
 from harness.redis.probes.routes import routes
 from harness.redis.probes.slot_owners import owners
-from harness.redis.probes.stale_primary import Rivals
+from harness.redis.probes.stale_primary import StalePrimaryProbe
 from harness.topology import Shard, slot_of
 
 ASK_TIMEOUT_S: Final = 5.0
@@ -62,7 +62,7 @@ class RedisDatabase(Database):
 
     @property
     def client_discovery(self) -> bool:
-        return isinstance(self, Guiding)
+        return isinstance(self, SupportsDiscovery)
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> RedisConnection:
         """Return a new, unopened connection to a node. `readonly`: for reads in any role."""
@@ -98,7 +98,7 @@ class RedisDatabase(Database):
         return []
 
     async def evicted(self) -> Sequence[Evicted]:
-        """Return what the servers have evicted since `start` because their memory was full."""
+        """Return the evictions due to `maxmemory` since `start`."""
         return ()
 
     async def audit(self) -> tuple[list[LogEntry], list[Digests]] | None:
@@ -121,8 +121,8 @@ class RedisProbes(Probes):
     def __init__(self, run: ProbeContext, database: RedisDatabase) -> None:
         super().__init__(run)
         self._database = database
-        self._clocks: Clocks | None = None
-        self._rivals: Rivals | None = None
+        self._clocks: ClockProbe | None = None
+        self._rivals: StalePrimaryProbe | None = None
         self._departed: list[str] = []
 
     def _connection(self, node: str) -> RedisConnection:
@@ -162,13 +162,13 @@ class RedisProbes(Probes):
 
     async def watch_clocks(self) -> None:
         if not isinstance(self.run.env, CanStart):
-            self._clocks = Clocks(self.run.env.nodes, self._reader, self.run.now)
+            self._clocks = ClockProbe(self.run.env.nodes, self._reader, self.run.now)
             await self.run.undo.enter_async_context(self._clocks.watched())
 
     def watch_takeovers(self) -> None:
         env = self.run.env
         if isinstance(env, CanWatchPoints) and self._database.features.takeover_point:
-            self._rivals = Rivals(env, self._database, self._connection, self.run.now)
+            self._rivals = StalePrimaryProbe(env, self._database, self._connection, self.run.now)
             self.run.undo.push_async_callback(self._rivals.stop)
 
     async def roles(self) -> Sequence[NodeRole]:

@@ -38,10 +38,10 @@ from harness.printing import echo
 from harness.redis.client.tls import tls_arguments
 
 SENTINEL_PORT = 26379
-PROBE_S = 2.0
+PROBE_TIMEOUT_S = 2.0
 _NO_REPLY = (rx.RedisError, OSError, ValueError)  # redis-py raises ValueError for a malformed MOVED
-START_S = 25  # what a container may need before its server answers, on a busy machine
-AGAIN_S = 0.5  # polling takes CPU time from the servers that are starting
+STARTUP_TIMEOUT_S = 25  # for a container's server to respond, on a busy machine
+POLL_INTERVAL_S = 0.5  # polling takes CPU time from the servers that are starting
 Kind = Literal["node", "sentinel", "refusing"]  # refusing: the server rejects the login
 _ANNOUNCE_QUERIES = (
     ("CLUSTER", "NODES"),
@@ -53,45 +53,53 @@ _ANNOUNCE_QUERIES = (
 def find(containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
     """Return the roles of running containers. Raises `UsageError` if none is a node."""
     with ThreadPoolExecutor() as pool:  # an unreachable container takes seconds
-        kinds = list(pool.map(lambda c: _kind_within(c, port, credentials), containers))
+        kinds = list(pool.map(lambda c: _identify_container(c, port, credentials), containers))
     refusing = [c for c, (kind, _) in zip(containers, kinds, strict=True) if kind == "refusing"]
     others = [c for c, (kind, _) in zip(containers, kinds, strict=True) if kind is None]
     nodes, sentinels = (
-        [Server(c, its) for c, (kind, its) in zip(containers, kinds, strict=True) if kind == wanted]
+        [
+            Server(c, server_port)
+            for c, (kind, server_port) in zip(containers, kinds, strict=True)
+            if kind == wanted
+        ]
         for wanted in ("node", "sentinel")
     )
     _check_logins(refusing, nodes, credentials)
     if not nodes:
-        none = (
+        problem = (
             f"none of the containers {', '.join(c.name for c in containers)} responds as a Redis "
             "server"
         )
         if not has_local_gateway(s["Gateway"] for c in containers for s in networks_of(c).values()):
-            raise remote_engine_error(none)
+            raise remote_engine_error(problem)
         usual = f"{PORT} or an exposed port"
-        raise UsageError(f"{none} on port {port or usual}; set the port with --port")
-    watched = _watched(nodes, sentinels, credentials)
-    if not watched and any(_is_monitored(node, credentials) for node in nodes):
+        raise UsageError(f"{problem} on port {port or usual}; set the port with --port")
+    monitored = _monitored_nodes(nodes, sentinels, credentials)
+    if not monitored and any(_is_monitored(node, credentials) for node in nodes):
         echo(
             "the nodes are monitored by Sentinels that are outside the selected containers or that "
             "reject the login, so a failover may happen without the harness; use credentials that "
             "all Sentinels accept, or a --label that includes them",
             err=True,
         )
-    left = [each.container for each in (nodes if watched else sentinels) if each not in watched]
-    others += [*refusing, *left]
-    monitors = {f"sentinel{i}": each for i, each in enumerate(sentinels, 1)} if watched else {}
-    return Found(watched or nodes, monitors, others)
+    ignored = [
+        each.container for each in (nodes if monitored else sentinels) if each not in monitored
+    ]
+    others += [*refusing, *ignored]
+    monitors = {f"sentinel{i}": each for i, each in enumerate(sentinels, 1)} if monitored else {}
+    return Found(monitored or nodes, monitors, others)
 
 
-def _kind_within(
+def _identify_container(
     container: Any, port: int | None, credentials: Credentials
 ) -> tuple[Kind | None, int]:
     """Return the kind of server in a container, and its port."""
     ports = [port] if port is not None else candidate_ports(container)
-    ends = [(at, p) for at in addresses_of(container) for p in (*ports, SENTINEL_PORT)]
+    addresses = [(at, p) for at in addresses_of(container) for p in (*ports, SENTINEL_PORT)]
     try:
-        return _answering(ends, credentials, by=started_at(container) + START_S)
+        return _first_responding(
+            addresses, credentials, deadline=started_at(container) + STARTUP_TIMEOUT_S
+        )
     except rx.AuthenticationError:
         return "refusing", 0
 
@@ -99,13 +107,13 @@ def _kind_within(
 def _check_logins(
     refusing: Sequence[Any], nodes: Sequence[Server], credentials: Credentials
 ) -> None:
-    """Raise `UsageError` if a container that refuses the login is a node."""
+    """Raise `UsageError` if a container that rejects the login is a node."""
     if refusing and not nodes:
         raise UsageError(
             f"{', '.join(c.name for c in refusing)}: authentication failed; pass --user and "
             "--password"
         )
-    for container in refusing:  # else it is a Sentinel, or a server of somebody else's
+    for container in refusing:  # may also be a Sentinel or an unrelated server
         if _replicates(container, nodes, credentials):
             raise UsageError(
                 f"{container.name} rejects the credentials that {nodes[0].container.name} accepts; "
@@ -113,31 +121,33 @@ def _check_logins(
             )
 
 
-def _watched(
+def _monitored_nodes(
     nodes: Sequence[Server], sentinels: Sequence[Server], credentials: Credentials
 ) -> list[Server]:
-    """Return the nodes that the Sentinels monitor, and report ignored containers. Raises
-    `UsageError` if the nodes belong to several primaries."""
+    """Return the nodes that the Sentinels monitor, and report the ignored containers.
+
+    Raises `UsageError` if the nodes belong to several primaries.
+    """
     primaries = {
         n: hosts for each in sentinels for n, hosts in _monitored_primaries(each, credentials)
     }
-    ours = {
+    nodes_by_primary = {
         name: [node for node in nodes if hosts.intersection(names_of(node.container))]
         for name, hosts in primaries.items()
     }
-    ours = {name: its for name, its in ours.items() if its}
-    if len(ours) > 1:
+    nodes_by_primary = {name: members for name, members in nodes_by_primary.items() if members}
+    if len(nodes_by_primary) > 1:
         raise UsageError(
-            f"the Sentinels monitor several primaries ({', '.join(ours)}); use --label to select "
-            "the containers of one primary and its replicas"
+            f"the Sentinels monitor several primaries ({', '.join(nodes_by_primary)}); use "
+            "--label to select the containers of one primary and its replicas"
         )
-    watched = next(iter(ours.values()), [])
-    candidates = nodes if watched else sentinels
-    why = "which no Sentinel monitors" if watched else "a Sentinel that monitors other servers"
+    monitored = next(iter(nodes_by_primary.values()), [])
+    candidates = nodes if monitored else sentinels
+    why = "which no Sentinel monitors" if monitored else "a Sentinel that monitors other servers"
     for each in candidates:
-        if each not in watched:
+        if each not in monitored:
             echo(f"ignoring container {each.container.name}, {why}", err=True)
-    return watched
+    return monitored
 
 
 def _is_monitored(node: Server, credentials: Credentials) -> bool:
@@ -154,36 +164,42 @@ def _is_monitored(node: Server, credentials: Credentials) -> bool:
 def _monitored_primaries(
     sentinel: Server, credentials: Credentials
 ) -> Iterator[tuple[str, set[str]]]:
-    """Yield the names of the primaries that a Sentinel watches, each with the hosts of its servers;
-    nothing if it does not answer."""
+    """Yield the name of each primary that a Sentinel monitors, with the hosts of its nodes.
+
+    Yields nothing if the Sentinel does not respond.
+    """
     for address in addresses_of(sentinel.container):
         for login in _logins(credentials):
             with (
                 contextlib.suppress(*_NO_REPLY),
                 _client((address, sentinel.port), login) as client,
             ):
-                for name, its in client.sentinel_masters().items():
+                for name, primary in client.sentinel_masters().items():
                     replicas = client.sentinel_slaves(name)
-                    yield name, {str(each["ip"]) for each in (its, *replicas)}
+                    yield name, {str(each["ip"]) for each in (primary, *replicas)}
                 return
 
 
 def _replicates(container: Any, found: Sequence[Server], credentials: Credentials) -> bool:
-    """Return whether a container replicates with one of the data nodes that were found. One that
-    has only just been started may not have connected to its primary."""
-    by = started_at(container) + START_S
+    """Return whether a container is the primary or a replica of one of the nodes found.
+
+    Polls, because a replica that has just started may not be connected to its primary yet.
+    """
+    deadline = started_at(container) + STARTUP_TIMEOUT_S
     while True:
-        others = {name for end in found for name in _replicating_with(*end, credentials)}
+        others = {name for end in found for name in _replication_peers(*end, credentials)}
         if others.intersection(names_of(container)):
             return True
-        if time.clock_gettime(time.CLOCK_REALTIME) > by:
+        if time.clock_gettime(time.CLOCK_REALTIME) > deadline:
             return False
         time.sleep(0.1)
 
 
-def _replicating_with(container: Any, port: int, credentials: Credentials) -> list[str]:
-    """Return the primary and the replicas of a data node, by name or address. ROLE would leave out
-    replicas that are still being given the data."""
+def _replication_peers(container: Any, port: int, credentials: Credentials) -> list[str]:
+    """Return a replica's primary, or a primary's replicas, by name or address.
+
+    Uses INFO, because ROLE omits replicas that are still in their initial sync.
+    """
     for address in addresses_of(container):
         with contextlib.suppress(*_NO_REPLY):
             with _client((address, port), credentials) as client:
@@ -193,32 +209,37 @@ def _replicating_with(container: Any, port: int, credentials: Credentials) -> li
     return []
 
 
-def _answering(
-    ends: Sequence[Address], credentials: Credentials, *, by: float
+def _first_responding(
+    addresses: Sequence[Address], credentials: Credentials, *, deadline: float
 ) -> tuple[Kind | None, int]:
-    """Return the kind of the first server that responds, and its port. Poll until the Unix time
-    `by`, as the server may be starting. Raises `AuthenticationError`."""
-    while ends:
-        for end in ends:
-            kind = _kind_of(end, credentials)
+    """Return the kind and port of the first server that responds.
+
+    Polls until the Unix time `deadline`, because the server may be starting. Raises
+    `AuthenticationError`.
+    """
+    while addresses:
+        for address in addresses:
+            kind = _kind_of(address, credentials)
             if kind is not None:
-                return kind, end[1]
-        if time.clock_gettime(time.CLOCK_REALTIME) > by:
+                return kind, address[1]
+        if time.clock_gettime(time.CLOCK_REALTIME) > deadline:
             break
-        time.sleep(AGAIN_S)
+        time.sleep(POLL_INTERVAL_S)
     return None, 0
 
 
 def _logins(credentials: Credentials) -> Iterator[Credentials]:
-    """Yield the logins to try: a Sentinel may want none."""
+    """Yield the logins to try, ending with an anonymous one, as a Sentinel may have no password."""
     yield credentials if credentials.password else replace(credentials, username=None)
     if credentials.password:
         yield replace(credentials, username=None, password=None)
 
 
 def _kind_of(address: Address, credentials: Credentials) -> Kind | None:
-    """Return the kind of server at an address; None if it is neither Redis nor Valkey. Raises
-    `AuthenticationError` if the server rejects the login."""
+    """Return the kind of server at an address, or None if it is neither Redis nor Valkey.
+
+    Raises `AuthenticationError` if the server rejects the login.
+    """
     refused = rx.AuthenticationError()
     for login in _logins(credentials):
         client = _client(address, login)
@@ -228,7 +249,8 @@ def _kind_of(address: Address, credentials: Credentials) -> Kind | None:
             return "sentinel" if "sentinel" in modes else "node"
         except rx.AuthenticationError as e:
             refused = e
-        except (rx.ResponseError, rx.BusyLoadingError):  # as NOPERM: it is Redis
+        # An error such as NOPERM also identifies Redis.
+        except (rx.ResponseError, rx.BusyLoadingError):
             return "node"
         except _NO_REPLY:
             return None
@@ -241,7 +263,8 @@ def _client(address: Address, login: Credentials) -> redis.Redis:
     return redis.Redis(
         *address, username=login.username, password=login.password, decode_responses=True,
         ssl=login.tls, **tls_arguments(login),
-        socket_timeout=PROBE_S, socket_connect_timeout=PROBE_S, retry=Retry(NoBackoff(), 0),
+        socket_timeout=PROBE_TIMEOUT_S, socket_connect_timeout=PROBE_TIMEOUT_S,
+        retry=Retry(NoBackoff(), 0),
     )  # fmt: skip
 
 
@@ -269,7 +292,8 @@ def _query(address: Address, login: Credentials) -> list[Any]:
     where["username"], where["password"] = login.encoded()
     with redis.Redis(
         **where, protocol=2, driver_info=None, decode_responses=True, encoding_errors="replace",
-        socket_timeout=PROBE_S, socket_connect_timeout=PROBE_S, retry=Retry(NoBackoff(), 0),
+        socket_timeout=PROBE_TIMEOUT_S, socket_connect_timeout=PROBE_TIMEOUT_S,
+        retry=Retry(NoBackoff(), 0),
     ) as client:  # fmt: skip
         client.response_callbacks.clear()
         pipeline = client.pipeline(transaction=False)
@@ -279,8 +303,10 @@ def _query(address: Address, login: Credentials) -> list[Any]:
 
 
 def _own_hosts(nodes: str) -> list[str]:
-    """Return the address and host name on a node's own line of CLUSTER NODES, which begins with
-    `id ip:port@bus,hostname flags`."""
+    """Return the address and host name from a node's own line of CLUSTER NODES.
+
+    The line begins with `id ip:port@bus,hostname flags`.
+    """
     for fields in map(str.split, nodes.splitlines()):
         if len(fields) > 2 and "myself" in fields[2].split(","):
             address, _, bus = fields[1].partition("@")

@@ -18,7 +18,7 @@ _STAMP: Final = re.compile(r"\d+:[A-Z] (\d\d) (\w{3}) (\d{4}) (\d\d:\d\d:\d\d\.\
 
 
 def log_time(line: str) -> datetime | None:
-    """Return the time with which a line of a Redis log begins. Raises `ValueError`."""
+    """Return the timestamp at the start of a Redis log line, if any. Raises `ValueError`."""
     found = _STAMP.match(line)
     if found is None:
         return None

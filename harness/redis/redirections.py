@@ -20,17 +20,17 @@ from typing import Final
 from harness.host import Address
 from harness.redis.resp import MAP_TYPES, STRING_TYPES, Tree, encode_tree, parse_tree
 
-# Between a host and its port in a text: MOVED and CLUSTER NODES, messages of Sentinels, INFO.
-BETWEEN: Final = rb"(:| |,port=|\r\nmaster_port:)"
-FIELDS: Final = ((b"ip", b"port"), (b"ip", b"tls-port"), (b"master-host", b"master-port"))
-SAME_HOST: Final = (b"ip", b"endpoint", b"hostname")
+# Separates a host from its port in MOVED, CLUSTER NODES, Sentinel messages and INFO.
+HOST_PORT_SEPARATOR: Final = rb"(:| |,port=|\r\nmaster_port:)"
+HOST_PORT_FIELDS: Final = ((b"ip", b"port"), (b"ip", b"tls-port"), (b"master-host", b"master-port"))
+HOST_FIELDS: Final = (b"ip", b"endpoint", b"hostname")
 SENTINEL_CHANNEL: Final = re.compile(rb"[+-][a-z-]+")
 REDIRECTIONS: Final = (b"-MOVED ", b"-ASK ", b"-REDIRECT ")
 HOST_NAME: Final = rb"(?:(@\d+,)[^\s,]+)?"  # after the port in CLUSTER NODES
 MESSAGES: Final = (b"message", b"pmessage")
 
 
-class Names:
+class AddressRewriter:
     """Maps the addresses that servers announce to the proxy's; a `plugins.Rewriter`."""
 
     def __init__(self) -> None:
@@ -39,85 +39,89 @@ class Names:
         self._known: re.Pattern[bytes] | None = None
 
     def add(self, process: str, hosts: Iterable[str], port: int, public: Address) -> None:
-        """Add a process. `hosts`: what others may call its host."""
-        at = public[0].encode(), b"%d" % public[1]
+        """Map a process's addresses to `public`. `hosts` lists all names of its host."""
+        proxy = public[0].encode(), b"%d" % public[1]
         for host in hosts:
             self._own.setdefault(process, host.encode())
-            self._public[host.encode(), b"%d" % port] = at
+            self._public[host.encode(), b"%d" % port] = proxy
         hosts_known = sorted({host for host, _ in self._public}, key=len, reverse=True)
         any_host = b"|".join(map(re.escape, hosts_known))
-        self._known = re.compile(rb"(?<![\w.-])(%b)%b(\d+)%b" % (any_host, BETWEEN, HOST_NAME))
+        self._known = re.compile(
+            rb"(?<![\w.-])(%b)%b(\d+)%b" % (any_host, HOST_PORT_SEPARATOR, HOST_NAME)
+        )
 
     def renamed(self, process: str, reply: bytes) -> bytes:
-        """Return a reply of a process with the public addresses."""
+        """Return a process's reply with each known address replaced by the proxy's."""
         if reply[:1] == b"-" and not reply.startswith(REDIRECTIONS):
             return reply
         part, end = parse_tree(reply, 0)
         # Trailing data follows attributes, which no server sends in these replies.
         if end < len(reply) or _is_user_message(part):
             return reply
-        return encode_tree(self._changed(part, self._own.get(process, b"")))
+        return encode_tree(self._rewrite(part, self._own.get(process, b"")))
 
-    def _changed(self, part: Tree, own: bytes) -> Tree:
+    def _rewrite(self, part: Tree, own_host: bytes) -> Tree:
         kind, value = part
         if isinstance(value, bytes):
-            return kind, self._in_text(value, own)
+            return kind, self._rewrite_text(value, own_host)
         if value is None:
             return part
-        parts = [self._changed(each, own) for each in value]
-        self._change_pairs(parts, own)
+        parts = [self._rewrite(each, own_host) for each in value]
+        self._rewrite_pairs(parts, own_host)
         if kind in MAP_TYPES or len(parts) % 2 == 0:
-            self._change_fields(parts, own)
+            self._rewrite_fields(parts, own_host)
         return kind, parts
 
-    def _in_text(self, text: bytes, own: bytes) -> bytes:
-        """Change the addresses in a text. A node that does not know its host names none."""
+    def _rewrite_text(self, text: bytes, own_host: bytes) -> bytes:
+        """Rewrite the addresses in a string. An empty host means the node that replied."""
         if self._known is None:
             return text
-        text = re.sub(rb"(?<= ):(?=\d+(@|$))", own + b":", text)
-        return self._known.sub(self._replaced, text)
+        text = re.sub(rb"(?<= ):(?=\d+(@|$))", own_host + b":", text)
+        return self._known.sub(self._rewrite_match, text)
 
-    def _replaced(self, found: re.Match[bytes]) -> bytes:
+    def _rewrite_match(self, found: re.Match[bytes]) -> bytes:
         host, between, port, bus = found.groups()
-        at = self._public.get((host, port))
-        if at is None:
+        proxy = self._public.get((host, port))
+        if proxy is None:
             return found[0]
-        return at[0] + between + at[1] + (bus + at[0] if bus else b"")
+        return proxy[0] + between + proxy[1] + (bus + proxy[0] if bus else b"")
 
-    def _change_pairs(self, parts: list[Tree], own: bytes) -> None:
-        """Change each host that is followed by its port."""
+    def _rewrite_pairs(self, parts: list[Tree], own_host: bytes) -> None:
+        """Rewrite each host element that is followed by its port."""
         for i in range(len(parts) - 1):
             (kind, host), (kind_of_port, port) = parts[i : i + 2]
             if isinstance(host, list) or not isinstance(port, bytes):
                 continue
-            at = self._public.get((host or own, port))
-            if at is not None:
-                parts[i] = kind if kind in STRING_TYPES else STRING_TYPES[0], at[0]
-                parts[i + 1] = kind_of_port, at[1]
+            proxy = self._public.get((host or own_host, port))
+            if proxy is not None:
+                parts[i] = kind if kind in STRING_TYPES else STRING_TYPES[0], proxy[0]
+                parts[i + 1] = kind_of_port, proxy[1]
                 # A node in CLUSTER SLOTS is its host, port, id, and a map with its other names.
                 if i == 0 and len(parts) == 4 and isinstance(metadata := parts[3][1], list):
-                    _set_hosts(metadata, at[0])
+                    _set_hosts(metadata, proxy[0])
 
-    def _change_fields(self, parts: list[Tree], own: bytes) -> None:
-        """Change hosts and ports that have names, which come in any order."""
-        where = {text: i + 1 for i, (_, text) in enumerate(parts) if i % 2 == 0 and _is_text(text)}
-        for host, port in FIELDS:
-            if host not in where or port not in where:
+    def _rewrite_fields(self, parts: list[Tree], own_host: bytes) -> None:
+        """Rewrite hosts and ports in named fields, which may come in any order."""
+        index_of = {
+            text: i + 1 for i, (_, text) in enumerate(parts) if i % 2 == 0 and _is_text(text)
+        }
+        for host, port in HOST_PORT_FIELDS:
+            if host not in index_of or port not in index_of:
                 continue
-            said = parts[where[host]][1]
-            at = self._public.get((said or own, parts[where[port]][1]))  # type: ignore[arg-type]
-            if at is None:
+            announced = parts[index_of[host]][1]
+            proxy = self._public.get((announced or own_host, parts[index_of[port]][1]))  # type: ignore[arg-type]
+            if proxy is None:
                 continue
-            parts[where[port]] = parts[where[port]][0], at[1]
-            for name in SAME_HOST if host in SAME_HOST else (host,):
-                if name in where and parts[where[name]][1]:
-                    parts[where[name]] = parts[where[name]][0], at[0]
+            parts[index_of[port]] = parts[index_of[port]][0], proxy[1]
+            for name in HOST_FIELDS if host in HOST_FIELDS else (host,):
+                if name in index_of and parts[index_of[name]][1]:
+                    parts[index_of[name]] = parts[index_of[name]][0], proxy[0]
 
 
 def _set_hosts(fields: list[Tree], host: bytes) -> None:
     """Replace the host names and addresses in a list of alternating names and values."""
     for i in range(1, len(fields), 2):
-        if fields[i - 1][1] in SAME_HOST and fields[i][1]:
+        if fields[i - 1][1] in HOST_FIELDS and fields[i][1]:
             fields[i] = STRING_TYPES[0], host
 
 

@@ -64,19 +64,19 @@ class Double(float):
 
 
 class Formatted(bytes):
-    """A double that is formatted in a way of its own."""
+    """A double that is already formatted as text."""
 
 
 class Encoded(bytes):
-    """A reply that is encoded already, the same in both protocols."""
+    """A reply that is already encoded, identically in both protocol versions."""
 
 
 class BigNumber(bytes):
-    """A number of any size, by its digits; a bulk string in RESP2."""
+    """An integer of any size, as decimal digits; a bulk string in RESP2."""
 
 
 class Verbatim(bytes):
-    """A text after its format, as in `txt:text`; a bulk string of the text in RESP2."""
+    """A verbatim string with its format prefix, as in `txt:text`; a bulk string in RESP2."""
 
 
 class Map(list[tuple[Any, Any]]):
@@ -111,8 +111,10 @@ NIL_ARRAY = NilArray()
 
 
 def encode(reply: Any, protocol: int = 2) -> bytes:
-    """Encode a reply: None, bool, int, bytes, a list of replies or an instance of a class above.
-    Raises TypeError for other objects."""
+    """Encode a reply: None, bool, int, bytes, a list of replies, or a reply class of this module.
+
+    Raises TypeError for other objects.
+    """
     if reply is OK:
         return b"+OK\r\n"
     if reply is None:
@@ -190,13 +192,13 @@ def _by_name(reply: ByName, protocol: int) -> bytes:
 
 
 def _members(reply: Members, protocol: int) -> bytes:
-    made = _array(reply, protocol)
-    return b"~" + made[1:] if protocol == 3 else made
+    encoded = _array(reply, protocol)
+    return b"~" + encoded[1:] if protocol == 3 else encoded
 
 
 def _push(reply: Push, protocol: int) -> bytes:
-    made = _array(reply, protocol)
-    return b">" + made[1:] if protocol == 3 else made
+    encoded = _array(reply, protocol)
+    return b">" + encoded[1:] if protocol == 3 else encoded
 
 
 def _nil_array(reply: NilArray, protocol: int) -> bytes:
@@ -225,8 +227,10 @@ _ENCODERS: dict[type, Callable[[Any, int], bytes]] = {
 
 
 def number_text(number: float, *, shortest: bool = False) -> bytes:
-    """Format a double as Redis 7.0 does: 17 digits, without trailing zeros. `shortest`: as Redis
-    7.2 and Valkey do, with as few digits as identify it."""
+    """Format a double as Redis 7.0 does: 17 digits, without trailing zeros.
+
+    With `shortest`, use the fewest digits that round-trip, as Redis 7.2 and Valkey do.
+    """
     return _shortest(number) if shortest else b"%.17g" % number
 
 
@@ -241,19 +245,21 @@ def _shortest(number: float) -> bytes:
     text, size = "".join(map(str, digits)), len(digits)
     magnitude = abs(exponent + size - 1)
     if exponent >= 0 and magnitude < size + 7:
-        made = text + "0" * exponent
+        formatted = text + "0" * exponent
     elif exponent < 0 and (exponent > -7 or magnitude < 4):
         point = size + exponent
-        made = f"{text[:point]}.{text[point:]}" if point > 0 else f"0.{'0' * -point}{text}"
+        formatted = f"{text[:point]}.{text[point:]}" if point > 0 else f"0.{'0' * -point}{text}"
     else:
         rest = f".{text[1:]}" if size > 1 else ""
-        made = f"{text[0]}{rest}e{'-' if exponent + size - 1 < 0 else '+'}{magnitude}"
-    return (b"-" if sign else b"") + made.encode()
+        formatted = f"{text[0]}{rest}e{'-' if exponent + size - 1 < 0 else '+'}{magnitude}"
+    return (b"-" if sign else b"") + formatted.encode()
 
 
 def to_resp2(reply: Any, *, shortest: bool = False) -> Any:
     """Convert a reply to its RESP2 form: None, int, bytes, `Simple`, `Error` or lists of these.
-    `shortest`: see `number_text`."""
+
+    See `number_text` for `shortest`.
+    """
     kind = type(reply)
     if kind is Double:
         return number_text(reply, shortest=shortest)
@@ -269,7 +275,7 @@ def to_resp2(reply: Any, *, shortest: bool = False) -> Any:
         return [[to_resp2(each, shortest=shortest) for each in pair] for pair in reply]
     if kind in (Map, Pairs):
         return [to_resp2(each, shortest=shortest) for pair in reply for each in pair]
-    if kind in (list, Members, Push):  # mostly of bytes, and perhaps of thousands
+    if kind in (list, Members, Push):  # may have thousands of elements, mostly bytes
         return [
             each if type(each) is bytes else to_resp2(each, shortest=shortest) for each in reply
         ]
@@ -289,8 +295,10 @@ _SCRIPT_ERROR_PREFIX = re.compile(
 
 
 def decode(data: bytes) -> Any:
-    """Decode a complete reply of either version to None, an int, bytes or a list of replies. Maps
-    are flattened, and errors become `{"error": code}`."""
+    """Decode a complete reply of either version to None, an int, bytes or a list of replies.
+
+    Maps are flattened, and errors become `{"error": code}`.
+    """
     if data[0] == 36 and data[1] != 45:  # a bulk string, the most frequent reply
         return data[data.index(b"\r\n") + 2 : -2]
     return _decode_at(data, 0)[0]
@@ -426,33 +434,36 @@ class _NotResp(ValueError):
 
 
 class RequestParser:
-    """Splits a stream of bytes into commands, incrementally. `error`: the protocol error, as Redis
-    words it, after which no command is parsed; None before. `trusted`: whether the client has
-    authenticated; until then requests are limited in size. `buffered`: how many bytes of an
-    incomplete command are kept.
+    """An incremental parser that splits a byte stream into commands.
 
     Requests arrive in pieces of any size. Parsing a command from its start for each piece would
-    take quadratic time, so the parser keeps the arguments that it has. Nearly all requests arrive
-    whole, and those are split by the native core."""
+    take quadratic time, so the parser retains the arguments that it has parsed. Nearly all requests
+    arrive whole, and the native core splits those.
+
+    Attributes:
+        trusted: Whether the client has authenticated. Until then, size limits are lower.
+        error: The protocol error in Redis' wording, or None. Parsing stops at an error.
+        buffered: The number of bytes held for an incomplete command.
+    """
 
     def __init__(self, *, trusted: bool = True) -> None:
         self.trusted = trusted
         self.error: str | None = None
         self.buffered = 0
         self._buffer = bytearray()
-        self._words: list[bytes] = []  # of an incomplete command
-        self._word_bytes = 0  # their total size
-        self._wanted = 0  # how many words it will have; 0: between commands
-        self._length = -1  # of the word being read; -1: its header comes next
+        self._arguments: list[bytes] = []  # of an incomplete command
+        self._argument_bytes = 0  # their total size
+        self._argument_count = 0  # from the command's header; 0 between commands
+        self._length = -1  # of the argument being read; -1 if its header comes next
 
     @property
     def begun(self) -> bool:
-        """Whether a part of a command has come."""
-        return bool(self._wanted or self._buffer)
+        """Whether part of a command has been received."""
+        return bool(self._argument_count or self._buffer)
 
     def feed(self, data: bytes) -> list[Command]:
         """Parse more input; return the commands that it completes."""
-        if not self._buffer and not self._wanted:
+        if not self._buffer and not self._argument_count:
             commands, position = whole_commands(data) if self.trusted else ([], 0)
             if position == len(data):
                 return commands
@@ -462,7 +473,7 @@ class RequestParser:
             self._buffer += data
             if self._length >= 0 and len(self._buffer) < self._length + 2:
                 self.buffered += len(data)
-                return commands  # in the middle of a long word
+                return commands  # in the middle of a long argument
         position = 0
         try:
             while self.error is None:
@@ -472,31 +483,32 @@ class RequestParser:
                     break
         except _NotResp as e:
             self.error = str(e)
-            self._words, self._word_bytes, position = [], 0, len(self._buffer)
+            self._arguments, self._argument_bytes, position = [], 0, len(self._buffer)
         del self._buffer[:position]
-        self.buffered = len(self._buffer) + self._word_bytes
+        self.buffered = len(self._buffer) + self._argument_bytes
         return commands
 
     def _step(self, position: int, commands: list[Command]) -> int:
-        """Parse the next line or word if it is complete; return the new position."""
+        """Parse the next line or argument if it is complete; return the new position."""
         if self._length >= 0:
             end = position + self._length
             if len(self._buffer) < end + 2:
                 return position
-            if self._buffer[end : end + 2] != b"\r\n":  # a torn file: Redis does not check
+            # Detects a torn file; Redis does not check this.
+            if self._buffer[end : end + 2] != b"\r\n":
                 raise _NotResp("expected CRLF after a bulk string")
-            self._words.append(bytes(memoryview(self._buffer)[position:end]))
-            self._word_bytes += self._length
+            self._arguments.append(bytes(memoryview(self._buffer)[position:end]))
+            self._argument_bytes += self._length
             self._length = -1
-            if len(self._words) == self._wanted:
-                commands.append(tuple(self._words))
-                self._words, self._wanted, self._word_bytes = [], 0, 0
+            if len(self._arguments) == self._argument_count:
+                commands.append(tuple(self._arguments))
+                self._arguments, self._argument_count, self._argument_bytes = [], 0, 0
             return end + 2
         end = self._buffer.find(b"\n", position)
         if end < 0:
             if len(self._buffer) - position >= INLINE_BYTES_MAX:
                 head = self._buffer[position : position + 1]
-                what = "bulk count string" if self._wanted else "inline request"
+                what = "bulk count string" if self._argument_count else "inline request"
                 raise _NotResp(f"too big {'mbulk count string' if head == b'*' else what}")
             return position
         if end - position >= INLINE_BYTES_MAX:
@@ -505,7 +517,7 @@ class RequestParser:
         return end + 1
 
     def _line(self, line: bytes, commands: list[Command]) -> None:
-        if self._wanted:
+        if self._argument_count:
             if line[:1] != b"$":
                 got = line[:1].decode("latin-1").replace("\r", " ")
                 raise _NotResp(f"expected '$', got '{got}'")
@@ -517,7 +529,7 @@ class RequestParser:
                 UNAUTHENTICATED_ARGUMENTS_MAX
             ):
                 raise _NotResp("unauthenticated multibulk length")
-            self._wanted = _length(line, ARGUMENTS_MAX, "multibulk")
+            self._argument_count = _length(line, ARGUMENTS_MAX, "multibulk")
         elif words := split_line(line.removesuffix(b"\r")):
             commands.append(words)
 

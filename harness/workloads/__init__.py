@@ -1,4 +1,4 @@
-"""Workloads: the operations that clients perform, and the claims checked afterwards.
+"""Database-neutral workloads: the operations that clients perform, and the properties to check.
 
-One workload per file: generator, client operations, final generator, checkers for its claims.
+Each module defines one workload: its generator, its final operations and its checkers.
 """

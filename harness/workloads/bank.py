@@ -18,10 +18,10 @@ from harness.workloads.base import in_groups
 from harness.workloads.keyed import KeyedWorkload, Results
 
 ACCOUNTS = 3
-BALANCE = 10  # the initial balance of each account
-MAX_AMOUNT = 3  # of one transfer
-GROUP = 5  # workers per bank
-OPERATIONS_A_BANK = 150
+INITIAL_BALANCE = 10
+MAX_AMOUNT = 3  # per transfer
+WORKERS_PER_BANK = 5
+OPERATIONS_PER_BANK = 150
 READS_PERCENT = 40
 _Transfer = TypedDict(
     "_Transfer", {"from": int, "to": int, "amount": int, "number": int, "balances": tuple[int, int]}
@@ -30,7 +30,7 @@ _Read = TypedDict("_Read", {"0": int, "1": int, "2": int, "transfers": list[int]
 
 
 class TransfersAndReads(msgspec.Struct, frozen=True):
-    """Transfers between two accounts of a bank, each with a number, and reads of all accounts."""
+    """Generates numbered transfers between two accounts of a bank, and reads of all accounts."""
 
     bank: int
     reads_percent: int
@@ -38,13 +38,18 @@ class TransfersAndReads(msgspec.Struct, frozen=True):
     count: int = 0
 
     def next(self, ctx: Context, /) -> Step:
-        draw = ctx.rng.randrange
-        if draw(100) < self.reads_percent:
+        randrange = ctx.rng.randrange
+        if randrange(100) < self.reads_percent:
             return invocation(ctx, "read", [self.bank, None]), self
         source, target = ctx.rng.sample(range(ACCOUNTS), 2)
-        asked = {"from": source, "to": target, "amount": 1 + draw(MAX_AMOUNT), NUMBER: self.count}
-        f = "transfer" if draw(2) else self.other_transfer
-        return invocation(ctx, f, [self.bank, asked]), replace(self, count=self.count + 1)
+        transfer = {
+            "from": source,
+            "to": target,
+            "amount": 1 + randrange(MAX_AMOUNT),
+            NUMBER: self.count,
+        }
+        f = "transfer" if randrange(2) else self.other_transfer
+        return invocation(ctx, f, [self.bank, transfer]), replace(self, count=self.count + 1)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         return self
@@ -68,20 +73,21 @@ class Bank(KeyedWorkload):
     }
     blind = frozenset({"transfer"})
     protected = frozenset({"transfers"})
-    other_transfer = "transfer"  # a binding may name a second implementation, for half of them
+    # A binding may name a second implementation, for half the transfers.
+    other_transfer = "transfer"
     append_action = "append"
 
     def generator(self) -> Generator:
         reads = self.options.reads_or(READS_PERCENT)
         return in_groups(
             self.options.concurrency,
-            GROUP,
+            WORKERS_PER_BANK,
             lambda bank: TransfersAndReads(bank, reads, self.other_transfer),
-            self.options.values.at_most(OPERATIONS_A_BANK),
+            self.options.values.at_most(OPERATIONS_PER_BANK),
         )
 
     def claims(self) -> dict[str, Checker]:
-        initial = dict.fromkeys(range(ACCOUNTS), BALANCE)
+        initial = dict.fromkeys(range(ACCOUNTS), INITIAL_BALANCE)
         return {
             "linearizable": LinearizableBank(initial),
             "transfers": ListedTransfers(initial),
@@ -101,11 +107,11 @@ class Bank(KeyedWorkload):
         transfer = op.value[1]
         if op.f == "read" or transfer["amount"] == 0:
             return []
-        return self._listed(op, [transfer[NUMBER]])
+        return self._append_effects(op, [transfer[NUMBER]])
 
     def shown(self, op: Op) -> list[Effect]:
-        return self._listed(op, op.value[1][TRANSFERS]) if op.f == "read" else []
+        return self._append_effects(op, op.value[1][TRANSFERS]) if op.f == "read" else []
 
-    def _listed(self, op: Op, numbers: list[int]) -> list[Effect]:
+    def _append_effects(self, op: Op, numbers: list[int]) -> list[Effect]:
         name = self.keys_of(op)[-1]
         return [(self.append_action, name, str(number)) for number in numbers]

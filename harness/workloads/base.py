@@ -82,18 +82,19 @@ class WorkloadOptions:
         return self.concern is not None and "fenced" not in self.promises
 
     def replicas(self, keys: Sequence[str] = ()) -> int:
-        """Return how many replicas the shard of some keys has."""
+        """Return the number of replicas in the shard that serves the keys."""
         return len(self.nodes) - 1 if self.replicas_of is None else self.replicas_of(keys)
 
     def is_everywhere(self, reached: int, role: Any, keys: Sequence[str] = ()) -> bool:
-        """Return whether all replicas of some keys have a write.
+        """Return whether a write has reached every replica of the shard that serves the keys.
 
-        `reached` replicas acknowledged it. `role` is the node's report on itself afterwards:
-        ["master", offset, replicas], where each replica begins with its host and port.
+        `reached` is the number of replicas that acknowledged the write. `role` is the node's report
+        on itself afterwards: ["master", offset, replicas], where each replica begins with its host
+        and port.
         """
         if not isinstance(role, list) or len(role) != 3 or role[0] != "master":
             return False
-        distinct = len({tuple(each[:2]) for each in role[2]})  # one may be connected twice
+        distinct = len({tuple(each[:2]) for each in role[2]})  # a replica may be connected twice
         return self.owned and reached >= self.replicas(keys) == distinct == len(role[2]) > 0
 
 
@@ -189,8 +190,12 @@ class Prepared(Protocol):
 
 @dataclass(frozen=True)
 class ScriptContext:
-    """The objects that a script acts on. `now`: returns nanoseconds since it began. `folder`: the
-    run folder, for files of the script's own."""
+    """The parts of a run that a scripted workload controls.
+
+    Attributes:
+        now: Returns the nanoseconds since the script began.
+        folder: The run folder, where the script may write its own files.
+    """
 
     env: Environment
     target: Database
@@ -218,23 +223,27 @@ def is_number(value: Any) -> bool:
     return value is None or type(value) is int
 
 
-def beside(key: str) -> str:
-    """Return another key of the slot of one without braces. It has the same prefix, which may be
-    all that a user has access to."""
+def companion_key(key: str) -> str:
+    """Return a second key in the same slot as `key`, which must not contain braces.
+
+    The result keeps the prefix, because an ACL may restrict the user to that prefix.
+    """
     return f"{key}{{{key}}}"
 
 
-def effects_by_way(
-    recorded: Recorded, f: str, way: Callable[[str], str] = lambda how: how
+def results_by_variant(
+    recorded: Recorded, f: str, variant_of: Callable[[str], str] = lambda how: how
 ) -> dict[str, int]:
-    """Return how often operations of a kind returned something, by `way(how)`. Histories of earlier
-    releases do not tell how it was done."""
-    found: dict[str, int] = {}
+    """Count the operations of kind `f` that returned a non-empty result, by `variant_of(op.how)`.
+
+    Operations without `how`, as in the histories of earlier releases, are skipped.
+    """
+    counts: dict[str, int] = {}
     for p in recorded.pairs:
         if p.invoke.f == f and p.invoke.how is not None:
-            name = way(p.invoke.how)
-            found[name] = found.get(name, 0) + (p.type == "ok" and p.value[1] not in (None, []))
-    return dict(sorted(found.items()))
+            name = variant_of(p.invoke.how)
+            counts[name] = counts.get(name, 0) + (p.type == "ok" and p.value[1] not in (None, []))
+    return dict(sorted(counts.items()))
 
 
 class IndependentKeys(msgspec.Struct, frozen=True):
@@ -270,8 +279,10 @@ class IndependentKeys(msgspec.Struct, frozen=True):
 def in_groups(
     concurrency: int, size: int, make: Callable[[int], Generator], operations: int
 ) -> Generator:
-    """Split the workers into groups of about `size`, each on its own keys: `operations`
-    operations of `make(key)`, then the next key."""
+    """Split the workers into groups of about `size` that use disjoint keys.
+
+    Each group runs `operations` operations of `make(key)` and then moves on to its next key.
+    """
     groups = max(1, concurrency // size)
     parts = []
     for first in range(groups):
@@ -281,25 +292,30 @@ def in_groups(
     return AnyOf(tuple(parts))
 
 
-READERS = (2, 3)  # of ten workers
+READ_ONLY_WORKERS = (2, 3)  # out of every ten workers
 
 
-def only_reads(worker: int) -> bool:
-    """Return whether a worker only reads, and only keys that are rarely written. While a primary is
-    cut off, one that writes soon waits for an answer, and so does a read of what was just written:
-    who does neither sees what a superseded primary answers."""
-    return worker % 10 in READERS
+def is_read_only(worker: int) -> bool:
+    """Return whether a worker is a dedicated reader.
+
+    On a partitioned primary, writers soon block, and so do reads of recently written keys. A worker
+    that only reads rarely written keys keeps running, and so observes the replies of a stale
+    primary.
+    """
+    return worker % 10 in READ_ONLY_WORKERS
 
 
-FINAL_TRIES = 20
-FINAL_STEP_NS = 150_000_000
+FINAL_ATTEMPTS = 20
+FINAL_RETRY_DELAY_NS = 150_000_000
 
 
 def final_reads(keys: list[int], asked: Any = None, f: str = "read") -> Generator:
-    """Read every key once, by one worker, with up to `FINAL_TRIES` attempts per key. `asked`: what
-    an invocation holds beside its key."""
+    """Read every key on one worker, with up to `FINAL_ATTEMPTS` attempts per key.
+
+    Each invocation has the value [key, asked].
+    """
     tries = [
-        try_again(
+        retry_until_ok(
             lambda key=key: Once(f, [key, asked])  # type: ignore[misc]
         )
         for key in keys
@@ -307,6 +323,6 @@ def final_reads(keys: list[int], asked: Any = None, f: str = "read") -> Generato
     return On(1, phases(*tries))
 
 
-def try_again(make: Callable[[], Generator]) -> Generator:
-    """Repeat an invocation until it is ok, up to `FINAL_TRIES` times, `FINAL_STEP_NS` apart."""
-    return UntilOk(Delay(Cycle(make, times=FINAL_TRIES), FINAL_STEP_NS))
+def retry_until_ok(make: Callable[[], Generator]) -> Generator:
+    """Repeat an invocation until it is `ok`, at most `FINAL_ATTEMPTS` times."""
+    return UntilOk(Delay(Cycle(make, times=FINAL_ATTEMPTS), FINAL_RETRY_DELAY_NS))

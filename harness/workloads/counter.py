@@ -17,18 +17,18 @@ from harness.workloads.keyed import KeyedWorkload, Results
 
 READS_PERCENT = 25
 LIVE_COUNTERS = 4
-ADDS_A_COUNTER = 250  # few enough that indeterminate increments keep the search cheap
+ADDS_PER_COUNTER = 250  # few enough that indeterminate increments keep the search cheap
 
 
 class AddsAndReads(msgspec.Struct, frozen=True):
-    """Increments by 1 to 5 of the live counters, and reads of them."""
+    """Generates increments by 1 to 5, and reads, on the counters that are currently in use."""
 
     reads_percent: int
     added: tuple[int, ...] = (0,) * LIVE_COUNTERS  # increments so far, by slot
 
     def next(self, ctx: Context, /) -> Step:
         slot = ctx.rng.randrange(LIVE_COUNTERS)
-        key = self.added[slot] // ADDS_A_COUNTER * LIVE_COUNTERS + slot
+        key = self.added[slot] // ADDS_PER_COUNTER * LIVE_COUNTERS + slot
         if ctx.rng.randrange(100) < self.reads_percent:
             return invocation(ctx, "read", [key, None]), self
         added = (*self.added[:slot], self.added[slot] + 1, *self.added[slot + 1 :])

@@ -49,7 +49,7 @@ class KeyedWorkload(Workload):
         return None
 
     def effects(self, op: Op) -> list[Effect]:
-        """See `Traced`. By default, writes cannot be told apart."""
+        """Return an operation's effects (see `Traced`). By default, writes are not identifiable."""
         return []
 
     def shown(self, op: Op) -> list[Effect]:

@@ -1,9 +1,9 @@
 """Acquire and release locks that have a TTL and a fencing token.
 
-An owner that was paused does not know that its lock has expired, and no lock server can tell it. So
-each grant comes with a token that grows, by which a storage can refuse whoever comes late (Martin
-Kleppmann, How to do distributed locking, 2016). What is checked is the server's part: who is
-granted the lock, and with which token.
+A paused owner does not know that its lock has expired, and no lock server can notify it in time.
+Each grant therefore carries an increasing token, which lets a storage service reject a stale owner
+(Martin Kleppmann, How to do distributed locking, 2016). The workload checks the server's part:
+which owner is granted the lock, and with which token.
 """
 
 from __future__ import annotations
@@ -21,18 +21,20 @@ from harness.history.operations import Op
 from harness.workloads.keyed import KeyedWorkload, Results
 
 LOCKS = 20
-BUSY = 10  # extra weight of the first lock, so that it is acquired as soon as it is free
-LEASE_MS = 150  # at least; longer where clocks may err by much
-LEASE_PER_ERROR = 5
+HOT_LOCK_WEIGHT = 10  # extra weight of lock 0, so that it is acquired as soon as it is free
+MIN_LEASE_MS = 150
+# the lease is at least this multiple of the maximum clock error
+LEASE_PER_CLOCK_ERROR = 5
 RELEASES_PERCENT = 40
-NOBODY = -1  # an owner that was never granted a lock
+NO_OWNER = -1  # an owner that was never granted a lock
 
 
 class AcquiresAndReleases(msgspec.Struct, frozen=True):
-    """Acquires, each by a new owner, and releases.
+    """Generates acquires, each by a new owner, and releases.
 
-    A quarter of the owners let their locks expire, the others release them in the order of the
-    grants. If there is no lock to release, `NOBODY` tries to release one, which must not free it.
+    A quarter of the owners let their locks expire. The others release them in the order of the
+    grants. If there is no lock to release, `NO_OWNER` tries to release one, which must have no
+    effect.
     """
 
     count: int = 0
@@ -40,12 +42,15 @@ class AcquiresAndReleases(msgspec.Struct, frozen=True):
     kept: frozenset[int] = frozenset()  # owners that will let their lock expire
 
     def next(self, ctx: Context, /) -> Step:
-        draw = ctx.rng.randrange
-        if draw(100) < RELEASES_PERCENT:
-            lock = draw(LOCKS)
-            lock, owner = self.held[0] if self.held else (lock, NOBODY)
+        randrange = ctx.rng.randrange
+        if randrange(100) < RELEASES_PERCENT:
+            lock = randrange(LOCKS)
+            lock, owner = self.held[0] if self.held else (lock, NO_OWNER)
             return invocation(ctx, "release", [lock, owner]), replace(self, held=self.held[1:])
-        lock, expires = max(0, draw(LOCKS + BUSY) - BUSY), draw(4) == 0
+        lock, expires = (
+            max(0, randrange(LOCKS + HOT_LOCK_WEIGHT) - HOT_LOCK_WEIGHT),
+            randrange(4) == 0,
+        )
         kept = self.kept | {self.count} if expires else self.kept
         op = invocation(ctx, "acquire", [lock, [self.count, None]])
         return op, replace(self, count=self.count + 1, kept=kept)
@@ -84,7 +89,7 @@ class Lock(KeyedWorkload):
 
     @property
     def lease_ms(self) -> int:
-        return max(LEASE_MS, LEASE_PER_ERROR * self.options.clock_error_ms)
+        return max(MIN_LEASE_MS, LEASE_PER_CLOCK_ERROR * self.options.clock_error_ms)
 
     def generator(self) -> Generator:
         return AcquiresAndReleases()

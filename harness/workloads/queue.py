@@ -23,9 +23,9 @@ from harness.workloads.keyed import KeyedWorkload, Results, element_of
 
 ELEMENTS_A_KEY = 50  # in a longer queue, a wrong order of pushes would be noticed very late
 POPS_PERCENT = 50
-LAST_PUSHES = 5  # after the faults
-SEARCH_BYTES = 1 << 28
-POP_OFFSETS = (1, 0, 0, -1, -1)  # of the queue of a pop, from the newest queue
+FINAL_PUSHES = 5  # after the faults
+MAX_SEARCH_BYTES = 1 << 28
+POP_OFFSETS = (1, 0, 0, -1, -1)  # a pop's queue, relative to the newest queue
 
 
 class PushesAndPops(msgspec.Struct, frozen=True):
@@ -91,7 +91,7 @@ class Queue(KeyedWorkload):
         """Push some more elements, so that the nodes have data to compare, and read all queues."""
         last = max(self.used, default=0)
         self.used.setdefault(last)
-        pushes = [Once("push", [last, -1 - i]) for i in range(LAST_PUSHES)]
+        pushes = [Once("push", [last, -1 - i]) for i in range(FINAL_PUSHES)]
         return phases(On(1, phases(*pushes)), final_reads(sorted(self.used)))
 
     def claims(self) -> dict[str, Checker]:
@@ -122,4 +122,4 @@ class Queue(KeyedWorkload):
 def linearizable(operations: Callable[[Recorded], Sequence[Pair]] | None = None) -> Checker:
     """Return the linearizability check, with enough memory for one long queue that is out of order.
     The check `queue` covers such queues, too."""
-    return Linearizable(ListQueue(), budget=Budget(bytes=SEARCH_BYTES), operations=operations)
+    return Linearizable(ListQueue(), budget=Budget(bytes=MAX_SEARCH_BYTES), operations=operations)

@@ -13,15 +13,22 @@ from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.models.register import CasRegister
-from harness.workloads.base import Workload, final_reads, in_groups, is_list, is_number, only_reads
+from harness.workloads.base import (
+    Workload,
+    final_reads,
+    in_groups,
+    is_list,
+    is_number,
+    is_read_only,
+)
 
-GROUP = 5  # workers per key
-OPERATIONS_A_KEY = 400
+WORKERS_PER_KEY = 5  # workers per key
+OPERATIONS_PER_KEY = 400
 READS_PERCENT = 38
 NEVER_WRITTEN = 0
-QUIET_KEYS = 4  # beside each busy one
-QUIET_PERCENT = 10  # of the operations of most workers are on them
-FRESH_PERCENT = 70  # of the operations of those who only read are on the one written last
+QUIET_KEYS = 4  # rarely written keys per busy key
+QUIET_PERCENT = 10  # share of a writer's operations on quiet keys
+FRESH_PERCENT = 70  # share of a reader's operations on the quiet key that was written last
 FIRST_QUIET = 10**9  # the number of the first quiet key
 
 
@@ -56,26 +63,31 @@ class RegisterOps(msgspec.Struct, frozen=True):
     fresh: int | None = None
 
     def next(self, ctx: Context, /) -> Step:
-        draw, reader = ctx.rng.randrange, only_reads(ctx.worker)
+        randrange, reader = ctx.rng.randrange, is_read_only(ctx.worker)
         # Always consume the same random numbers, so that replies do not shift the stream.
-        share, which, reads, drawn = draw(100), draw(QUIET_KEYS), draw(100), draw(5)
-        quiet = share < QUIET_PERCENT or reader or self.is_due
-        key = FIRST_QUIET + self.key * QUIET_KEYS + which if quiet else self.key
-        if reader and self.fresh is not None and share < FRESH_PERCENT:
+        key_roll, quiet_index, read_roll, kind_roll = (
+            randrange(100),
+            randrange(QUIET_KEYS),
+            randrange(100),
+            randrange(5),
+        )
+        quiet = key_roll < QUIET_PERCENT or reader or self.is_due
+        key = FIRST_QUIET + self.key * QUIET_KEYS + quiet_index if quiet else self.key
+        if reader and self.fresh is not None and key_roll < FRESH_PERCENT:
             key = self.fresh
-        if reader or (reads < self.reads_percent and not self.is_due):
+        if reader or (read_roll < self.reads_percent and not self.is_due):
             return invocation(ctx, "read", [key, None]), self
         value = self.count + 1
         after = replace(self, count=value, is_due=False)
-        if drawn < 2 or quiet:
+        if kind_roll < 2 or quiet:
             return invocation(ctx, "write", [key, value]), after
-        f = "cas" if drawn < 4 else self.other_cas
+        f = "cas" if kind_roll < 4 else self.other_cas
         return invocation(ctx, f, [self.key, [self.seen, value]]), after
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if op.type != "ok":
             return self
-        if op.node != self.node and not only_reads(ctx.worker) and not self.leaderless:
+        if op.node != self.node and not is_read_only(ctx.worker) and not self.leaderless:
             return replace(self, node=op.node, is_due=self.node is not None).update(ctx, op)
         if op.value[0] != self.key:
             return replace(self, fresh=op.value[0]) if op.f == "write" else self
@@ -92,16 +104,17 @@ class Register(Workload):
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 10, "write": 10, "cas": 5}
     independent_keys = True
-    other_cas = "cas"  # a binding may name a second implementation, for a third of them
+    # A binding may name a second implementation, for a third of the cas operations.
+    other_cas = "cas"
 
     def generator(self) -> Generator:
         options = self.options
         reads = options.reads_or(READS_PERCENT)
         return in_groups(
             options.concurrency,
-            GROUP,
+            WORKERS_PER_KEY,
             lambda key: RegisterOps(key, reads, self.other_cas, options.leaderless),
-            OPERATIONS_A_KEY,
+            OPERATIONS_PER_KEY,
         )
 
     def final(self) -> Generator | None:
@@ -117,10 +130,10 @@ class Register(Workload):
         self.used.setdefault(op.value[0])
 
     def malformed(self, op: Op, value: Any) -> str | None:
-        key, asked = op.value
+        key, argument = op.value
         result: Any = value[1] if is_list(value, 2) and value[0] == key else ()
         if op.f == "read":
             return None if is_number(result) else f"[{key}, an integer or None]"
-        if op.f == "cas" and is_list(result, 3) and result[:2] == asked and is_number(result[2]):
+        if op.f == "cas" and is_list(result, 3) and result[:2] == argument and is_number(result[2]):
             return None
-        return None if result == asked else f"{op.value}"
+        return None if result == argument else f"{op.value}"

@@ -27,11 +27,11 @@ from harness.history.operations import Op
 from harness.models.list_append import ListAppend
 from harness.workloads.base import (
     final_reads,
-    only_reads,
+    is_read_only,
 )
 from harness.workloads.keyed import ListWorkload
 
-APPENDS_A_KEY = 200
+APPENDS_PER_KEY = 200
 READS_PERCENT = 67
 FINAL_KEYS = 30
 FINAL_ROUNDS = 64  # half a second each: longer than the bound on convergence
@@ -39,17 +39,19 @@ ROUND_PAUSE_NS = NANOS // 2
 
 
 class AppendsAndReads(msgspec.Struct, frozen=True):
-    """Appends, and reads: half of them at the primary, half at a random node. Some clients only
-    read, always at the same node, so that they reach it right after a restart."""
+    """Generates appends and reads. Half the reads go to the primary, half to a random node.
+
+    Dedicated readers always use the same node, so that they reach it right after a restart.
+    """
 
     nodes: tuple[str, ...]
     reads_percent: int
     count: int = 0
-    elements: int = APPENDS_A_KEY  # of each list
+    elements: int = APPENDS_PER_KEY  # of each list
 
     def next(self, ctx: Context, /) -> Step:
         key = self.count // self.elements
-        if only_reads(ctx.worker):
+        if is_read_only(ctx.worker):
             own = self.nodes[(ctx.worker + ctx.worker // 10) % len(self.nodes)]
             return invocation(ctx, "read", [key, None], node=own), self
         if ctx.rng.randrange(100) >= self.reads_percent:
@@ -63,10 +65,13 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
 
 
 class UntilConverged(msgspec.Struct, frozen=True):
-    """Reads every key at every node, in rounds, until all agree or no rounds are left. With several
-    shards, each node stands for a node of the key's shard.
+    """Reads every key on every node, in rounds, until all nodes agree or no rounds are left.
+
+    With several shards, each node stands for a node of the key's shard.
 
     Attributes:
+        todo: The reads (node, key) of this round that have not been invoked.
+        pending: The number of reads in flight.
         answered: The number of successful reads in this round.
         seen: The first result for each key in this round.
     """
@@ -102,7 +107,7 @@ class UntilConverged(msgspec.Struct, frozen=True):
         return after.next(ctx)
 
     def agreed(self) -> bool:
-        """Return whether every node answered in this round, with the same values."""
+        """Return whether all reads of this round succeeded and returned the same values."""
         return self.answered == len(self.nodes) * len(self.keys) and not self.differing
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
@@ -131,7 +136,7 @@ class ReplicaReads(ListWorkload):
         return AppendsAndReads(
             self.options.nodes,
             self.options.reads_or(READS_PERCENT),
-            elements=self.options.values.at_most(APPENDS_A_KEY),
+            elements=self.options.values.at_most(APPENDS_PER_KEY),
         )
 
     def final(self) -> Generator | None:

@@ -18,10 +18,10 @@ from harness.history.operations import Op
 from harness.models.list_append import ListAppend
 from harness.workloads.keyed import ListWorkload
 
-APPENDS_A_KEY = 200
-LISTS = 2  # the newest ones, which are in use
+APPENDS_PER_KEY = 200
+ACTIVE_LISTS = 2  # reads go to this many of the newest lists
 READS_PERCENT = 60
-ROAMING_PERCENT = 20  # of the reads go to a random node, or to the primary
+ROAMING_PERCENT = 20  # share of the reads that go to a random node or to the primary
 WAIT_ONE_IN = 3  # after appending a multiple of this, a client may wait for all replicas
 
 
@@ -50,26 +50,26 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
     nodes: tuple[str, ...]
     reads_percent: int
     count: int = 0
-    elements: int = APPENDS_A_KEY
+    elements: int = APPENDS_PER_KEY
     variants: tuple[Variant, ...] = (Variant(),)
     written: Mapping[int, tuple[int, str | None]] = {}
 
     def next(self, ctx: Context, /) -> Step:
-        draw = ctx.rng.randrange
+        randrange = ctx.rng.randrange
         if ctx.worker in self.written:
             key, primary = self.written[ctx.worker]
             other = ctx.rng.choice([node for node in self.nodes if node != primary])
             op = invocation(ctx, "read", [key, None], node=other)
-            left = {worker: at for worker, at in self.written.items() if worker != ctx.worker}
-            return op, replace(self, written=left)
+            remaining = {worker: at for worker, at in self.written.items() if worker != ctx.worker}
+            return op, replace(self, written=remaining)
         newest = self.count // self.elements
-        key = max(0, newest - draw(LISTS))
-        if draw(100) >= self.reads_percent:
+        key = max(0, newest - randrange(ACTIVE_LISTS))
+        if randrange(100) >= self.reads_percent:
             how, offset = Variant() if self.count % WAIT_ONE_IN else ctx.rng.choice(self.variants)
             op = invocation(ctx, "append", [newest, self.count + offset], how=how)
             return op, replace(self, count=self.count + 1)
         node: str | None = self.nodes[ctx.worker % len(self.nodes)]
-        if draw(100) < ROAMING_PERCENT:
+        if randrange(100) < ROAMING_PERCENT:
             node = ctx.rng.choice((None, None, *self.nodes))
         return invocation(ctx, "read", [key, None], node=node), self
 
@@ -92,7 +92,7 @@ class Sessions(ListWorkload):
         return AppendsAndReads(
             self.options.nodes,
             self.options.reads_or(READS_PERCENT),
-            elements=self.options.values.at_most(APPENDS_A_KEY),
+            elements=self.options.values.at_most(APPENDS_PER_KEY),
             variants=self.variants(),
         )
 

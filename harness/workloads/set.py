@@ -23,25 +23,25 @@ from harness.models.set import GrowSet
 from harness.workloads.keyed import KeyedWorkload, Results, element_of
 
 READS_PERCENT = 30
-QUERIED = 10  # how many of the newest elements `contains` queries
-ELEMENTS_A_KEY = 256  # so that a read of a whole key fits into a line of the history
+CONTAINS_WINDOW = 10  # `contains` queries one of this many newest elements
+ELEMENTS_PER_KEY = 256  # so that a read of a whole key fits into a line of the history
 
 
-class Adds(msgspec.Struct, frozen=True):
+class SetOps(msgspec.Struct, frozen=True):
     """Adds to the newest set, reads of it, and membership tests of its newest elements."""
 
     reads_percent: int
     count: int = 0
-    elements: int = ELEMENTS_A_KEY
+    elements: int = ELEMENTS_PER_KEY
 
     def next(self, ctx: Context, /) -> Step:
         key = self.count // self.elements
         if ctx.rng.randrange(100) < self.reads_percent:
-            alone, back = ctx.rng.randrange(3), ctx.rng.randrange(QUERIED)
+            is_membership_test, age = ctx.rng.randrange(3), ctx.rng.randrange(CONTAINS_WINDOW)
             added = self.count % self.elements
-            if not alone:
+            if not is_membership_test:
                 return invocation(ctx, "read", [key, None]), self
-            element = self.count - 1 - min(back, added - 1) if added else self.count
+            element = self.count - 1 - min(age, added - 1) if added else self.count
             return invocation(ctx, "contains", [key, element]), self
         return invocation(ctx, "add", [key, self.count]), replace(self, count=self.count + 1)
 
@@ -65,8 +65,8 @@ class Set(KeyedWorkload):
     add_action = "add"
 
     def generator(self) -> Generator:
-        elements = self.options.values.at_most(ELEMENTS_A_KEY)
-        return Adds(self.options.reads_or(READS_PERCENT), elements=elements)
+        elements = self.options.values.at_most(ELEMENTS_PER_KEY)
+        return SetOps(self.options.reads_or(READS_PERCENT), elements=elements)
 
     def claims(self) -> dict[str, Checker]:
         bound = self.options.max_loss_s

@@ -20,11 +20,11 @@ from harness.history.operations import Op
 from harness.models.transactions import Transactions
 from harness.workloads.base import Workload, final_reads, in_groups, is_list, is_number
 
-KEYS = 3  # per group
-GROUP = 5  # workers per group of keys
-OPERATIONS_A_GROUP = 300  # so that a read of all lists fits into a line of the history
+KEYS_PER_GROUP = 3
+WORKERS_PER_GROUP = 5
+OPERATIONS_PER_GROUP = 300  # so that a read of all lists fits into a line of the history
 READS_PERCENT = 40
-READ_ALL = [["r", k, None] for k in range(KEYS)]
+READ_ALL = [["r", k, None] for k in range(KEYS_PER_GROUP)]
 
 
 class ReadsAndWrites(msgspec.Struct, frozen=True):
@@ -44,7 +44,7 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
         if ctx.rng.randrange(100) < self.reads_percent:
             return self._read(ctx), self
         op = self._write(ctx)
-        written = sum(what != "r" for what, _, _ in op.value[1])
+        written = sum(kind != "r" for kind, _, _ in op.value[1])
         return op, replace(self, count=self.count + written)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
@@ -61,7 +61,7 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
     ) -> list[Any]:
         """Return writes of some keys, half of them after a read. `offset()` is added to a value."""
         steps: list[Any] = []
-        keys = sorted(ctx.rng.sample(range(KEYS), ctx.rng.randint(1, KEYS)))
+        keys = sorted(ctx.rng.sample(range(KEYS_PER_GROUP), ctx.rng.randint(1, KEYS_PER_GROUP)))
         for value, k in enumerate(keys, self.count + 1):
             if ctx.rng.randrange(2) and reads:
                 steps.append(["r", k, None])
@@ -78,8 +78,8 @@ class TransactionWorkload(Workload):
     independent_keys = True
 
     def generator(self) -> Generator:
-        operations = self.options.values.at_most(OPERATIONS_A_GROUP)
-        return in_groups(self.options.concurrency, GROUP, self._on_group, operations)
+        operations = self.options.values.at_most(OPERATIONS_PER_GROUP)
+        return in_groups(self.options.concurrency, WORKERS_PER_GROUP, self._on_group, operations)
 
     def _on_group(self, group: int) -> Generator:
         return ReadsAndWrites(group, self.options.reads_or(READS_PERCENT), self.writes)
@@ -89,7 +89,7 @@ class TransactionWorkload(Workload):
 
     def claims(self) -> dict[str, Checker]:
         return {
-            "linearizable": Linearizable(Transactions(registers=range(KEYS))),
+            "linearizable": Linearizable(Transactions(registers=range(KEYS_PER_GROUP))),
             "isolation": StrongestLevel(),
         }
 
@@ -105,15 +105,15 @@ class TransactionWorkload(Workload):
 
     def effects(self, op: Op) -> list[Effect]:
         group, steps = op.value
-        return [self._effect(group, k, v) for what, k, v in steps if what != "r"]
+        return [self._effect(group, k, v) for kind, k, v in steps if kind != "r"]
 
     def shown(self, op: Op) -> list[Effect]:
         """Return the writes whose values a transaction read."""
         group, steps = op.value
         return [
             self._effect(group, k, each)
-            for what, k, value in steps
-            if what == "r"
+            for kind, k, value in steps
+            if kind == "r"
             for each in (value if isinstance(value, list) else (value,))
             if each is not None
         ]
@@ -124,12 +124,12 @@ class TransactionWorkload(Workload):
     def malformed(self, op: Op, value: Any) -> str | None:
         group, steps = op.value
         has_steps = is_list(value, 2) and value[0] == group and is_list(value[1], len(steps))
-        if has_steps and all(map(self._completes, steps, value[1])):
+        if has_steps and all(map(self._is_completion_of, steps, value[1])):
             return None
         result = "a list of integers" if self.writes == "append" else "an integer or None"
         return f"[{group}, steps] with {result} in each read"
 
-    def _completes(self, step: list[Any], done: Any) -> bool:
+    def _is_completion_of(self, step: list[Any], done: Any) -> bool:
         if step[0] != "r" or not is_list(done, 3) or done[:2] != step[:2]:
             return bool(done == step)
         if self.writes == "append":

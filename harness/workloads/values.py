@@ -1,12 +1,12 @@
-"""The bytes that stand on a server for the numbers of a history.
+"""Maps the numbers in a history to the bytes that are stored on the server, and back.
 
-Workloads write small unique numbers, which keep histories short and easy to judge. What users store
-is longer, and often no text. So a rule maps each number to its bytes: the number itself, for some
-followed by a payload that the seed determines. A reply is mapped back only if it is the same in
-every byte: a value that was cut, mixed up or altered is a reply of the wrong kind.
+Workloads write small unique numbers, which keep histories short and easy to check. Real values are
+longer and often binary, so some numbers are stored with a payload that the seed determines: 17 may
+be stored as `17`, and 18 as `18` followed by 3,000 binary bytes. A reply maps back to its number
+only if every byte matches. A truncated, swapped or corrupted value raises `WrongReply`.
 
-The payloads are parts of a few blocks that are made once. Making each from a random stream of its
-own took longer than the operation.
+Payloads are slices of a few buffers that are generated once, because seeding a random stream for
+each payload takes longer than the operation.
 """
 
 from __future__ import annotations
@@ -22,22 +22,29 @@ from harness.client import WrongReply
 from harness.history.events import LogEntry
 from harness.streams import stream
 
-PERIOD: Final = 1024  # after so many numbers the rule begins again
-KNOWN_AT_ONCE: Final = 4 * PERIOD
-BLOCK: Final = 64  # numbers, of which one has a payload of each of these lengths:
-LENGTHS: Final = ((1, 64), (64, 1_000), (1_000, 8_000))
-LONG_BLOCKS: Final = 4  # of so many blocks one has also one of these:
-LONG: Final = (8_000, 100_000)
-WHOLE_BYTES: Final = 1 << 16  # of a list or a set that is read as a whole, about
-LOGGED_MAX: Final = 100  # characters of a word of a log in a history
-_SOURCE: Final = 1 << 16  # bytes that payloads are parts of
-_HEAD: Final = re.compile(r"0|-?[1-9][0-9]{0,18}")
-# Characters of two, three and four bytes, in units of twelve.
-_UNITS: Final = ("é漢🙂한", "ß€𝄞あ", "🚀я語ก", "Ωक😀中")
+PERIOD: Final = 1024  # n and n + PERIOD have the same payload
+CACHED_NUMBERS: Final = 4 * PERIOD
+BLOCK: Final = 64  # each block of this many numbers has one payload from each of PAYLOAD_LENGTHS
+PAYLOAD_LENGTHS: Final = ((1, 64), (64, 1_000), (1_000, 8_000))
+LONG_PAYLOAD_EVERY_BLOCKS: Final = 4
+LONG_PAYLOAD_LENGTH: Final = (8_000, 100_000)
+COLLECTION_BYTES: Final = 1 << 16  # approximate size limit of a list or set that is read in full
+MAX_LOGGED_CHARS: Final = 100  # per argument of a log entry in a history
+_SOURCE_BYTES: Final = 1 << 16  # size of the buffers that payloads are sliced from
+_LEADING_NUMBER: Final = re.compile(r"0|-?[1-9][0-9]{0,18}")
+# UTF-8 characters of two, three and four bytes, in groups of twelve bytes.
+_UTF8_UNITS: Final = ("é漢🙂한", "ß€𝄞あ", "🚀я語ก", "Ωक😀中")
 
 
 class _Payload(NamedTuple):
-    """`length`: in bytes; with `whole`, that of the number and its payload."""
+    """The suffix that follows a number in its stored value.
+
+    Attributes:
+        kind: An index into `_KINDS`.
+        length: The size in bytes.
+        offset: The start of the slice in the `_Source` of that kind.
+        whole: Whether `length` includes the digits of the number.
+    """
 
     kind: int
     length: int
@@ -46,35 +53,34 @@ class _Payload(NamedTuple):
 
 
 class Values:
-    """Maps numbers to what is stored for them, and back.
+    """Maps numbers to their stored values, and back.
 
-    Of replies each byte is one character, as connections decode them.
+    Replies are Latin-1 strings with one character per byte, as connections decode them.
     """
 
     def __init__(self, seed: int = 0, size: int | None = None) -> None:
-        """`size`: of every value in bytes, 0 for numbers alone; None for a mixture."""
+        """`size` is the size of every value in bytes: 0 for bare numbers, None for mixed sizes."""
         self._seed = seed
         self.size = size
 
     def at_most(self, count: int) -> int:
-        """Return how many values a list or a set may get that is read as a whole: `count`, or fewer
-        long ones."""
-        return min(count, max(4, WHOLE_BYTES // self.size)) if self.size else count
+        """Return `count`, reduced so that a collection of large values can be read in full."""
+        return min(count, max(4, COLLECTION_BYTES // self.size)) if self.size else count
 
     def stored(self, number: int) -> int | bytes:
-        """Return what a command stores for a number."""
+        """Return the value to store for a number."""
         if self._payloads[number % PERIOD] is None:
             return number
         return self._text(number).encode("latin-1")
 
     def number(self, command: str, reply: Any) -> int | None:
-        """Return the number of a stored value; None where there is none. Raises `WrongReply`."""
+        """Return the number that a stored value encodes, or None for nil. Raises `WrongReply`."""
         if reply is None:
             return None
         known = self._numbers.get(reply) if isinstance(reply, str) else None
         if known is not None:
             return known
-        head = _HEAD.match(reply) if isinstance(reply, str) else None
+        head = _LEADING_NUMBER.match(reply) if isinstance(reply, str) else None
         if head is None:
             raise WrongReply(command, reply, "a value that a client wrote, or nil")
         number = int(head[0])
@@ -83,32 +89,35 @@ class Values:
                 return number
         elif reply == self._text(number):
             return number
-        raise WrongReply(command, reply, _difference(reply, self._text(number), number))
+        raise WrongReply(command, reply, _describe_difference(reply, self._text(number), number))
 
     def numbers(self, command: str, reply: Any) -> list[int]:
         """Return the numbers of an array of stored values. Raises `WrongReply`."""
         if not isinstance(reply, list):
             raise WrongReply(command, reply, "an array")
-        made = [self.number(command, each) for each in reply]
-        if None in made:
+        decoded = [self.number(command, each) for each in reply]
+        if None in decoded:
             raise WrongReply(command, reply, "an array without nil")
-        return made  # type: ignore[return-value]
+        return decoded  # type: ignore[return-value]
 
     def in_history(self, log: Iterable[LogEntry]) -> list[LogEntry]:
-        """Return the entries of a log as a history has them: with the numbers of values, and with
-        the digests of other long words."""
-        return [(n, [[self._word(w) for w in words] for words in each]) for n, each in log]
+        """Shorten log entries for the history: values become numbers, long arguments digests."""
+        return [(n, [[self._shortened(w) for w in command] for command in each]) for n, each in log]
 
-    def _word(self, word: str) -> str:
-        head = _HEAD.match(word)
-        if head is not None and len(head[0]) < len(word) and word == self._text(int(head[0])):
+    def _shortened(self, argument: str) -> str:
+        head = _LEADING_NUMBER.match(argument)
+        if (
+            head is not None
+            and len(head[0]) < len(argument)
+            and argument == self._text(int(head[0]))
+        ):
             return head[0]
-        if len(word) <= LOGGED_MAX:
-            return word
-        return f"{word[:LOGGED_MAX]}… ({len(word)} bytes, sha256 {_digest(word)})"
+        if len(argument) <= MAX_LOGGED_CHARS:
+            return argument
+        return f"{argument[:MAX_LOGGED_CHARS]}… ({len(argument)} bytes, sha256 {_digest(argument)})"
 
     def _text(self, number: int) -> str:
-        """Return what is stored for a number, a character for each byte."""
+        """Return the stored value of a number as a Latin-1 string."""
         head, payload = str(number), self._payloads[number % PERIOD]
         if payload is None:
             return head
@@ -119,23 +128,26 @@ class Values:
 
     @cached_property
     def _numbers(self) -> dict[str, int]:
-        """The first numbers without a payload, by what is stored for them: most replies are one."""
-        return {str(n): n for n in range(KNOWN_AT_ONCE) if self._payloads[n % PERIOD] is None}
+        """A lookup table from stored value to number, for small numbers without a payload."""
+        return {str(n): n for n in range(CACHED_NUMBERS) if self._payloads[n % PERIOD] is None}
 
     @cached_property
     def _payloads(self) -> Sequence[_Payload | None]:
-        """The payloads of the numbers from 0 on."""
+        """The payload of each number below `PERIOD`, or None for a bare number."""
         rng = stream(self._seed, "values")
         if self.size is not None:
             return [self._of_size(rng, n) for n in range(PERIOD)]
-        made: list[_Payload | None] = [None] * PERIOD
+        payloads: list[_Payload | None] = [None] * PERIOD
         for block in range(PERIOD // BLOCK):
-            lengths = [*LENGTHS, *([] if block % LONG_BLOCKS else [LONG])]
-            places = rng.sample(range(block * BLOCK, (block + 1) * BLOCK), len(lengths))
-            for i, (place, between) in enumerate(zip(places, lengths, strict=True)):
+            lengths = [
+                *PAYLOAD_LENGTHS,
+                *([] if block % LONG_PAYLOAD_EVERY_BLOCKS else [LONG_PAYLOAD_LENGTH]),
+            ]
+            positions = rng.sample(range(block * BLOCK, (block + 1) * BLOCK), len(lengths))
+            for i, (position, bounds) in enumerate(zip(positions, lengths, strict=True)):
                 kind = (block + block // len(_KINDS) + i) % len(_KINDS)
-                made[place] = _Payload(kind, _drawn(rng, *between), _offset(rng))
-        return made
+                payloads[position] = _Payload(kind, _random_length(rng, *bounds), _offset(rng))
+        return payloads
 
     def _of_size(self, rng: random.Random, number: int) -> _Payload | None:
         if not self.size:
@@ -146,12 +158,16 @@ class Values:
     def _sources(self) -> Sequence[_Source]:
         longest = max((p.length for p in self._payloads if p is not None), default=0)
         rng = stream(self._seed, "payloads")
-        return [make(rng, longest + _SOURCE) for make in _KINDS]
+        return [make(rng, longest + _SOURCE_BYTES) for make in _KINDS]
 
 
 class _Source(NamedTuple):
-    """What payloads of a kind are parts of. `begin`: their first characters, no digit. `unit`: how
-    many bytes belong together."""
+    """A buffer from which the payloads of one kind are sliced.
+
+    Attributes:
+        begin: The prefix of every payload. It is not a digit, so it ends the number.
+        unit: Slices are multiples of this many bytes, so that characters stay intact.
+    """
 
     begin: str
     text: str
@@ -159,12 +175,12 @@ class _Source(NamedTuple):
 
     def part(self, offset: int, length: int) -> str:
         whole_units = (length - len(self.begin)) // self.unit * self.unit
-        made = self.begin + self.text[offset : offset + whole_units] if whole_units >= 0 else ""
-        return made + "." * (length - len(made))
+        payload = self.begin + self.text[offset : offset + whole_units] if whole_units >= 0 else ""
+        return payload + "." * (length - len(payload))
 
 
 def _binary(rng: random.Random, length: int) -> _Source:
-    return _Source("\x80", _repeated(rng.randbytes(_SOURCE), length))
+    return _Source("\x80", _repeated(rng.randbytes(_SOURCE_BYTES), length))
 
 
 def _with_nul(rng: random.Random, length: int) -> _Source:
@@ -172,12 +188,12 @@ def _with_nul(rng: random.Random, length: int) -> _Source:
 
 
 def _lines(rng: random.Random, length: int) -> _Source:
-    """Return lines, some of which look like replies of the protocol."""
+    """Return a source of lines, some of which resemble RESP replies."""
     return _Source("\r\n", _repeated(_of_alphabet(rng, b"\r\n\r\n$*+-:10 \tabc"), length))
 
 
 def _utf8(rng: random.Random, length: int) -> _Source:
-    text = "".join(rng.choices(_UNITS, k=_SOURCE // 12)).encode()
+    text = "".join(rng.choices(_UTF8_UNITS, k=_SOURCE_BYTES // 12)).encode()
     return _Source("é".encode().decode("latin-1"), _repeated(text, length), unit=12)
 
 
@@ -185,8 +201,8 @@ _KINDS: Final = (_binary, _with_nul, _lines, _utf8)
 
 
 def _of_alphabet(rng: random.Random, letters: bytes) -> bytes:
-    """Return random letters of an alphabet of 16."""
-    return rng.randbytes(_SOURCE).translate(letters * 16)
+    """Return random bytes from an alphabet of 16."""
+    return rng.randbytes(_SOURCE_BYTES).translate(letters * 16)
 
 
 def _repeated(block: bytes, length: int) -> str:
@@ -194,28 +210,28 @@ def _repeated(block: bytes, length: int) -> str:
 
 
 def _offset(rng: random.Random) -> int:
-    return rng.randrange(_SOURCE // 12) * 12
+    return rng.randrange(_SOURCE_BYTES // 12) * 12
 
 
-def _drawn(rng: random.Random, low: int, high: int) -> int:
+def _random_length(rng: random.Random, low: int, high: int) -> int:
     """Return a length from `low` to `high`, both included. Each doubling of `low` is equally
     likely; if `high` is such a doubling, that last range consists of `high` alone."""
-    least = low << rng.randrange((high // low).bit_length())
-    return rng.randint(least, min(2 * least, high))
+    start = low << rng.randrange((high // low).bit_length())
+    return rng.randint(start, min(2 * start, high))
 
 
 def _digest(text: str) -> str:
     return hashlib.sha256(text.encode("latin-1")).hexdigest()[:12]
 
 
-def _difference(reply: str, wanted: str, number: int) -> str:
-    """Return what was expected instead of a reply, and where that differs."""
+def _describe_difference(reply: str, expected: str, number: int) -> str:
+    """Describe the expected value, and where the reply differs from it."""
     same = next(
-        (i for i, (a, b) in enumerate(zip(reply, wanted, strict=False)) if a != b),
-        min(len(reply), len(wanted)),
+        (i for i, (a, b) in enumerate(zip(reply, expected, strict=False)) if a != b),
+        min(len(reply), len(expected)),
     )
     how = "truncated" if same == len(reply) else f"different from byte {same} on"
-    sizes = f"{len(reply)} of {len(wanted)} bytes"
+    sizes = f"{len(reply)} of {len(expected)} bytes"
     return (
         f"value {number} as it was written, but the reply is {how} ({sizes}, sha256 "
         f"{_digest(reply)})"

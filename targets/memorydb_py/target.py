@@ -25,7 +25,7 @@ from harness.history.events import Digests, LogEntry
 from harness.history.record import Promise, TargetInfo
 from harness.host import RealHost
 from harness.redis.client import RedisConnection
-from harness.topology import Topology, parted
+from harness.topology import Topology, split_slots
 from targets.bugs import Planted
 from targets.control import ControlPath
 from targets.engine.protocol import Engine
@@ -109,7 +109,7 @@ class MemoryDB(OperatorCommands):
         count = configuration.shards
         self.shards = Shards(env, self.control, [
             Roles(f"s{i + 1}", env.nodes[i::count], [slots])
-            for i, slots in enumerate(parted(count))
+            for i, slots in enumerate(split_slots(count))
         ])  # fmt: skip
         self.auditor = Auditor(self.shards.by_name, self.copies, self._engine)
         self.new_logs = NewLogs(self.azs, env.control_address, self.parts.secret)

@@ -15,7 +15,7 @@ from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
 from harness.inputs.addresses import shown
 from harness.inputs.credentials import Credentials
-from harness.redis.client import mismatch
+from harness.redis.client import diagnose_tls
 from harness.topology import Shard, Topology
 from targets.control import POLL_S, ControlPath, Refreshed, fields
 from targets.replicated.discovery import mode_of, unlooked
@@ -76,7 +76,7 @@ class AttachedServers:
             servers[run_id] = node
         if not self._reached:
             address, given = self._env.control_address(self._env.nodes[0]), self._credentials
-            if cause := await asyncio.to_thread(mismatch, address, given):
+            if cause := await asyncio.to_thread(diagnose_tls, address, given):
                 raise Unreachable(f"--nodes: {cause}")
             raise Unreachable(f"--nodes: {error}")
         self._note_split_brain(await self.claims.now(), "at the start of the run")

@@ -18,7 +18,7 @@ from harness.host import Address
 from harness.inputs.addresses import is_socket, shown
 from harness.inputs.credentials import Credentials
 from harness.printing import echo
-from harness.redis.client import SYNC_PARSER, mismatch, tls_arguments
+from harness.redis.client import SYNC_PARSER, diagnose_tls, tls_arguments
 from targets.control import fields
 
 ASK_S = 2.0
@@ -187,7 +187,7 @@ def _answering(
                 continue
             return address, each, ask
     assert error is not None, "an address was given"
-    if cause := mismatch(given[0], credentials):
+    if cause := diagnose_tls(given[0], credentials):
         raise Unreachable(f"--nodes: {cause}")
     raise error
 

@@ -150,8 +150,8 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
     binary = find_server("redis")
     made = image.ensure(engine.client(), server_files(binary))
     engine.compose(made, "alone", {"redis": server(binary)})
-    monkeypatch.setattr(discovery, "START_S", 0)
-    monkeypatch.setattr(discovery, "PROBE_S", 0.3)
+    monkeypatch.setattr(discovery, "STARTUP_TIMEOUT_S", 0)
+    monkeypatch.setattr(discovery, "PROBE_TIMEOUT_S", 0.3)
     with pytest.raises(UsageError, match="run the harness there from its Docker image") as refused:
         discovery.find(engine.client(), [f"{discovery.COMPOSE_PROJECT}=alone"], None, Credentials())
     assert str(refused.value).endswith(f"{RUN_ON_ENGINE_HOST} run …")

@@ -227,7 +227,7 @@ def test_containers_are_told_apart_by_what_answers(tmp_path: Path, redis_server:
             server.until_it_listens(port)
         by = time.clock_gettime(time.CLOCK_REALTIME) + 10
         credentials = Credentials(password="secret")
-        assert discovery._answering([(LOOPBACK, ports[1])], credentials, by=by) == (
+        assert discovery._first_responding([(LOOPBACK, ports[1])], credentials, deadline=by) == (
             "node",
             ports[1],
         )

@@ -36,7 +36,7 @@ def test_nodes_are_those_that_sentinels_watch(monkeypatch, capsys, told, watched
     monkeypatch.setattr(
         discovery, "_monitored_primaries", lambda sentinel, credentials: iter(told.items())
     )
-    its = discovery._watched(NODES, [SENTINEL], Credentials())
+    its = discovery._monitored_nodes(NODES, [SENTINEL], Credentials())
     assert [each.container.name for each in its] == watched
     assert f"ignoring container {left_out}" in capsys.readouterr().err
 
@@ -47,7 +47,7 @@ def test_sentinels_of_two_primaries_are_refused(monkeypatch):
         discovery, "_monitored_primaries", lambda sentinel, credentials: iter(told.items())
     )
     with pytest.raises(UsageError, match="several primaries \\(shop, cache\\); use --label"):
-        discovery._watched(NODES, [SENTINEL], Credentials())
+        discovery._monitored_nodes(NODES, [SENTINEL], Credentials())
 
 
 @pytest.mark.parametrize(("failed", "code"), [([], None), (["container a: gone", "b"], 1)])

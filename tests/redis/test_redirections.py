@@ -12,7 +12,7 @@ import pytest
 from harness import pipeline
 from harness.environments.protocol import ServesApplications
 from harness.redis.application.recording import frames
-from harness.redis.redirections import Names
+from harness.redis.redirections import AddressRewriter
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import server
@@ -33,8 +33,8 @@ def message(channel: bytes, said: bytes) -> bytes:
 
 
 @pytest.fixture
-def names() -> Names:
-    made = Names()
+def names() -> AddressRewriter:
+    made = AddressRewriter()
     made.add("n1", ["10.0.0.1", "db1"], 6379, PUBLIC)
     made.add("n2", ["10.0.0.2", "::2"], 6380, ("127.0.0.1", 8))
     return made
@@ -91,7 +91,9 @@ def names() -> Names:
         ),
     ],
 )  # fmt: skip
-def test_addresses_in_replies_become_public(names: Names, reply: bytes, becomes: bytes) -> None:
+def test_addresses_in_replies_become_public(
+    names: AddressRewriter, reply: bytes, becomes: bytes
+) -> None:
     assert names.renamed("n1", reply) == becomes
 
 

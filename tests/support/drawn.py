@@ -115,7 +115,7 @@ async def operations(connection: Any, version: str, seed: int, count: int) -> li
         assert isinstance(step[0], Op)
         done.append(await workload.apply(connection, step[0]))
         generator = step[1].update(Context(i, 0, 0, rng, 1, 1, 1), done[-1])
-    return [op for op in done if not workload.is_of_fields(op.value[0])]
+    return [op for op in done if not workload.has_field_ttls(op.value[0])]
 
 
 def unexplained(ops: Sequence[Op], version: str) -> list[Any]:

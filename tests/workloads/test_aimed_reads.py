@@ -8,7 +8,7 @@ from harness import pipeline
 from harness.history.operations import Pair
 from harness.results import plan_run
 from harness.spec import Spec
-from harness.workloads.base import only_reads
+from harness.workloads.base import is_read_only
 from harness.workloads.register import FIRST_QUIET, QUIET_KEYS
 
 
@@ -23,13 +23,13 @@ def pairs(folder: Path, workload: str, nemesis: str, **given) -> list[Pair]:
 def test_a_new_primary_soon_gets_a_write_that_readers_then_look_at(tmp_path: Path) -> None:
     done = [p for p in pairs(tmp_path, "register", "failover", concurrency=5, keys=0)
             if p.type == "ok"]  # fmt: skip
-    writers = [p for p in done if not only_reads(p.invoke.process)]
+    writers = [p for p in done if not is_read_only(p.invoke.process)]
     first = next(i for i, p in enumerate(writers) if p.done.node != writers[0].done.node)
     soon = [p.invoke for p in writers[first : first + 3]]
     assert any(op.f == "write" and op.value[0] >= FIRST_QUIET for op in soon)
     fresh, looks = None, []
     for p in done:
-        if only_reads(p.invoke.process):
+        if is_read_only(p.invoke.process):
             looks.append(p.invoke.value[0] == fresh)
         elif p.invoke.f == "write" and p.invoke.value[0] >= FIRST_QUIET:
             fresh = p.invoke.value[0]

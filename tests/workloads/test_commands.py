@@ -18,7 +18,7 @@ from harness.history import History, Op
 from harness.history.recorded import Recorded
 from harness.redis.checkers.commands import LinearizableCommands, effects_of, error_in
 from harness.redis.resp import Command
-from harness.redis.workloads.command_generator import WHOLE
+from harness.redis.workloads.command_generator import READ_COMMANDS
 from harness.redis.workloads.commands import CommandsWorkload, kind_of
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.sequential import CommandModel
@@ -141,7 +141,7 @@ def test_an_error_is_followed_by_a_read_of_the_key(honest: list[Op]) -> None:
             refused += 1
             look = after.value[1][0]
             assert after.value[0] == op.value[0]
-            assert look[0] in {"TYPE", *(name for name, *_ in WHOLE.values())}
+            assert look[0] in {"TYPE", *(name for name, *_ in READ_COMMANDS.values())}
             assert look[1] in (model.keys_of(words) or [look[1]])
     assert refused > 100
 

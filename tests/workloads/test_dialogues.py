@@ -21,7 +21,7 @@ from harness.points import telling
 from harness.redis.checkers.commit_time import EARLY
 from harness.redis.checkers.dialogues import WRONG
 from harness.redis.workloads.command_server import _ahead_ms
-from harness.redis.workloads.dialogue_player import Player
+from harness.redis.workloads.dialogue_player import DialoguePlayer
 from harness.redis.workloads.dialogues import LOOPING, Dialogues
 from harness.results import plan_run
 from harness.spec import Spec
@@ -117,7 +117,7 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
     async def play() -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                await Player(lender, {KEY: "k"}, str.encode, 0).play(steps)
+                await DialoguePlayer(lender, {KEY: "k"}, str.encode, 0).play(steps)
 
     world().run(play())
     assert (lender.take_back.called, connection.close.called) == (is_reused, not is_reused)

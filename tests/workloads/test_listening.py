@@ -10,7 +10,7 @@ import pytest
 import redis.exceptions as rx
 
 from harness.redis.checkers.pubsub import SubscriptionResult
-from harness.redis.workloads.subscriber import GOODBYE, Listener
+from harness.redis.workloads.subscriber import FINAL_PING, Subscriber
 
 SHARDED = "SSUBSCRIBE a"
 MOVED = rx.MovedError("1 a:1")
@@ -28,7 +28,7 @@ class Node:
 
     async def send(self, *commands: Sequence[str]) -> None:
         for command, channel in commands:
-            usual = GOODBYE if command == "PING" else [command.lower(), channel, 1]
+            usual = FINAL_PING if command == "PING" else [command.lower(), channel, 1]
             its = self._answers.get(f"{command} {channel}") or [None]
             for reply in its.pop(0) or [usual]:
                 self._replies.put_nowait(reply)
@@ -48,7 +48,7 @@ def listen(node: Any, monkeypatch: pytest.MonkeyPatch) -> dict[str, Subscription
     monkeypatch.setattr("harness.redis.workloads.subscriber.SLACK_S", 30)
 
     async def listened() -> dict[str, SubscriptionResult]:
-        listener = Listener(node, "k", ["SUBSCRIBE", "SSUBSCRIBE"], lambda _, text: int(text))
+        listener = Subscriber(node, "k", ["SUBSCRIBE", "SSUBSCRIBE"], lambda _, text: int(text))
         return await listener.listen(0.01)
 
     return asyncio.run(listened())

@@ -12,8 +12,8 @@ from harness import Op, WorkloadOptions
 from harness.checkers.verdict import Verdict
 from harness.generators import Context
 from harness.registry import load
-from harness.workloads.bank import ACCOUNTS, BALANCE
-from harness.workloads.lock import LEASE_MS
+from harness.workloads.bank import ACCOUNTS, INITIAL_BALANCE
+from harness.workloads.lock import MIN_LEASE_MS
 from tests.support.claims import Row, overlapping
 
 NAMES = ("set", "counter", "bank", "lock", "queue", "sessions", "replica-reads")
@@ -27,7 +27,7 @@ class Store:
     def __init__(self, workload: str) -> None:
         self.workload = workload
         self.lists: dict[int, list[Any]] = defaultdict(list)
-        self.balances: dict[int, list[int]] = defaultdict(lambda: [BALANCE] * ACCOUNTS)
+        self.balances: dict[int, list[int]] = defaultdict(lambda: [INITIAL_BALANCE] * ACCOUNTS)
         self.leases: dict[int, tuple[int | None, int]] = defaultdict(lambda: (None, 0))
 
     def invoke(self, f: str, key: int, argument: Any, now_ms: int) -> Any:
@@ -44,7 +44,7 @@ class Store:
             case "acquire" if now_ms < expiry:
                 return [argument[0], None]
             case "acquire":
-                self.leases[key] = argument[0], now_ms + LEASE_MS
+                self.leases[key] = argument[0], now_ms + MIN_LEASE_MS
                 items.append(1)
                 return [argument[0], len(items)]
             case "release":

@@ -6,7 +6,7 @@ import random
 
 from harness.generators import Context, Generator, Nothing
 from harness.history.operations import Op
-from harness.redis.bindings.old_keys import FIRST, OldKeys
+from harness.redis.bindings.old_keys import FIRST_BATCH, OldKeys
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.values import Values
 
@@ -31,8 +31,8 @@ def keys_of(keys: int, **options: object) -> OldKeys:
 def test_each_batch_is_written_once_and_all_are_read() -> None:
     """The log tells a failed write from a later one only if they write different things."""
     done = played(keys_of(200).among(Nothing()))
-    assert [op.value[0] for op in done if op.f == "write"] == [FIRST + i for i in range(4)]
-    assert {op.value[0] for op in done if op.f == "read"} == {FIRST + i for i in range(4)}
+    assert [op.value[0] for op in done if op.f == "write"] == [FIRST_BATCH + i for i in range(4)]
+    assert {op.value[0] for op in done if op.f == "read"} == {FIRST_BATCH + i for i in range(4)}
 
 
 def test_a_hundred_thousand_keys_are_written_by_a_few_hundred_operations() -> None:
@@ -44,7 +44,7 @@ def test_a_hundred_thousand_keys_are_written_by_a_few_hundred_operations() -> No
 
 
 def test_batches_of_long_values_are_small() -> None:
-    assert len(keys_of(100, values=Values(size=10_000)).names(FIRST)) == 6
+    assert len(keys_of(100, values=Values(size=10_000)).names(FIRST_BATCH)) == 6
 
 
 def test_without_keys_there_are_none() -> None:

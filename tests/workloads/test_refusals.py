@@ -12,7 +12,7 @@ import redis.exceptions as rx
 from harness.history.operations import Op
 from harness.inputs.credentials import Credentials
 from harness.redis.bindings.queue import RedisQueue
-from harness.redis.bindings.write_variants import BEFORE_NOTHING, EXEC, FAILING_SCRIPT
+from harness.redis.bindings.write_variants import BEFORE_NO_OP, EXEC, FAILING_SCRIPT
 from harness.redis.client import RedisConnection, outcome_of
 from harness.redis.workloads.pubsub import MessagesOfChannels
 from harness.redis.workloads.stream import Stream
@@ -56,7 +56,7 @@ def applied(workload: Any, connection: Answering, f: str, value: Any, how: str |
     [
         (EXEC, {"MULTI": REFUSED, "EXEC": rx.ExecAbortError("Transaction discarded")}),
         (FAILING_SCRIPT, {"EVAL": REFUSED}),
-        (BEFORE_NOTHING, {"DEL": rx.BusyLoadingError("Redis is loading")}),
+        (BEFORE_NO_OP, {"DEL": rx.BusyLoadingError("Redis is loading")}),
     ],
 )
 def test_a_write_may_have_happened_before_an_error(how: str, replies: dict[str, Any]) -> None:

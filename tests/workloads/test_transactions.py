@@ -12,7 +12,7 @@ import pytest
 
 from harness.generators import Context
 from harness.history.record import Results
-from harness.redis.bindings.transaction_commands import APART, DISCARDED, RENAME, in_pipeline
+from harness.redis.bindings.transaction_commands import DISCARDED, RENAME, VALUE_RANGE, in_pipeline
 from harness.redis.bindings.transactions import SLOW_ONE_IN, WITH_ERROR, RedisRwRegister
 from harness.redis.client import WrongReply
 from harness.redis.resp import Error
@@ -37,7 +37,7 @@ SCRIPT = [
     operation(0.53, 1, "txn", [3, [["w", 0, 1]]]),
     # Write skew, unless RENAME aborts the first transaction.
     operation(0.7, 0, "watched", [4, [["r", 1, None], ["w", 2, 1]]], how=HELD),
-    operation(0.75, 1, "txn", [4, [["r", 2, None], ["w", 1, RENAME * APART + 1]]]),
+    operation(0.75, 1, "txn", [4, [["r", 2, None], ["w", 1, RENAME * VALUE_RANGE + 1]]]),
     # A write of another key must not abort the transaction.
     operation(0.9, 0, "watched", [5, [["r", 0, None], ["w", 0, 1]]], how=HELD),
     operation(0.95, 1, "txn", [5, [["w", 1, 2]]]),
@@ -63,7 +63,12 @@ def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> No
     def shape(op: Any) -> tuple[Any, ...]:
         steps = op.value[1]
         reads = sum(what == "r" for what, _, _ in steps)
-        return op.f, op.how, reads, [value // APART for what, _, value in steps if what == "w"]
+        return (
+            op.f,
+            op.how,
+            reads,
+            [value // VALUE_RANGE for what, _, value in steps if what == "w"],
+        )
 
     generator = RedisRwRegister(WorkloadOptions(nodes=("n1",), concurrency=1)).generator()
     context, missing = Context(0, 0, 0, random.Random(seed), 1, 1, 1), list(map(shape, SCRIPT))
@@ -168,12 +173,12 @@ class Mixed(Executed):
 
 
 def test_replies_in_the_order_of_a_pipeline_are_right() -> None:
-    sent = in_pipeline(Mixed(None), "own", [("SET", "k", "1")], keeps=True)  # type: ignore[arg-type]
+    sent = in_pipeline(Mixed(None), "own", [("SET", "k", "1")], is_durable=True)  # type: ignore[arg-type]
     assert asyncio.run(sent) == ["OK"]
 
 
 @pytest.mark.parametrize("first", [2, 3, 4, 6, 7, 8, 9, 10, 12])
 def test_replies_in_another_order_than_the_commands_of_a_pipeline_are_wrong(first: int) -> None:
-    sent = in_pipeline(Mixed(first), "own", [("SET", "k", "1")], keeps=True)  # type: ignore[arg-type]
+    sent = in_pipeline(Mixed(first), "own", [("SET", "k", "1")], is_durable=True)  # type: ignore[arg-type]
     with pytest.raises(WrongReply):
         asyncio.run(sent)

@@ -13,7 +13,7 @@ from harness.pipeline import execute
 from harness.redis.bindings.sessions import MOVED
 from harness.redis.bindings.write_variants import EXEC, WOKEN
 from harness.redis.client import WrongReply
-from harness.redis.workloads.wait import _check_positions
+from harness.redis.workloads.wait import _check_offsets
 from harness.results import plan_run
 from harness.spec import Spec
 from targets.engine.protocol import Outcome
@@ -80,16 +80,16 @@ def role(offset, *positions):
     ids=["both have it", "one has started again"],
 )
 def test_a_count_of_wait_that_the_positions_allow_is_right(before, after):
-    _check_positions(2, role(10, *before), role(11, *after))
+    _check_offsets(2, role(10, *before), role(11, *after))
 
 
 @pytest.mark.parametrize(("before", "behind"), [((9, 9), 9), ((9, 9), 10), ((9,), 0)])
 def test_a_replica_that_is_behind_and_has_not_gone_back_must_not_be_counted(before, behind):
     with pytest.raises(WrongReply, match="that have the write according to ROLE"):
-        _check_positions(2, role(10, *before), role(11, 11, behind))
+        _check_offsets(2, role(10, *before), role(11, 11, behind))
 
 
 @pytest.mark.parametrize("rest", [[], [None], [[["h", "1"]]], [[["h", "1", "x"]]]])
 def test_a_role_of_another_shape_is_the_servers_fault(rest):
     with pytest.raises(WrongReply, match="ROLE"):
-        _check_positions(1, ["master", 10, *rest], role(11, 11))
+        _check_offsets(1, ["master", 10, *rest], role(11, 11))

@@ -1,5 +1,5 @@
-"""`harness bench`: the reference beside Redis and Valkey, compared with the MemoryDB paper.
+"""`harness bench`: benchmarks the reference against Redis and Valkey, as in the MemoryDB paper.
 
-`servers` starts the processes, `measure` loads them, `shapes` compares the results with those of
-the paper (SIGMOD 2024), `page` renders them.
+`servers` starts the processes, `measure` runs the load, `shapes` compares the results with those of
+the paper (SIGMOD 2024), and `page` renders them.
 """

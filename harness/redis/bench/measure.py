@@ -1,10 +1,10 @@
-"""Measures servers under load: rates and latencies, one server after the other at each point.
+"""Measures the throughput and latency of servers under load.
 
-All servers run all the time and take turns at each point. So if the machine becomes slower, it does
-so for all of them, and not for those that are measured last. The load is made in C++
-(native/resp/load.hpp), as a client in Python would be slower than Redis. While a snapshot is taken,
-requests come at a steady rate, and latency counts from when each was due: clients that wait for
-answers would send nothing while the server stalls, and hide the stall.
+All servers run throughout and take turns at each data point, so that a slowdown of the machine
+affects all of them equally. The load generator is in C++ (native/resp/load.hpp), because a Python
+client would be slower than Redis. During a snapshot, requests arrive at a fixed rate and latency
+counts from when each was due. That avoids coordinated omission: clients that wait for replies would
+send nothing during a stall, and hide it.
 """
 
 from __future__ import annotations
@@ -35,23 +35,25 @@ from harness.redis.resp import pack
 from harness.registry import load
 
 MIXES = {"GET": 100, "SET": 0, "80:20": 80}  # percent of reads
-FILL_AT_ONCE, FILL_BYTES = 1000, 1 << 20
-BALLAST_BYTES = 100_000  # of a value that the load never reads
-WARM_S = 0.3
+FILL_BATCH_KEYS, FILL_BATCH_BYTES = 1000, 1 << 20
+BALLAST_BYTES = 100_000  # per value that only adds to the snapshot's size
+WARM_UP_S = 0.3
 SLICE_S = 0.05  # length of a slice of `_core.load`
 SPIKE_CLIENTS, SPIKE_RATE = 10, 2000.0
-SPIKE_AROUND_S, SPIKE_MOST_S = 6.0, 300.0
-AWAY_MS = (0, 5, 20)  # round trips between a node and its log
-AWAY_CLIENTS, AWAY_KEYS, AWAY_S = 10, 1000, 2.0
+SNAPSHOT_MARGIN_S, SNAPSHOT_TIMEOUT_S = 6.0, 300.0
+LOG_ROUND_TRIPS_MS = (0, 5, 20)  # round trips between a node and its log
+REMOTE_LOG_CLIENTS, REMOTE_LOG_KEYS, REMOTE_LOG_DURATION_S = 10, 1000, 2.0
 
-Say = Callable[[str], None]
+Progress = Callable[[str], None]
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The options of a benchmark.
 
-    `keys`: their number with values of 100 bytes; with longer ones, as many as have the same total
-    size. `spike_mb`: data added before a snapshot is taken under load; 0: take none.
+    Attributes:
+        keys: The number of keys with 100-byte values. Larger values get fewer keys, for the same
+            total size.
+        spike_mb: The data to add before a snapshot is taken under load; 0 skips the snapshot.
     """
 
     servers: list[str]
@@ -75,7 +77,7 @@ class Latency(msgspec.Struct, frozen=True):
 
 
 class Point(msgspec.Struct, frozen=True, kw_only=True):
-    """One server under one load. `rate`: requests a second."""
+    """The result for one server under one load. `rate` is in requests per second."""
 
     server: str
     mix: str
@@ -87,9 +89,12 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Spike(msgspec.Struct, frozen=True, kw_only=True):
-    """Requests at a steady rate while a snapshot is taken, `begins_s` to `ends_s`. `longest`: for
-    each 50 ms, (their beginning in seconds, the longest latency in ms). `fork_ms`: duration of the
-    fork, as the server reports it."""
+    """The latencies at a fixed request rate, around a snapshot from `begins_s` to `ends_s`.
+
+    Attributes:
+        longest: For each 50 ms interval, its start in seconds and its maximum latency in ms.
+        fork_ms: The duration of the fork as the server reports it; None for the reference.
+    """
 
     server: str
     memory_mb: float
@@ -107,13 +112,16 @@ class Spike(msgspec.Struct, frozen=True, kw_only=True):
         return max(self._slices(within), default=0.0)
 
     def usual(self) -> float:
-        """Return the 95th percentile of the longest latencies of 50 ms, before and after, in ms."""
+        """Return the 95th percentile of the intervals' maxima outside the snapshot, in ms."""
         slices = self._slices(False)
         return slices[len(slices) * 95 // 100] if slices else 0.0
 
 
-class Away(msgspec.Struct, frozen=True, kw_only=True):
-    """The reference with a delay to its log. `hot`: reads of the one key that is written."""
+class RemoteLogPoint(msgspec.Struct, frozen=True, kw_only=True):
+    """The reference's result with a delayed link to its log.
+
+    `hot` is the latency of reads of a key that is being written.
+    """
 
     round_trip_ms: float
     rate: float
@@ -130,12 +138,12 @@ class Results(msgspec.Struct, kw_only=True):
     versions: dict[str, str] = {}
     points: list[Point] = []
     spikes: list[Spike] = []
-    away: list[Away] = []
+    away: list[RemoteLogPoint] = []
 
 
 def run_load(port: int, *, clients: int, seconds: float, percent: int, size: int, keys: int,
              rate: float = 0.0, host: str = "127.0.0.1") -> tuple[Any, ...]:  # fmt: skip
-    """Call `_core.load`. Raises `EnvironmentFailed` if a server fails or answers with errors."""
+    """Call `_core.load`. Raises `EnvironmentFailed` if a server fails or replies with errors."""
     try:
         done = _core.load(host, port, clients, seconds, percent, size, keys, rate, 1)
     except RuntimeError as e:
@@ -152,7 +160,7 @@ def fill(server: Server, keys: int, size: int, name: str = "key:%012d") -> None:
     value = b"x" * size
     with socket.create_connection(("127.0.0.1", server.port)) as connection:
         replies = connection.makefile("rb")
-        at_once = max(1, min(FILL_AT_ONCE, FILL_BYTES // max(1, size)))
+        at_once = max(1, min(FILL_BATCH_KEYS, FILL_BATCH_BYTES // max(1, size)))
         for first in range(0, keys, at_once):
             names = [(name % i).encode() for i in range(first, min(first + at_once, keys))]
             connection.sendall(b"".join(pack((b"SET", key, value)) for key in names))
@@ -163,34 +171,36 @@ def fill(server: Server, keys: int, size: int, name: str = "key:%012d") -> None:
                     )
 
 
-def measure(plan: Plan, say: Say) -> Iterator[Results]:
-    """Yield the results after each part, so that they are kept if a later part fails. Raises
-    `EnvironmentFailed`."""
+def measure(plan: Plan, progress: Progress) -> Iterator[Results]:
+    """Yield the results after each part, so that they survive the failure of a later part.
+
+    Raises `EnvironmentFailed`.
+    """
     try:
-        yield from _measure(plan, say)
+        yield from _measure(plan, progress)
     except (rx.RedisError, OSError) as e:
         raise EnvironmentFailed(f"a server stopped responding during the benchmark: {e}") from e
 
 
-def _measure(plan: Plan, say: Say) -> Iterator[Results]:
+def _measure(plan: Plan, progress: Progress) -> Iterator[Results]:
     results = Results(plan=plan, machine=_machine())
     if REFERENCE in plan.servers:  # first: later parts keep the disk busy
-        results.away = asyncio.run(_away(say))
+        results.away = asyncio.run(_measure_remote_log(progress))
     with (
-        tempfile.TemporaryDirectory(prefix="harness-bench-") as where,
-        servers.running(plan.servers, Path(where)) as running,
+        tempfile.TemporaryDirectory(prefix="harness-bench-") as directory,
+        servers.running(plan.servers, Path(directory)) as running,
     ):
         results.versions = {server.name: server.version for server in running}
         for size in plan.sizes:
-            results.points += _points(plan, running, size, say)
+            results.points += _measure_points(plan, running, size, progress)
             yield results
         for server in running if plan.spike_mb else ():
-            results.spikes.append(_spike(plan, server, say))
+            results.spikes.append(_measure_snapshot(plan, server, progress))
             yield results
 
 
 def _machine() -> str:
-    """Describe processors and memory."""
+    """Describe the machine's CPUs and memory."""
     memory = ""
     if hasattr(os, "sysconf") and "SC_PHYS_PAGES" in os.sysconf_names:
         size = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
@@ -198,35 +208,37 @@ def _machine() -> str:
     return f"{os.cpu_count()} processors{memory}, {platform.system()} {platform.machine()}"
 
 
-def _points(plan: Plan, running: Sequence[Server], size: int, say: Say) -> Iterator[Point]:
+def _measure_points(
+    plan: Plan, running: Sequence[Server], size: int, progress: Progress
+) -> Iterator[Point]:
     keys = plan.keys_of(size)
     for server in running:
-        say(f"{server.name}: writing {keys:,} keys with values of {size} bytes")
+        progress(f"{server.name}: writing {keys:,} keys with values of {size} bytes")
         fill(server, keys, size)
     for clients in plan.clients:
         for mix, percent in MIXES.items():
             for server in running:
-                loaded = partial(run_load, server.port, clients=clients, percent=percent,
+                apply_load = partial(run_load, server.port, clients=clients, percent=percent,
                                  size=size, keys=keys)  # fmt: skip
-                loaded(seconds=WARM_S)
-                took_s, reads, writes, *_ = loaded(seconds=plan.seconds)
+                apply_load(seconds=WARM_UP_S)
+                took_s, reads, writes, *_ = apply_load(seconds=plan.seconds)
                 point = Point(
                     server=server.name, mix=mix, size=size, clients=clients,
                     rate=(reads[0] + writes[0]) / took_s,
                     reads=Latency(*reads), writes=Latency(*writes),
                 )  # fmt: skip
-                say(
+                progress(
                     f"{mix:6} {size:>6} bytes {clients:>4} clients  {server.name:10}"
                     f"{point.rate:>10,.0f} /s"
                 )
                 yield point
 
 
-def _spike(plan: Plan, server: Server, say: Say) -> Spike:
-    """Run a steady load, second by second, and take a snapshot meanwhile."""
+def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Spike:
+    """Take a snapshot under a fixed-rate load, and record the latencies."""
     fill(server, plan.spike_mb * 10**6 // BALLAST_BYTES, BALLAST_BYTES, "ballast:%09d")
     os.sync()  # so that these writes don't disturb the measurement
-    say(f"{server.name}: taking a snapshot of {plan.spike_mb} MB of data under load")
+    progress(f"{server.name}: taking a snapshot of {plan.spike_mb} MB of data under load")
     longest: list[tuple[float, float]] = []
     failed: list[EnvironmentFailed] = []
     stop = threading.Event()
@@ -245,26 +257,26 @@ def _spike(plan: Plan, server: Server, say: Say) -> Spike:
                 return
             longest.extend((began_s + i * SLICE_S, ms) for i, (_, ms) in enumerate(done[3]))
 
-    steadily_running = threading.Thread(target=steadily, daemon=True)
+    load_thread = threading.Thread(target=steadily, daemon=True)
     memory = server.memory_bytes()
     started = time.monotonic()
-    steadily_running.start()
-    time.sleep(SPIKE_AROUND_S)
+    load_thread.start()
+    time.sleep(SNAPSHOT_MARGIN_S)
     begins = time.monotonic() - started
     with servers.snapshot(server):
-        deadline = time.monotonic() + SPIKE_MOST_S
+        deadline = time.monotonic() + SNAPSHOT_TIMEOUT_S
         while not servers.snapshot_done(server):
             if failed:
                 raise failed[0]
             if time.monotonic() > deadline:
                 raise EnvironmentFailed(
-                    f"{server.name} did not finish its snapshot within {SPIKE_MOST_S:.0f} s"
+                    f"{server.name} did not finish its snapshot within {SNAPSHOT_TIMEOUT_S:.0f} s"
                 )
             time.sleep(0.02)
         ends = time.monotonic() - started
-    time.sleep(SPIKE_AROUND_S)
+    time.sleep(SNAPSHOT_MARGIN_S)
     stop.set()
-    steadily_running.join()
+    load_thread.join()
     if failed:
         raise failed[0]
     fork_ms = None
@@ -277,19 +289,19 @@ def _spike(plan: Plan, server: Server, say: Say) -> Spike:
     )  # fmt: skip
 
 
-async def _away(say: Say) -> list[Away]:
+async def _measure_remote_log(progress: Progress) -> list[RemoteLogPoint]:
     """Measure the reference alone, with proxies between the node and its log."""
     found = []
-    with tempfile.TemporaryDirectory(prefix="harness-bench-") as where:
-        env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(where) / "away"))
+    with tempfile.TemporaryDirectory(prefix="harness-bench-") as directory:
+        env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(directory) / "away"))
         options = TargetOptions(timeout_s=5.0, options={"snapshots": "0", **servers.LEASE})
         target = load("harness.targets", REFERENCE)(env, options)
         try:
             await env.open()
             await target.start()
             host, port = env.control_address("n1")
-            for round_trip_ms in AWAY_MS:
-                say(
+            for round_trip_ms in LOG_ROUND_TRIPS_MS:
+                progress(
                     f"memorydb: measuring with a round trip of {round_trip_ms} ms to the "
                     "transaction log"
                 )
@@ -299,15 +311,15 @@ async def _away(say: Say) -> list[Away]:
 
                 async def loaded(percent: int, keys: int) -> tuple[Any, ...]:
                     return await asyncio.to_thread(
-                        run_load, port, host=host, clients=AWAY_CLIENTS, seconds=AWAY_S,
-                        percent=percent, size=100, keys=keys,
+                        run_load, port, host=host, clients=REMOTE_LOG_CLIENTS,
+                        seconds=REMOTE_LOG_DURATION_S, percent=percent, size=100, keys=keys,
                     )  # fmt: skip
 
-                took_s, _, writes, *_ = await loaded(0, AWAY_KEYS)
-                _, reads, *_ = await loaded(100, AWAY_KEYS)
+                took_s, _, writes, *_ = await loaded(0, REMOTE_LOG_KEYS)
+                _, reads, *_ = await loaded(100, REMOTE_LOG_KEYS)
                 _, hot, *_ = await loaded(80, 1)
                 found.append(
-                    Away(round_trip_ms=round_trip_ms, rate=writes[0] / took_s,
+                    RemoteLogPoint(round_trip_ms=round_trip_ms, rate=writes[0] / took_s,
                          writes=Latency(*writes), reads=Latency(*reads), hot=Latency(*hot))
                 )  # fmt: skip
         finally:

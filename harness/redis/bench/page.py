@@ -34,9 +34,9 @@ def render(results: Results) -> str:
         plan=plan,
         shapes=[_shape_row(shape) for shape in shapes(results)],
         sizes=[_size_section(results, size) for size in plan.sizes],
-        spikes=[_spike(spike) for spike in results.spikes],
-        away=_away(results),
-        away_lines=[{"name": n, "colour": colour(n, i)} for i, n in enumerate(AWAY_LINES)],
+        spikes=[_snapshot_plot(spike) for spike in results.spikes],
+        away=_remote_log_plot(results),
+        away_lines=[{"name": n, "colour": colour(n, i)} for i, n in enumerate(REMOTE_LOG_LINES)],
         servers=[{"name": s, "colour": colour(s)} for s in plan.servers],
     )
 
@@ -55,8 +55,8 @@ def _size_section(results: Results, size: int) -> dict[str, Any]:
     }
 
 
-def _slower(point: Point) -> Latency:
-    """Return, for each quantile, the longer one of reads and writes."""
+def _worst_latency(point: Point) -> Latency:
+    """Return, for each quantile, the higher of the read and write latencies."""
     r, w = point.reads, point.writes
     if not r.count or not w.count:
         return r if r.count else w
@@ -75,14 +75,14 @@ def _plots(results: Results, points: list[Point]) -> list[Markup]:
     return [
         plot("requests per second", lines(lambda p: p.rate), size=SMALL, x_label="clients",
              logarithmic=False, x_ticks=clients),
-        plot("p50, ms", lines(lambda p: _slower(p).p50), size=SMALL, x_label="clients",
+        plot("p50, ms", lines(lambda p: _worst_latency(p).p50), size=SMALL, x_label="clients",
              logarithmic=True, x_ticks=clients),
-        plot("p99, ms", lines(lambda p: _slower(p).p99), size=SMALL, x_label="clients",
+        plot("p99, ms", lines(lambda p: _worst_latency(p).p99), size=SMALL, x_label="clients",
              logarithmic=True, x_ticks=clients),
     ]  # fmt: skip
 
 
-def _spike(spike: Spike) -> Markup:
+def _snapshot_plot(spike: Spike) -> Markup:
     title = f"{spike.server}: maximum latency per 50 ms interval, in ms"
     return plot(
         title, {spike.server: spike.longest}, size=WIDE, x_label="seconds", logarithmic=True,
@@ -90,16 +90,20 @@ def _spike(spike: Spike) -> Markup:
     )  # fmt: skip
 
 
-AWAY_LINES = ("write", "read of a key that is being written", "read of a key with no pending write")
+REMOTE_LOG_LINES = (
+    "write",
+    "read of a key that is being written",
+    "read of a key with no pending write",
+)
 
 
-def _away(results: Results) -> Markup | None:
+def _remote_log_plot(results: Results) -> Markup | None:
     if not results.away:
         return None
     lines = {
-        AWAY_LINES[0]: [(a.round_trip_ms, a.writes.p50) for a in results.away],
-        AWAY_LINES[1]: [(a.round_trip_ms, a.hot.p50) for a in results.away],
-        AWAY_LINES[2]: [(a.round_trip_ms, a.reads.p50) for a in results.away],
+        REMOTE_LOG_LINES[0]: [(a.round_trip_ms, a.writes.p50) for a in results.away],
+        REMOTE_LOG_LINES[1]: [(a.round_trip_ms, a.hot.p50) for a in results.away],
+        REMOTE_LOG_LINES[2]: [(a.round_trip_ms, a.reads.p50) for a in results.away],
     }
     return plot(
         "p50, ms", lines, size=(480, 260), x_label="round trip to the log, ms", logarithmic=False,

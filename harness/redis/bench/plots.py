@@ -16,8 +16,8 @@ Points = Sequence[tuple[float, float]]
 Scale = Callable[[float], float]
 
 
-def colour(name: str, place: int = 0) -> str:
-    return COLOURS.get(name, ("#d9730d", "#2f6fde", "#a84bc4")[place % 3])
+def colour(name: str, index: int = 0) -> str:
+    return COLOURS.get(name, ("#d9730d", "#2f6fde", "#a84bc4")[index % 3])
 
 
 def _linear(low: float, high: float, start: float, end: float) -> Scale:
@@ -37,7 +37,7 @@ def _number(value: float) -> str:
 
 
 def _y_axis(lines: Mapping[str, Points], logarithmic: bool) -> tuple[float, float, list[float]]:
-    """Return (least, most, ticks)."""
+    """Return (minimum, maximum, ticks)."""
     values = [y for points in lines.values() for _, y in points if y > 0] or [1.0]
     if not logarithmic:
         step = nice_step(max(values), 4)
@@ -59,17 +59,22 @@ def plot(
     band: tuple[float, float] | None = None,
     dots: bool = True,
 ) -> Markup:
-    """Draw lines over a common x axis. `x_ticks`: the measured values, drawn at equal distances;
-    without them the axis is time, and `band` a shaded part of it. `logarithmic`: the y axis."""
+    """Draw lines over a common x axis.
+
+    Args:
+        logarithmic: Whether the y axis is logarithmic.
+        x_ticks: The x values, which are spaced evenly. Without them, the x axis is time.
+        band: A time interval to shade.
+    """
     width, height = size
     bottom, right = height - BOTTOM, width - RIGHT
     least, most, ticks = _y_axis(lines, logarithmic)
     y = (_logarithmic if logarithmic else _linear)(least, most, bottom, TOP)
     every_x = [x for points in lines.values() for x, _ in points] or [0.0, 1.0]
     if x_ticks:
-        places = {value: float(i) for i, value in enumerate(x_ticks)}
-        inner = _linear(0, max(1, len(places) - 1), LEFT + 8, right - 8)
-        x: Scale = lambda value: inner(places[value])  # noqa: E731
+        positions = {value: float(i) for i, value in enumerate(x_ticks)}
+        inner = _linear(0, max(1, len(positions) - 1), LEFT + 8, right - 8)
+        x: Scale = lambda value: inner(positions[value])  # noqa: E731
         marks = list(x_ticks)
     else:
         x = _linear(min(every_x), max(every_x), LEFT, right)
@@ -98,11 +103,11 @@ def plot(
         f'<text class="tick" x="{(LEFT + right) / 2:.1f}" y="{height - 4}" text-anchor="middle">'
         f"{escape(x_label)}</text>"
     )
-    for place, (name, points) in enumerate(lines.items()):
+    for index, (name, points) in enumerate(lines.items()):
         path = " ".join(
             f"{'L' if i else 'M'}{x(at):.1f} {y(value):.1f}" for i, (at, value) in enumerate(points)
         )
-        stroke = colour(name, place)
+        stroke = colour(name, index)
         parts.append(f'<path d="{path}" fill="none" stroke="{stroke}" stroke-width="1.8"/>')
         if dots:
             parts += [

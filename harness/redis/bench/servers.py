@@ -22,18 +22,21 @@ from harness.registry import load
 
 REFERENCE = "memorydb"
 NAMES = (REFERENCE, "redis", "valkey")
-START_S = 20.0
-# A reference without replicas needs no short lease, and keeps a long one where the machine is busy.
-# It begins after a backoff; with one clock that may be hardly longer than the lease.
+STARTUP_TIMEOUT_S = 20.0
+# Without replicas the reference needs no short lease, and a long lease survives a busy machine. The
+# node starts after a backoff, which on a single clock need only slightly exceed the lease.
 LEASE = {"lease-ms": "8000", "backoff-ms": "8200", "drift-percent": "1"}
 
 
 @dataclass
 class Server:
-    """One server under test, with its processes.
+    """A server under test, with its processes.
 
-    `commands`: their command lines, by name. `folder`: their data and logs. `azs`: the options by
-    which the reference's processes find the AZs. `processes`: those that were started.
+    Attributes:
+        folder: The folder for their data and logs.
+        commands: The command line of each process, by name.
+        azs: The options that give the reference's processes the addresses of the AZs.
+        processes: The processes that have been started.
     """
 
     name: str
@@ -59,7 +62,7 @@ class Server:
         return redis.Redis(port=self.port, socket_timeout=60)
 
     def check(self) -> None:
-        """Raise `EnvironmentFailed` if one of its processes has ended."""
+        """Raise `EnvironmentFailed` if one of its processes has exited."""
         if any(process.poll() is not None for process in self.processes):
             texts = [log.read_text(errors="replace") for log in sorted(self.folder.glob("*.log"))]
             last = [text.strip().splitlines()[-1] for text in texts if text.strip()]
@@ -102,9 +105,14 @@ def free_ports(count: int) -> list[int]:
 def running(
     names: Sequence[str], where: Path, options: Sequence[str] = (), python: str | None = None
 ) -> Iterator[list[Server]]:
-    """Run servers without data, and kill them when the block ends. `options`: of the reference's
-    node, as `name=value`. `python`: that runs the reference instead of this one. Raises
-    `UsageError` and `EnvironmentFailed`."""
+    """Run empty servers, and kill them when the block ends.
+
+    Raises `UsageError` and `EnvironmentFailed`.
+
+    Args:
+        options: Options for the reference's node, as `name=value`.
+        python: The interpreter for the reference; by default, the current one.
+    """
     servers: list[Server] = []
     try:
         for name in names:
@@ -171,13 +179,15 @@ def serves(port: int) -> bool:
 
 
 def _await_primary(server: Server) -> None:
-    deadline = time.monotonic() + START_S
+    deadline = time.monotonic() + STARTUP_TIMEOUT_S
     while time.monotonic() < deadline:
         server.check()
         if serves(server.port):
             return
         time.sleep(0.05)
-    raise EnvironmentFailed(f"{server.name} was not ready to serve requests within {START_S:.0f} s")
+    raise EnvironmentFailed(
+        f"{server.name} was not ready to serve requests within {STARTUP_TIMEOUT_S:.0f} s"
+    )
 
 
 @contextlib.contextmanager
@@ -194,7 +204,8 @@ def snapshot(server: Server) -> Iterator[None]:
         yield
         return
     (port,) = free_ports(1)
-    # Reversed: each process follows the first AZ, so the snapshotter follows another than the node.
+    # Each process follows the first AZ, so reversing gives the snapshotter another AZ than the
+    # node.
     azs = [w for az in reversed(server.azs[1::2]) for w in ("--az", az)]
     store = _store(server)
     argv = _command_line("snapshotter", "s1", port, azs)
@@ -219,7 +230,7 @@ def _store(server: Server) -> Path:
 
 
 def snapshot_done(server: Server) -> bool:
-    """Return whether the snapshot is complete. Raises `EnvironmentFailed` if a process ended."""
+    """Return whether the snapshot is complete. Raises `EnvironmentFailed` if a process exited."""
     server.check()
     if server.name != REFERENCE:
         with server.client() as client:

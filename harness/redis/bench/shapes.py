@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from harness.redis.bench.measure import AWAY_CLIENTS, Away, Latency, Point, Results
+from harness.redis.bench.measure import REMOTE_LOG_CLIENTS, Latency, Point, RemoteLogPoint, Results
 from harness.redis.bench.servers import REFERENCE
 
-COMPARABLE = 0.75  # reads: least rate, as a share of the other server's
-HALF = (0.35, 0.85)  # writes: least and greatest share; the paper has "about half" and "62 %"
-NEAR_PERCENT = 25  # tolerance where values should be equal
-# The longest latency during a snapshot: off-box, it is below STEADY times that before and after;
-# with BGSAVE, it exceeds SPIKE times the usual one and FORK times the duration of the fork.
-STEADY = 2.0
-SPIKE, FORK = 2.0, 0.8
+MIN_READ_RATIO = 0.75  # of the reference's throughput to the other server's
+WRITE_RATIO_RANGE = (0.35, 0.85)  # the paper reports "about half" and "62 %"
+TOLERANCE_PERCENT = 25  # for values that should be equal
+# Bounds on the maximum latency during a snapshot: off-box, relative to the maximum outside the
+# snapshot; with BGSAVE, relative to the usual latency and to the duration of the fork.
+MAX_OFF_BOX_RATIO = 2.0
+MIN_SPIKE_RATIO, MIN_FORK_RATIO = 2.0, 0.8
 
 
 class Shape(NamedTuple):
@@ -34,27 +34,27 @@ def shapes(results: Results) -> list[Shape]:
     """Return the shapes that the measurements cover, in the paper's order."""
     found: list[Shape] = []
     for other in ("redis", "valkey"):
-        found += _beside(results.points, other)
-    found += _far_from_the_log(results.away)
-    found += _while_a_snapshot_is_taken(results)
+        found += _comparison_shapes(results.points, other)
+    found += _remote_log_shapes(results.away)
+    found += _snapshot_shapes(results)
     return found
 
 
-def _best(points: Sequence[Point], server: str, mix: str) -> float:
-    """Return the highest rate with the smallest values; the paper's have 100 bytes."""
+def _peak_rate(points: Sequence[Point], server: str, mix: str) -> float:
+    """Return the peak throughput with the smallest values; the paper uses 100 bytes."""
     size = min(p.size for p in points)
     return max(p.rate for p in points if (p.server, p.mix, p.size) == (server, mix, size))
 
 
-def _beside(points: Sequence[Point], other: str) -> Iterator[Shape]:
+def _comparison_shapes(points: Sequence[Point], other: str) -> Iterator[Shape]:
     servers = {p.server for p in points}
     if not {REFERENCE, other} <= servers:
         return
     for mix, what, paper, low, high in (
-        ("GET", "Peak reads per second", "comparable, or up to 1.5 times", COMPARABLE, 9.9),
-        ("SET", "Peak writes per second", "0.62; “about half”", *HALF),
+        ("GET", "Peak reads per second", "comparable, or up to 1.5 times", MIN_READ_RATIO, 9.9),
+        ("SET", "Peak writes per second", "0.62; “about half”", *WRITE_RATIO_RANGE),
     ):
-        ours, theirs = _best(points, REFERENCE, mix), _best(points, other, mix)
+        ours, theirs = _peak_rate(points, REFERENCE, mix), _peak_rate(points, other, mix)
         ratio = ours / theirs
         yield Shape(
             f"{what}, memorydb compared with {other}",
@@ -66,7 +66,7 @@ def _beside(points: Sequence[Point], other: str) -> Iterator[Shape]:
     size = min(p.size for p in points)
     least_loaded = {
         (p.server, p.mix): p for p in points if (p.clients, p.size) == (few, size)
-    }  # the least load, as the paper's latencies are of servers that are not saturated
+    }  # the paper's latencies are for servers that are not saturated
     ours_l, theirs_l = least_loaded[REFERENCE, "GET"].reads, least_loaded[other, "GET"].reads
     yield Shape(
         f"Read latency with {few} clients, memorydb compared with {other}",
@@ -88,10 +88,10 @@ def _latencies(ours: Latency, theirs: Latency) -> str:
 
 
 def _near(value: float, wanted: float) -> bool:
-    return abs(value - wanted) <= wanted * NEAR_PERCENT / 100
+    return abs(value - wanted) <= wanted * TOLERANCE_PERCENT / 100
 
 
-def _far_from_the_log(away: Sequence[Away]) -> Iterator[Shape]:
+def _remote_log_shapes(away: Sequence[RemoteLogPoint]) -> Iterator[Shape]:
     if not away:
         return
     near, *others = away
@@ -111,12 +111,12 @@ def _far_from_the_log(away: Sequence[Away]) -> Iterator[Shape]:
             f"p50 {near.reads.p50:.2f} ms, then {far.reads.p50:.2f} ms",
             far.reads.p50 < 0.25 * d,
         )
-        wanted = AWAY_CLIENTS / (far.writes.p50 / 1000)
+        wanted = REMOTE_LOG_CLIENTS / (far.writes.p50 / 1000)
         yield Shape(
             f"Write throughput equals the number of clients divided by the latency ({d:g} ms round "
             "trip to the transaction log)",
             "each client waits for its reply, so latency limits throughput until a node saturates",
-            f"{far.rate:,.0f} writes per second with {AWAY_CLIENTS} clients, expected "
+            f"{far.rate:,.0f} writes per second with {REMOTE_LOG_CLIENTS} clients, expected "
             f"{wanted:,.0f}",
             _near(far.rate, wanted),
         )
@@ -130,7 +130,7 @@ def _far_from_the_log(away: Sequence[Away]) -> Iterator[Shape]:
         )
 
 
-def _while_a_snapshot_is_taken(results: Results) -> Iterator[Shape]:
+def _snapshot_shapes(results: Results) -> Iterator[Shape]:
     for spike in results.spikes:
         within, outside = spike.worst(within=True), spike.worst(within=False)
         seen = (
@@ -143,12 +143,12 @@ def _while_a_snapshot_is_taken(results: Results) -> Iterator[Shape]:
                 f"({spike.server}, {spike.memory_mb:,.0f} MB)",
                 "no effect on latency",
                 seen,
-                within < STEADY * outside,
+                within < MAX_OFF_BOX_RATIO * outside,
             )
         else:
             yield Shape(
                 f"BGSAVE causes a latency spike ({spike.server}, {spike.memory_mb:,.0f} MB)",
                 "67 ms at the fork, or 12 ms per GB of data",
                 f"{seen}; the fork took {spike.fork_ms:.1f} ms",
-                within > max(SPIKE * spike.usual(), FORK * spike.fork_ms),
+                within > max(MIN_SPIKE_RATIO * spike.usual(), MIN_FORK_RATIO * spike.fork_ms),
             )

@@ -16,10 +16,10 @@ from harness.redis.client import (
     RedisConnection,
     replies,
     transaction,
-    whole_transaction,
+    unwatched_transaction,
     with_role,
 )
-from harness.workloads.bank import BALANCE, Bank
+from harness.workloads.bank import INITIAL_BALANCE, Bank
 
 _TRANSFER = """
 local from = tonumber(redis.call('GET', KEYS[1]) or ARGV[1])
@@ -49,36 +49,37 @@ class RedisBank(Bank):
         return {**super().claims(), **log_claims(self, self.options)}
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        bank, asked = op.value
+        bank, transfer = op.value
         *names, list_key = self.keys_of(op)
         if op.f == "read":
             gets = [("GET", name) for name in names]
-            whole = await whole_transaction(connection, *gets, ("LRANGE", list_key, 0, -1))
+            whole = await unwatched_transaction(connection, *gets, ("LRANGE", list_key, 0, -1))
             (*found, numbers), role = whole
             seen: dict[str, Any] = {str(k): _balance(reply) for k, reply in enumerate(found)}
             seen[TRANSFERS] = self.options.values.numbers("LRANGE", numbers)
             return op.completed("ok", value=[bank, seen], role=role)
-        pair = names[asked["from"]], names[asked["to"]]
-        number, amount = self.options.values.stored(asked[NUMBER]), asked["amount"]
+        pair = names[transfer["from"]], names[transfer["to"]]
+        number, amount = self.options.values.stored(transfer[NUMBER]), transfer["amount"]
         if op.f == "transfer-script":
             reply = await connection.call(
-                "EVAL", _TRANSFER, 3, *pair, list_key, BALANCE, amount, number
+                "EVAL", _TRANSFER, 3, *pair, list_key, INITIAL_BALANCE, amount, number
             )
             moved, *after = (replies.integer("EVAL", each, least=0)
                              for each in replies.array("EVAL", reply, length=3))  # fmt: skip
-            return op.completed("ok", value=[bank, {**asked, "amount": moved, "balances": after}])
+            return op.completed(
+                "ok", value=[bank, {**transfer, "amount": moved, "balances": after}]
+            )
         try:
             return await _transfer(connection, op, pair, list_key, number)
         except rx.ResponseError:
-            await connection.close()  # it may still watch keys, which would end a later transaction
+            await connection.close()  # a leftover WATCH would abort a later transaction
             raise
 
 
 async def _transfer(
     connection: RedisConnection, op: Op, pair: tuple[str, str], list_key: str, number: int | bytes
 ) -> Op:
-    """Transfer between two accounts, unless one of them changes meanwhile. `number`: the element
-    for the list of transfers."""
+    """Transfer between two accounts, with WATCH. `number` is the transfer's id, as stored."""
     bank, asked = op.value
     amount = asked["amount"]
     replies.ok("WATCH", await connection.call("WATCH", *pair))
@@ -104,4 +105,4 @@ async def _transfer(
 
 def _balance(reply: Any) -> int:
     stored = replies.number("GET", reply)
-    return BALANCE if stored is None else stored
+    return INITIAL_BALANCE if stored is None else stored

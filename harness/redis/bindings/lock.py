@@ -15,7 +15,7 @@ from harness.redis.client import (
     replies,
     with_role,
 )
-from harness.workloads.lock import NOBODY, Lock
+from harness.workloads.lock import NO_OWNER, Lock
 
 _ACQUIRE = """
 if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
@@ -50,7 +50,7 @@ class RedisLock(Lock):
             owner = self.options.values.stored(value)
             reply = await connection.call("EVAL", _RELEASE, 1, name, owner)
             held = replies.integer("EVAL", reply, least=0, most=1)
-            if not held and value != NOBODY:
+            if not held and value != NO_OWNER:
                 sometimes("an owner released a lock that it had lost")
             return op.completed("ok", value=[lock, [value, bool(held)]])
         reply, role = await with_role(connection, "GET", token)

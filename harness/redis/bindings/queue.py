@@ -31,25 +31,25 @@ from harness.redis.client import (
     RedisConnection,
     WrongReply,
     replies,
-    whole_transaction,
+    unwatched_transaction,
     with_role,
 )
-from harness.workloads.base import WorkloadOptions, effects_by_way, final_reads
+from harness.workloads.base import WorkloadOptions, final_reads, results_by_variant
 from harness.workloads.keyed import element_of
 from harness.workloads.queue import POPS_PERCENT, PushesAndPops, Queue, linearizable
 
 POP_TIMEOUT_S = 0.2
 MOVED = "the list of BLMOVE"  # the holder of moved elements
-LOOKS_PERCENT = 8  # of the operations poll the blocked clients
-ABORTED = "EXECABORT"  # a transaction with a push, which must not happen, and a wrong command
+POLL_PERCENT = 8  # share of the operations that poll for blocked clients
+ABORTED = "EXECABORT"  # a push in a transaction that an invalid command aborts
 # The variants of pushes, used in turn. Each must wake blocked clients.
 PUSHES = ("RPUSH", "EXEC", "RPUSH", "EVAL", "RPUSH", "LMOVE",
           "RPUSH", "EXEC", "LMOVE", "EVAL", ABORTED)  # fmt: skip
-FIRST = "RENAMENX"  # the variant for the first element, because the key must not exist yet
-FROM_ELSEWHERE = frozenset({"LMOVE", FIRST})  # variants that use a temporary list
+FIRST_PUSH = "RENAMENX"  # the variant for the first element, because the key must not exist yet
+VIA_TEMPORARY_LIST = frozenset({"LMOVE", FIRST_PUSH})  # variants that use a temporary list
 LEAVES_EVERY = 8  # one in this many blocking pops is abandoned, if the server keeps the element
-LEAVES_S = 0.1  # after this time
-REFUSED_EVERY = 4  # one in this many BLMOVEs has a target of the wrong type
+ABANDON_AFTER_S = 0.1
+WRONG_TYPE_EVERY = 4  # one in this many BLMOVEs has a target of the wrong type
 
 
 class RedisQueue(Queue):
@@ -64,34 +64,39 @@ class RedisQueue(Queue):
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._values = options.values
-        self._others: dict[str, None] = {}
+        self._other_keys: dict[str, None] = {}
         self._pops = ["BLPOP"]
         self._pushes: tuple[str, ...] = PUSHES
-        self._looks = False
-        self._name_of = f"{options.prefix}op"  # a client, before the number of its operation
-        self._waiting = re.compile(rf" name={re.escape(self._name_of)}(\d+) [^\n]*? flags=\w*b")
+        self._can_list_clients = False
+        self._client_name_prefix = f"{options.prefix}op"  # followed by the operation's index
+        self._waiting = re.compile(
+            rf" name={re.escape(self._client_name_prefix)}(\d+) [^\n]*? flags=\w*b"
+        )
 
     async def prepare(self, connection: RedisConnection) -> None:
-        """Query the available commands. With a write concern, pops must not block: Redis counts a
-        blocked pop as a write of the client that pushed, so WAIT does not cover it."""
+        """Detect the available commands, and choose the variants of pushes and pops.
+
+        With a write concern, pops must not block: Redis counts a blocked pop as a write of the
+        client that pushed, so WAIT does not cover it.
+        """
         known = [name for name in ("BLMOVE", "BLMPOP") if await has_command(connection, name)]
-        if "BLMOVE" not in known:  # before Redis 6.2; or the user may not ask
+        if "BLMOVE" not in known:  # before Redis 6.2, or COMMAND is not permitted
             self._pushes = tuple("RPUSH" if how == "LMOVE" else how for how in PUSHES)
         if self.options.concern is not None:
             self._pops = ["LPOP"]
             return
         self._pops += known
-        await self._prepare_looks(connection)
+        await self._probe_client_list(connection)
 
-    async def _prepare_looks(self, connection: RedisConnection) -> None:
-        """Find out whether the server lists its blocked clients."""
+    async def _probe_client_list(self, connection: RedisConnection) -> None:
+        """Detect whether CLIENT LIST is available."""
         try:
-            self._looks = isinstance(await connection.call("CLIENT", "LIST"), str)
+            self._can_list_clients = isinstance(await connection.call("CLIENT", "LIST"), str)
         except rx.ResponseError:
-            self._looks = False
+            self._can_list_clients = False
 
     def generator(self) -> Generator:
-        return self._pushes_and_pops(self._pushes, first=FIRST)
+        return self._pushes_and_pops(self._pushes, first=FIRST_PUSH)
 
     def _pushes_and_pops(self, pushes: tuple[str, ...], first: str | None = None) -> Generator:
         return PushesAndPops(
@@ -100,11 +105,11 @@ class RedisQueue(Queue):
             elements=self._elements,
             pushes=pushes,
             first=first,
-            looks_percent=LOOKS_PERCENT if self._looks else 0,
+            looks_percent=POLL_PERCENT if self._can_list_clients else 0,
         )
 
     def ways(self) -> tuple[str, ...]:
-        """Return the ways to pop an element."""
+        """Return the variants of pops."""
         return tuple(self._pops)
 
     def final(self) -> Generator | None:
@@ -114,7 +119,7 @@ class RedisQueue(Queue):
         return phases(reads, final_reads(sorted(self.used), f="kept"))
 
     def holder(self, way: str) -> str | None:
-        """Return where the server keeps an element that was popped in this way, if it does."""
+        """Return where the server retains the elements that a variant pops, if anywhere."""
         return MOVED if way == "BLMOVE" else None
 
     def claims(self) -> dict[str, Checker]:
@@ -134,24 +139,24 @@ class RedisQueue(Queue):
         return [name, f"{name}taken"]
 
     def other_keys(self) -> Iterable[str]:
-        return self._others
+        return self._other_keys
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
         name, taken = self.keys_of(op)
         if op.f == "waiting":
-            return op.completed("ok", value=[key, await self._who_waits(connection)])
+            return op.completed("ok", value=[key, await self._blocked_operations(connection)])
         if op.f == "push":
-            if op.how in FROM_ELSEWHERE:
-                return await self._push_from_elsewhere(connection, op, name)
+            if op.how in VIA_TEMPORARY_LIST:
+                return await self._push_via_temporary_list(connection, op, name)
             reply = await self._add(connection, op, ("RPUSH", name, self._values.stored(value)))
             length = replies.integer("RPUSH", reply, least=1)
             return op.completed("ok", value=[key, [value, length]])
         if op.f == "pop":
             popped = await self._pop(connection, op, name, taken)
             return op.completed("ok", value=[key, popped])
-        asked = taken if op.f == "kept" else name
-        reply, role = await with_role(connection, "LRANGE", asked, 0, -1)
+        source = taken if op.f == "kept" else name
+        reply, role = await with_role(connection, "LRANGE", source, 0, -1)
         seen: list[Any] = self._values.numbers("LRANGE", reply)
         if op.f == "kept":
             seen = [[MOVED, seen]]
@@ -160,27 +165,28 @@ class RedisQueue(Queue):
     # --- pushes
 
     async def _add(self, connection: RedisConnection, op: Op, command: Sequence[Any]) -> Any:
-        """Send a command that adds an element, alone, in a transaction or by a script, and return
-        its reply."""
+        """Add an element directly, in MULTI or in a script, and return the command's reply."""
         if op.how in ("EXEC", ABORTED):
             wrong = [command[:2]] if op.how == ABORTED else []
-            (reply, *_), _ = await whole_transaction(connection, command, *wrong)
+            (reply, *_), _ = await unwatched_transaction(connection, command, *wrong)
             return reply
         if op.how == "EVAL":
-            given = ", ".join(f"ARGV[{i + 1}]" for i in range(len(command) - 2))
-            script = f"return redis.call('{command[0]}', KEYS[1], {given})"
+            arguments = ", ".join(f"ARGV[{i + 1}]" for i in range(len(command) - 2))
+            script = f"return redis.call('{command[0]}', KEYS[1], {arguments})"
             return await connection.call("EVAL", script, 1, *command[1:])
         return await connection.call(*command)
 
-    async def _push_from_elsewhere(self, connection: RedisConnection, op: Op, name: str) -> Op:
-        """Push an element to a list of its own, and bring that one, or its element, here."""
+    async def _push_via_temporary_list(self, connection: RedisConnection, op: Op, name: str) -> Op:
+        """Push an element to a temporary list, then move it to the queue by LMOVE or RENAMENX."""
         key, value = op.value
-        alone = self._alone(name, value)
+        temporary = self._temporary_list(name, value)
         move = (
-            ("LMOVE", alone, name, "LEFT", "RIGHT") if op.how == "LMOVE" else (FIRST, alone, name)
+            ("LMOVE", temporary, name, "LEFT", "RIGHT")
+            if op.how == "LMOVE"
+            else (FIRST_PUSH, temporary, name)
         )
-        self._others[alone] = None
-        found = await connection.calls(("RPUSH", alone, self._values.stored(value)), move)
+        self._other_keys[temporary] = None
+        found = await connection.calls(("RPUSH", temporary, self._values.stored(value)), move)
         if isinstance(found[1], rx.AskError) and not isinstance(found[0], Exception):
             # A client that followed the redirection would have the element twice in its list.
             raise rx.TryAgainError(
@@ -194,30 +200,34 @@ class RedisQueue(Queue):
             if self._values.number("LMOVE", found[1]) != value:
                 raise WrongReply("LMOVE", found[1], f"{value}, the only element of the source list")
             return op.completed("ok", value=[key, value])
-        if not replies.integer(FIRST, found[1], least=0, most=1):
+        if not replies.integer(FIRST_PUSH, found[1], least=0, most=1):
             return op.completed("fail", error="another element was there first")
         return op.completed("ok", value=[key, [value, 1]])
 
     @staticmethod
-    def _alone(name: str, element: int) -> str:
+    def _temporary_list(name: str, element: int) -> str:
         return f"{name}from{element}"
 
     # --- pops
 
     async def _wait(self, connection: RedisConnection, op: Op, *command: Any) -> Any:
-        """Return the reply to a command that may wait, sent under the name by which `_who_waits`
-        finds it. Some clients leave soon, but only where the server keeps what they took."""
-        leaves = op.index % LEAVES_EVERY == 0 and self.holder(op.how or "") is not None
-        async with asyncio.timeout(LEAVES_S if leaves and self._looks else None):
-            if not self._looks:
+        """Send a blocking command under a client name that `_blocked_operations` recognizes.
+
+        Some clients time out early, but only in variants where the server retains the element.
+        """
+        abandons = op.index % LEAVES_EVERY == 0 and self.holder(op.how or "") is not None
+        async with asyncio.timeout(
+            ABANDON_AFTER_S if abandons and self._can_list_clients else None
+        ):
+            if not self._can_list_clients:
                 return await connection.call(*command)
-            named = "CLIENT", "SETNAME", f"{self._name_of}{op.index}"
-            _, reply = await connection.calls(named, command)
+            set_name = "CLIENT", "SETNAME", f"{self._client_name_prefix}{op.index}"
+            _, reply = await connection.calls(set_name, command)
         if isinstance(reply, Exception):
             raise reply
         return reply
 
-    async def _who_waits(self, connection: RedisConnection) -> list[int]:
+    async def _blocked_operations(self, connection: RedisConnection) -> list[int]:
         """Return the indices of the operations whose clients the server lists as blocked."""
         reply = await connection.call("CLIENT", "LIST")
         if not isinstance(reply, str):
@@ -225,28 +235,31 @@ class RedisQueue(Queue):
         return sorted(map(int, self._waiting.findall(reply)))
 
     async def _pop(self, connection: RedisConnection, op: Op, name: str, taken: str) -> int | None:
-        """Return the first element, None if there is none for a while. Some pops also ask for a
-        list that never exists, and BLMOVE sometimes has a target of a wrong type."""
+        """Pop the first element, or return None on a timeout.
+
+        Some pops also name a list that never exists, and some BLMOVEs have a target of the wrong
+        type.
+        """
         command = op.how or self._pops[0]
         if command == "BLMOVE":
-            if op.index % REFUSED_EVERY == 1:
+            if op.index % WRONG_TYPE_EVERY == 1:
                 taken = f"{name}text"
-                self._others[taken] = None
+                self._other_keys[taken] = None
                 replies.ok("SET", await connection.call("SET", taken, "no list"))
             move = command, name, taken, "LEFT", "RIGHT", POP_TIMEOUT_S
             return self._values.number(command, await self._wait(connection, op, *move))
         if command == "LPOP":
             return self._values.number(command, await connection.call(command, name))
-        names = one_of_several(op, name)
+        names = keys_to_block_on(op, name)
         if command == "BLMPOP":
-            asked: Sequence[Any] = (POP_TIMEOUT_S, len(names), *names, "LEFT")
+            arguments: Sequence[Any] = (POP_TIMEOUT_S, len(names), *names, "LEFT")
         else:
-            asked = (*names, POP_TIMEOUT_S)
-        popped = await self._wait(connection, op, command, *asked)
+            arguments = (*names, POP_TIMEOUT_S)
+        popped = await self._wait(connection, op, command, *arguments)
         if popped is None:
             return None
-        of, element = replies.array(command, popped, length=2)
-        if of != name:
+        popped_key, element = replies.array(command, popped, length=2)
+        if popped_key != name:
             raise WrongReply(command, popped, f"an element of {name}")
         if command == "BLMPOP":
             (element,) = replies.array(command, element, length=1)
@@ -254,33 +267,32 @@ class RedisQueue(Queue):
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
         """Return how often each command popped an element."""
-        return effects_by_way(recorded, "pop")
+        return results_by_variant(recorded, "pop")
 
     def effects(self, op: Op) -> list[Effect]:
-        if op.f == "push" and op.how in FROM_ELSEWHERE:
+        if op.f == "push" and op.how in VIA_TEMPORARY_LIST:
             name = self._name(op.value[0])
-            return [(op.how or "", self._alone(name, element_of(op)), name)]
+            return [(op.how or "", self._temporary_list(name, element_of(op)), name)]
         return super().effects(op)
 
     def shown(self, op: Op) -> list[Effect]:
         return [effect for effect in super().shown(op) if not self._may_be_moved(int(effect[2]))]
 
     def _may_be_moved(self, element: int) -> bool:
-        """Return whether an element may have got into its queue from elsewhere."""
+        """Return whether an element may have been pushed through a temporary list."""
         first = element % self._elements == 0
-        return element >= 0 and (first or PUSHES[element % len(PUSHES)] in FROM_ELSEWHERE)
+        return element >= 0 and (first or PUSHES[element % len(PUSHES)] in VIA_TEMPORARY_LIST)
 
 
-def one_of_several(op: Op, name: str) -> list[str]:
-    """Return the keys that an operation waits for: its queue, and for two of three operations also
-    a key that never exists, before or after it."""
+def keys_to_block_on(op: Op, name: str) -> list[str]:
+    """Return the keys for a blocking pop: the queue, alone or before or after a missing key."""
     never = f"{name}never"
     return [[name], [never, name], [name, never]][op.index % 3]
 
 
 async def has_command(connection: RedisConnection, command: str) -> bool:
-    """Return whether a server says that it has a command."""
+    """Return whether COMMAND INFO lists a command."""
     try:
         return any(await connection.call("COMMAND", "INFO", command) or ())
-    except rx.ResponseError:  # the user may not ask
+    except rx.ResponseError:  # COMMAND is not permitted
         return False

@@ -45,7 +45,7 @@ class RedisRegister(Register):
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         """Return the SET of an operation; a compare-and-set that saw another value has none."""
         key, value = op.value
-        if key >= old_keys.FIRST:
+        if key >= old_keys.FIRST_BATCH:
             return [] if op.f == "read" else [self._old.last_write(key)]
         if op.f == "read" or (op.f != "write" and len(value) == 3 and value[2] != value[0]):
             return []
@@ -54,18 +54,22 @@ class RedisRegister(Register):
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         key, value = op.value
-        if key >= old_keys.FIRST:
+        if key >= old_keys.FIRST_BATCH:
             return [self._old.last_write(key)] if op.f == "read" and value is not None else []
         seen = value if op.f == "read" else value[2] if op.f != "write" else None
         return [] if seen is None else [("SET", f"{self.options.prefix}r{key}", str(seen))]
 
     def keys_of(self, op: Op) -> list[str]:
         key = op.value[0]
-        return self._old.names(key) if key >= old_keys.FIRST else [f"{self.options.prefix}r{key}"]
+        return (
+            self._old.names(key)
+            if key >= old_keys.FIRST_BATCH
+            else [f"{self.options.prefix}r{key}"]
+        )
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
-        if key >= old_keys.FIRST:
+        if key >= old_keys.FIRST_BATCH:
             return await self._old.apply(connection, op)
         name, values = f"{self.options.prefix}r{key}", self._values
         if op.f == "write":

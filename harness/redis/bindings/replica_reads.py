@@ -17,7 +17,7 @@ from harness.redis.client import (
     RedisConnection,
     WrongReply,
     replies,
-    whole_transaction,
+    unwatched_transaction,
 )
 from harness.workloads.keyed import element_of
 from harness.workloads.replica_reads import ReplicaReads
@@ -47,13 +47,13 @@ class RedisReplicaReads(ReplicaReads):
         name, last = self.keys_of(op)
         if op.f == "append":
             element = self.options.values.stored(value)
-            (reply, answer), _ = await whole_transaction(
+            (reply, set_reply), _ = await unwatched_transaction(
                 connection, ("RPUSH", name, element), ("SET", last, element)
             )
-            replies.ok("SET", answer)
+            replies.ok("SET", set_reply)
             length = replies.integer("RPUSH", reply, least=1)
             return op.completed("ok", value=[key, [value, length]])
-        (reply, stored), role = await whole_transaction(
+        (reply, stored), role = await unwatched_transaction(
             connection, ("LRANGE", name, 0, -1), ("GET", last)
         )
         seen = self.options.values.numbers("LRANGE", reply)

@@ -1,7 +1,7 @@
 """The Redis binding of `sessions`.
 
 A third of the appends are followed by WAIT. They are sent in several variants, because WAIT must
-count a write however it was made.
+cover a write however it was sent.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from harness.history.operations import Op
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.write_variants import (
     FORMS,
-    WAYS,
     WOKEN,
+    WRITE_VARIANTS,
     move_when_pushed,
+    send_write,
     source_of,
-    write_by,
 )
 from harness.redis.client import (
     Form,
@@ -28,7 +28,7 @@ from harness.redis.client import (
     replies,
     with_role,
 )
-from harness.redis.client.write_concern import LEAST_TIMEOUT_S, WAIT_MS
+from harness.redis.client.write_concern import MIN_TIMEOUT_S, WAIT_MS
 from harness.workloads.sessions import WAIT_ONE_IN, Sessions, Variant
 
 MOVED = 300_000_000  # added to the elements that BLMOVE brings from another list
@@ -38,13 +38,13 @@ class RedisSessions(Sessions):
     """RPUSH, WAIT and LRANGE."""
 
     forms: Mapping[str, Form] = FORMS
-    least_timeout_s = LEAST_TIMEOUT_S
+    least_timeout_s = MIN_TIMEOUT_S
     append_action = "RPUSH"
 
     def variants(self) -> tuple[Variant, ...]:
         # Before Redis 7.2, WAIT does not count the write of a client that had been blocked.
         woken = [Variant(WOKEN, MOVED)] if "fenced" in self.options.promises else []
-        return (*map(Variant, WAYS), *woken)
+        return (*map(Variant, WRITE_VARIANTS), *woken)
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
@@ -60,18 +60,19 @@ class RedisSessions(Sessions):
         if op.how == WOKEN:
             await move_when_pushed(connection, name, value, stored)
         else:
-            reply = await write_by(connection, op.how, "RPUSH", name, stored)
+            reply = await send_write(connection, op.how, "RPUSH", name, stored)
             if reply is not None:
                 length = replies.integer("RPUSH", reply, least=1)
-        others = self.options.replicas([name]) if value % WAIT_ONE_IN == 0 else 0
-        everywhere = others > 0 and await self._reached_all(connection, name, others)
+        replica_count = self.options.replicas([name]) if value % WAIT_ONE_IN == 0 else 0
+        everywhere = replica_count > 0 and await self._reached_all(connection, name, replica_count)
         return op.completed("ok", value=[key, [value, length]], everywhere=everywhere)
 
-    async def _reached_all(self, connection: RedisConnection, name: str, others: int) -> bool:
-        """Return whether WAIT confirmed this connection's writes on all replicas of a key's shard.
-        `others`: the number of these replicas."""
+    async def _reached_all(
+        self, connection: RedisConnection, name: str, replica_count: int
+    ) -> bool:
+        """Return whether WAIT confirmed this connection's writes on all replicas of the shard."""
         try:
-            reached, role = await connection.calls(("WAIT", others, WAIT_MS), ("ROLE",))
+            reached, role = await connection.calls(("WAIT", replica_count, WAIT_MS), ("ROLE",))
         except rx.RedisError:  # the append was acknowledged, even if WAIT failed
             await connection.close()
             return False

@@ -1,4 +1,4 @@
-"""The commands of transactions: the ways to write a value, WATCH, and pipelines."""
+"""Commands for transaction workloads: variants of writes, WATCH, and pipelines."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from harness.workloads.values import Values
 # A value encodes the command that wrote it, so that a reader can find the write in the log. Some
 # values pass through another key.
 
-APART: Final = 100_000_000  # the distance between the ranges of values of two commands
+VALUE_RANGE: Final = 100_000_000  # value // VALUE_RANGE identifies the command
 SET, RENAME, COPY, MSET = range(4)
 RPUSH, LMOVE = range(2)
-OF_REGISTERS: Final = (SET, SET, SET, SET, SET, RENAME, COPY, MSET)
-OF_LISTS: Final = (RPUSH, RPUSH, RPUSH, RPUSH, RPUSH, LMOVE)
-NEVER: Final = 9 * APART  # values from here on must never be written
+REGISTER_WRITES: Final = (SET, SET, SET, SET, SET, RENAME, COPY, MSET)
+LIST_WRITES: Final = (RPUSH, RPUSH, RPUSH, RPUSH, RPUSH, LMOVE)
+FORBIDDEN_VALUES: Final = 9 * VALUE_RANGE  # values from here on must never be written
 
 
-class Writes:
-    """The commands that append to a list (`appends`), or else write a register."""
+class WriteCommands:
+    """Builds the commands that append to a list (`appends`) or write a register."""
 
     def __init__(self, values: Values, *, appends: bool) -> None:
         self._values = values
@@ -32,16 +32,16 @@ class Writes:
 
     def commands(self, name: str, number: int) -> Sequence[tuple[Any, ...]]:
         """Return the commands that write a number."""
-        way, value, spare = number // APART, self._values.stored(number), f"{name}-"
+        variant, value, temporary = number // VALUE_RANGE, self._values.stored(number), f"{name}-"
         if self._appends:
-            if way == LMOVE:
-                return ("RPUSH", spare, value), ("LMOVE", spare, name, "LEFT", "RIGHT")
+            if variant == LMOVE:
+                return ("RPUSH", temporary, value), ("LMOVE", temporary, name, "LEFT", "RIGHT")
             return (("RPUSH", name, value),)
-        if way == RENAME:
-            return ("SET", spare, value), ("RENAME", spare, name)
-        if way == COPY:
-            return ("SET", spare, value), ("COPY", spare, name, "REPLACE")
-        return (("MSET" if way == MSET else "SET", name, value),)
+        if variant == RENAME:
+            return ("SET", temporary, value), ("RENAME", temporary, name)
+        if variant == COPY:
+            return ("SET", temporary, value), ("COPY", temporary, name, "REPLACE")
+        return (("MSET" if variant == MSET else "SET", name, value),)
 
     def check(self, number: int, command: str, reply: Any) -> None:
         """Check the reply to the last of the commands. Raises `WrongReply`."""
@@ -65,10 +65,10 @@ class Writes:
 ABORTED: Final = "WATCH abort"
 # How long keys are watched before MULTI. A pipeline sends all commands in one write.
 PIPELINE: Final = "in one pipeline"
-HELD_S: Final[Mapping[str, float]] = {
+WATCH_HOLD_S: Final[Mapping[str, float]] = {
     "one by one": 0.0, "held for 20 ms": 0.02, "held for 100 ms": 0.1, "held for 1 s": 1.0,
 }  # fmt: skip
-WATCH_WAYS: Final = (PIPELINE, PIPELINE, *HELD_S)
+WATCH_VARIANTS: Final = (PIPELINE, PIPELINE, *WATCH_HOLD_S)
 # How a transaction is abandoned before the next one is sent.
 DISCARDED: Final = "after DISCARD"
 REFUSED: Final = "after EXECABORT"
@@ -80,8 +80,10 @@ async def send_watched(
     writes: Sequence[Sequence[Any]],
     how: str,
 ) -> list[Any] | None:
-    """Watch the keys of reads, read them, and send the writes as a transaction; return all replies,
-    None if WATCH aborted the transaction. `how`: one of `WATCH_WAYS`."""
+    """WATCH and read keys, then send the writes as a transaction.
+
+    Returns all replies, or None if WATCH aborted the transaction. `how` is one of `WATCH_VARIANTS`.
+    """
     keys = [read[1] for read in reads]
     try:
         if how == PIPELINE:
@@ -95,7 +97,7 @@ async def send_watched(
             replies.ok("WATCH", await connection.call("WATCH", *keys))
             for read in reads:
                 seen.append(await connection.call(*read))
-            await asyncio.sleep(HELD_S[how])
+            await asyncio.sleep(WATCH_HOLD_S[how])
         result, _ = await transaction(connection, *writes)
         return None if result is None else [*seen, *result]
     except rx.RedisError:
@@ -118,7 +120,7 @@ async def _in_one_write(
         return None
     replied = [*found, *replies.array("EXEC", done, length=len(writes))]
     error = next((reply for reply in replied if isinstance(reply, Exception)), None)
-    if error is not None:  # others have taken effect
+    if error is not None:  # the other commands have taken effect, so the outcome is indeterminate
         raise rx.ConnectionError(f"in a transaction: {error}") from error
     expected = ["OK"] * len(keys), ["OK"] + ["QUEUED"] * len(writes)
     if (found[: len(keys)], found[begin:]) != expected:
@@ -126,10 +128,12 @@ async def _in_one_write(
     return replied[len(keys) : begin] + replied[len(found) :]
 
 
-async def give_up(connection: RedisConnection, write: Sequence[Any], how: str) -> None:
-    """Watch a key, and begin a transaction that writes it, which must not happen. `how`:
-    `DISCARDED`, or `REFUSED` because a command lacks arguments. Errors are left to the transaction
-    that follows, which gets them, too."""
+async def abandon_transaction(connection: RedisConnection, write: Sequence[Any], how: str) -> None:
+    """WATCH a key, queue a write to it, and abandon the transaction. The write must not happen.
+
+    `how` is `DISCARDED`, or `REFUSED` to abort by a command with too few arguments. Error replies
+    are ignored, because the next transaction receives them too.
+    """
     begin = ("WATCH", write[1]), ("MULTI",), write
     if how == DISCARDED:
         *_, reply = await connection.calls(*begin, ("DISCARD",))
@@ -145,24 +149,35 @@ async def give_up(connection: RedisConnection, write: Sequence[Any], how: str) -
 # The commands around the transaction use a private key, so their replies are known in advance.
 
 IN_PIPELINE: Final = "in a pipeline"
-BLOCKS_S: Final = "0.01"
+BLOCK_TIMEOUT_S: Final = "0.01"
 
 
 async def in_pipeline(
-    connection: RedisConnection, own: str, commands: Sequence[Sequence[Any]], *, keeps: bool
+    connection: RedisConnection,
+    private_key: str,
+    commands: Sequence[Sequence[Any]],
+    *,
+    is_durable: bool,
 ) -> list[Any]:
-    """Send a transaction in one write with other commands, one of which blocks; return its replies.
-    `own`: a key of the same slot that is not there. `keeps`: the server loses no write, whatever
-    happens to it meanwhile. Raises the error of EXEC, or the first among the replies, and
-    `WrongReply`."""
+    """Send a transaction in one pipeline with other commands, one of which blocks.
+
+    Returns the transaction's replies. Raises the error of EXEC, the first error among the replies,
+    or `WrongReply`.
+
+    Args:
+        private_key: A key in the same slot that does not exist.
+        is_durable: Whether the server loses no write under any fault, so that the replies to the
+            other commands must match exactly.
+    """
     before = {
-        ("ECHO", own): own, ("SET", own, "5"): "OK", ("INCR", own): 6, ("GET", own): "6",
-        ("BLPOP", f"{own}-", BLOCKS_S): None, ("STRLEN", own): 1,
+        ("ECHO", private_key): private_key, ("SET", private_key, "5"): "OK",
+        ("INCR", private_key): 6, ("GET", private_key): "6",
+        ("BLPOP", f"{private_key}-", BLOCK_TIMEOUT_S): None, ("STRLEN", private_key): 1,
     }  # fmt: skip
     after = {
-        ("APPEND", own, "7"): 2,
-        ("GETSET", own, "8"): "67",
-        ("DEL", own): 1,
+        ("APPEND", private_key, "7"): 2,
+        ("GETSET", private_key, "8"): "67",
+        ("DEL", private_key): 1,
         ("PING",): "PONG",
     }
     first, last = len(before), len(before) + len(commands) + 1
@@ -171,10 +186,13 @@ async def in_pipeline(
     if isinstance(done, Exception):
         raise error_of_exec(found[first], found[first + 1 : last], done)
     others = found[:first] + found[last + 1 :]
-    refused = any(isinstance(each, Exception) for each in others)  # the node lost its role, or slot
+    # The node lost its role or the slot.
+    refused = any(isinstance(each, Exception) for each in others)
     expected = [*before.values(), *after.values()]
-    right = others == expected if keeps else all(map(_is_like, others, expected))
-    if not refused and not right:
+    is_correct = (
+        others == expected if is_durable else all(map(_has_expected_type, others, expected))
+    )
+    if not refused and not is_correct:
         raise WrongReply("a pipeline", others, f"{expected}")
     if found[first:last] != ["OK", *["QUEUED"] * len(commands)]:
         raise WrongReply("a pipeline of MULTI and EXEC", found[first:last], "OK and QUEUED")
@@ -185,6 +203,6 @@ async def in_pipeline(
     return results
 
 
-def _is_like(reply: Any, expected: Any) -> bool:
-    """Return whether a reply may be that of a command whose key is gone, or begins anew."""
+def _has_expected_type(reply: Any, expected: Any) -> bool:
+    """Return whether a reply is plausible if its key was lost in the middle of the pipeline."""
     return reply is None or type(reply) is type(expected)

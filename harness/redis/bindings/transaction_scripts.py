@@ -1,5 +1,7 @@
-"""Scripts and functions that execute commands, many of which fail afterwards: what they have
-written stays."""
+"""Runs commands in Lua scripts and functions, many of which then fail on purpose.
+
+Redis does not roll back a script, so the writes before the failure must persist.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +14,19 @@ from harness.redis.client import RedisConnection, WrongReply, replies
 
 STOPPED: Final = "STOPPED after its writes"
 WRONG_TYPE: Final = "WRONGTYPE"
-# How a script ends after its commands, and what its error then says. The key is no hash.
-ENDS: Final[Mapping[str, tuple[str, str]]] = {
+# For each way to fail: the script's last statement, and the text of the expected error. HSET fails
+# because the key is not a hash.
+FAILING_ENDINGS: Final[Mapping[str, tuple[str, str]]] = {
     "redis.call": ("redis.call('HSET', KEYS[1], 'f', 'v')", WRONG_TYPE),
     "error_reply": (f"return redis.error_reply('{STOPPED}')", STOPPED),
     "error": (f"error('{STOPPED}')", STOPPED),
 }
-PCALL: Final = "redis.pcall"  # a command in the middle fails, and the script goes on
+PCALL: Final = "redis.pcall"  # a command in the middle fails, and the script continues
 FUNCTION: Final = "FCALL"
 FAILING_FUNCTION: Final = "FCALL, redis.call"
-# Half of the scripts are as most are.
-WAYS: Final = (None, None, None, None, *ENDS, PCALL)
-WAYS_WITH_FUNCTIONS: Final = (*WAYS, FUNCTION, FAILING_FUNCTION)
+# Half of the scripts are plain (None).
+VARIANTS: Final = (None, None, None, None, *FAILING_ENDINGS, PCALL)
+VARIANTS_WITH_FUNCTIONS: Final = (*VARIANTS, FUNCTION, FAILING_FUNCTION)
 LIBRARY: Final = """#!lua name=harness
 redis.register_function('harness_run', function(keys, args)
   local done, at = {}, 2
@@ -39,25 +42,28 @@ end)
 
 
 def script_of(commands: Sequence[Sequence[Any]], how: str | None = None) -> str:
-    """Return a script that executes commands whose words are its arguments. It has no loop: a
-    server that renews a lease can't tell how long one takes, and prepares for the worst. So there
-    is a text for each sequence of lengths, all of which servers keep. `how`: one of `WAYS`; if it
-    is given, the first command must write."""
+    """Return a script that executes the commands, whose arguments it takes from ARGV.
+
+    The script has no loop, because a server that renews a lease cannot bound a loop's duration and
+    assumes the worst. There is therefore one script for each sequence of command lengths, and
+    servers cache them all. `how` is one of `VARIANTS`; unless it is None, the first command must be
+    a write.
+    """
     lines, at = [], 1
     for n, command in enumerate(commands):
-        words = ", ".join(f"ARGV[{i}]" for i in range(at, at + len(command)))
-        lines.append(f"local r{n} = redis.call({words})")
+        arguments = ", ".join(f"ARGV[{i}]" for i in range(at, at + len(command)))
+        lines.append(f"local r{n} = redis.call({arguments})")
         if how == PCALL and n == 0:
             lines.append("redis.pcall('HSET', ARGV[2], 'f', 'v')")
         at += len(command)
-    if how is not None and how in ENDS:
-        return "\n".join([*lines, ENDS[how][0]])
+    if how is not None and how in FAILING_ENDINGS:
+        return "\n".join([*lines, FAILING_ENDINGS[how][0]])
     found = ", ".join(f"r{n}" for n in range(len(commands)))
     return "\n".join([*lines, f"return {{{found}}}"])
 
 
-class Scripts:
-    """Sends scripts and functions. Where a server has no functions, it sends scripts instead."""
+class ScriptRunner:
+    """Runs commands in a script or a function; falls back to scripts if FCALL is unavailable."""
 
     def __init__(self) -> None:
         self._has_functions = True
@@ -69,19 +75,21 @@ class Scripts:
         commands: Sequence[Sequence[Any]],
         how: str | None,
     ) -> tuple[Sequence[Any] | None, str | None]:
-        """Execute commands on these keys; return their replies, None if the script failed after
-        them, as it should, and how it was done in the end. Raises other errors."""
-        fails = how == FAILING_FUNCTION or how in ENDS
+        """Execute commands on the keys `names`; return their replies and the variant that was used.
+
+        The replies are None if the script failed at its end as intended. Other errors are raised.
+        """
+        fails = how == FAILING_FUNCTION or how in FAILING_ENDINGS
         if how in (FUNCTION, FAILING_FUNCTION):
             sent = self._has_functions and await self._call(connection, names, commands, fails)
             if sent:
                 return None if fails else replies.array("FCALL", sent[0], length=len(commands)), how
             how = "redis.call" if fails else None
-        words = [word for command in commands for word in command]
+        arguments = [argument for command in commands for argument in command]
         script = script_of(commands, how)
-        reply = await _reply(connection, "EVAL", script, len(names), *names, *words)
+        reply = await _reply(connection, "EVAL", script, len(names), *names, *arguments)
         if fails:
-            _check_failed("EVAL", reply, ENDS[how or ""][1])
+            _check_failed("EVAL", reply, FAILING_ENDINGS[how or ""][1])
             return None, how
         if isinstance(reply, Exception):
             raise reply
@@ -94,13 +102,13 @@ class Scripts:
         commands: Sequence[Sequence[Any]],
         fails: bool,
     ) -> tuple[Any] | None:
-        """Return the reply of the function, None if the server has none."""
-        words: list[Any] = ["fail" if fails else ""]
+        """Return the function's reply in a tuple, or None if the server has no FCALL."""
+        arguments: list[Any] = ["fail" if fails else ""]
         for command in commands:
-            words += [len(command), *command]
-        call = "FCALL", "harness_run", len(names), *names, *words
+            arguments += [len(command), *command]
+        call = "FCALL", "harness_run", len(names), *names, *arguments
         reply = await _reply(connection, *call)
-        if "Function not found" in str(reply):  # on a server that nobody has told of it
+        if "Function not found" in str(reply):  # the library is not loaded on this server yet
             await connection.call("FUNCTION", "LOAD", "REPLACE", LIBRARY)
             reply = await _reply(connection, *call)
         if isinstance(reply, Exception) and "unknown command" in str(reply).lower():
@@ -119,9 +127,9 @@ async def _reply(connection: RedisConnection, *command: Any) -> Any:
     return reply
 
 
-def _check_failed(command: str, reply: Any, says: str) -> None:
-    """Check that a script has failed at its end. Raises the error if it is another one."""
+def _check_failed(command: str, reply: Any, expected: str) -> None:
+    """Verify that a script failed with the expected error. Any other error is raised."""
     if not isinstance(reply, rx.ResponseError):
-        raise WrongReply(command, reply, f"an error: {says}")
-    if says not in str(reply):
+        raise WrongReply(command, reply, f"an error: {expected}")
+    if expected not in str(reply):
         raise reply

@@ -21,41 +21,46 @@ from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims, transaction_scripts
 from harness.redis.bindings.transaction_commands import (
     ABORTED,
-    APART,
     DISCARDED,
+    FORBIDDEN_VALUES,
     IN_PIPELINE,
-    NEVER,
-    OF_LISTS,
-    OF_REGISTERS,
+    LIST_WRITES,
     REFUSED,
-    WATCH_WAYS,
-    Writes,
-    give_up,
+    REGISTER_WRITES,
+    VALUE_RANGE,
+    WATCH_VARIANTS,
+    WriteCommands,
+    abandon_transaction,
     in_pipeline,
     send_watched,
 )
 from harness.redis.checkers.aborts import JustifiedAborts
-from harness.redis.client import Form, RedisConnection, replies, whole_transaction, with_role
+from harness.redis.client import Form, RedisConnection, replies, unwatched_transaction, with_role
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.list_append import ListAppend
 from harness.workloads.rw_register import RwRegister
-from harness.workloads.transactions import KEYS, READS_PERCENT, ReadsAndWrites, TransactionWorkload
+from harness.workloads.transactions import (
+    KEYS_PER_GROUP,
+    READS_PERCENT,
+    ReadsAndWrites,
+    TransactionWorkload,
+)
 
-SCRIPTS_PERCENT = 30  # of the transactions that write
-WATCHED_PERCENT = 15  # likewise
-# How transactions are sent, beside scripts: in some a command fails, and the others take effect.
+SCRIPTS_PERCENT = 30  # of the write transactions
+WATCHED_PERCENT = 15  # of the write transactions
+# Variants of MULTI/EXEC. With WITH_ERROR, one command fails and the others take effect.
 WITH_ERROR = "with an error"
-WAYS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
-SLOW_ONE_IN = 6  # transactions that write, whose client pauses before EXEC
+EXEC_VARIANTS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
+SLOW_ONE_IN = 6  # one in this many write transactions pauses before EXEC
 PAUSE_S = 0.05
-BEFORE_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # versions that lack it, and LMOVE
+BEFORE_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # versions without COPY and LMOVE
 UNTRIED = "not sent before its commands have succeeded in a transaction"
 
 
 class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
     """Adds the Redis variants of transactions. `scripts`: the variants of `script`."""
 
-    scripts: Sequence[str | None] = transaction_scripts.WAYS
+    scripts: Sequence[str | None] = transaction_scripts.VARIANTS
 
     def _read(self, ctx: Context) -> Op:
         if ctx.rng.randrange(2) or self.writes == "append":
@@ -67,18 +72,21 @@ class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
         if share < SCRIPTS_PERCENT:
             f, how = "script", pick(self.scripts)
         elif share < SCRIPTS_PERCENT + WATCHED_PERCENT:
-            f, how = "watched", pick(WATCH_WAYS)
+            f, how = "watched", pick(WATCH_VARIANTS)
         else:
-            f, how = "txn", pick(WAYS)
+            f, how = "txn", pick(EXEC_VARIANTS)
         steps = _some_reads(ctx, 1) if f == "watched" else []
-        commands = OF_LISTS if self.writes == "append" else OF_REGISTERS
+        commands = LIST_WRITES if self.writes == "append" else REGISTER_WRITES
         # The variants have no reads, because a script that fails does not return them.
-        steps += self._steps(ctx, reads=how is None, offset=lambda: pick(commands) * APART)
+        steps += self._steps(ctx, reads=how is None, offset=lambda: pick(commands) * VALUE_RANGE)
         return invocation(ctx, f, [self.group, steps], how=how)
 
 
 def _some_reads(ctx: Context, least: int) -> list[Any]:
-    return [["r", k, None] for k in ctx.rng.sample(range(KEYS), ctx.rng.randint(least, KEYS))]
+    return [
+        ["r", k, None]
+        for k in ctx.rng.sample(range(KEYS_PER_GROUP), ctx.rng.randint(least, KEYS_PER_GROUP))
+    ]
 
 
 class RedisTransactions(TransactionWorkload):
@@ -94,19 +102,21 @@ class RedisTransactions(TransactionWorkload):
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._values = options.values
-        self._scripts = transaction_scripts.Scripts()
-        self._writes = Writes(options.values, appends=self.writes == "append")
-        # Where a server may lack a command, or refuse it to its user, a script would stop halfway,
-        # and without MULTI what is to be given up would be written. So there these wait until their
-        # commands have succeeded in a transaction.
-        self._has_all = options.owned and not BEFORE_COPY.match(options.server)
+        self._scripts = transaction_scripts.ScriptRunner()
+        self._writes = WriteCommands(options.values, appends=self.writes == "append")
+        # If a command is missing or forbidden, a script would stop halfway. If MULTI is, the write
+        # of an abandoned transaction would be executed. So unless the server is known to have all
+        # commands, those variants wait until their commands have succeeded in a transaction.
+        self._supports_all = options.owned and not BEFORE_COPY.match(options.server)
         self._executed: set[str] = set()
-        self._others: dict[str, None] = {}
+        self._other_keys: dict[str, None] = {}
 
     def _on_group(self, group: int) -> Generator:
         # A function stays on the server, so use functions only on servers that the harness started.
         owned = self.options.owned
-        ways = transaction_scripts.WAYS_WITH_FUNCTIONS if owned else transaction_scripts.WAYS
+        ways = (
+            transaction_scripts.VARIANTS_WITH_FUNCTIONS if owned else transaction_scripts.VARIANTS
+        )
         reads = self.options.reads_or(READS_PERCENT)
         return RedisReadsAndWrites(group, reads, self.writes, scripts=ways)
 
@@ -115,7 +125,7 @@ class RedisTransactions(TransactionWorkload):
         return {**super().claims(), "aborts": aborts, **log_claims(self, self.options)}
 
     def other_keys(self) -> Iterable[str]:
-        return self._others
+        return self._other_keys
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         group, steps = op.value
@@ -127,15 +137,15 @@ class RedisTransactions(TransactionWorkload):
             return op.completed("ok", value=[group, read], role=role)
         parts = [self._commands(group, step) for step in steps]
         commands = [command for part in parts for command in part]
-        self._others |= {part[0][1]: None for part in parts if len(part) > 1}
+        self._other_keys |= {part[0][1]: None for part in parts if len(part) > 1}
         how, role, result = op.how, None, None
         if op.f == "script":
-            if not self._has(command[0] for command in commands):
+            if not self._supports(command[0] for command in commands):
                 return op.completed("fail", error=UNTRIED)
             names = list(dict.fromkeys([*self.keys_of(op), *(command[1] for command in commands)]))
             result, how = await self._scripts.run(connection, names, commands, how)
         elif op.f == "watched":
-            reads = sum(what == "r" for what, _, _ in steps)
+            reads = sum(kind == "r" for kind, _, _ in steps)
             assert how is not None
             result = await send_watched(connection, commands[:reads], commands[reads:], how)
             if result is None:
@@ -144,34 +154,43 @@ class RedisTransactions(TransactionWorkload):
             result, role = await self._by_exec(connection, op, commands, len(parts[0]))
         if result is None:  # a script that failed at its end
             return op.completed("ok", how=how)
-        done, left = [], iter(result)
-        for (what, k, value), part in zip(steps, parts, strict=True):
-            *_, reply = [next(left) for _ in part]
-            done.append([what, k, self._seen(what, value, part[-1][0], reply)])
+        done, unread = [], iter(result)
+        for (kind, k, value), part in zip(steps, parts, strict=True):
+            *_, reply = [next(unread) for _ in part]
+            done.append([kind, k, self._step_value(kind, value, part[-1][0], reply)])
         return op.completed(
             "ok", value=[group, done], role=role if op.f == "read" else None, how=how
         )
 
     async def _by_exec(
-        self, connection: RedisConnection, op: Op, commands: list[tuple[Any, ...]], first: int
+        self,
+        connection: RedisConnection,
+        op: Op,
+        commands: list[tuple[Any, ...]],
+        first_step_length: int,
     ) -> tuple[list[Any], str | None]:
-        """Send a transaction; return its replies, and the role of the node. `first`: how many
-        commands are those of its first step."""
+        """Send a transaction by MULTI/EXEC; return its replies and the node's role."""
         group, steps = op.value
         if op.how == IN_PIPELINE:
-            own = f"{self._name(group, steps[0][1])}-{steps[0][2]}"
-            self._others[own] = None
-            keeps = "fenced" in self.options.promises
-            return await in_pipeline(connection, own, commands, keeps=keeps), None
+            private_key = f"{self._name(group, steps[0][1])}-{steps[0][2]}"
+            self._other_keys[private_key] = None
+            is_durable = "fenced" in self.options.promises
+            return await in_pipeline(connection, private_key, commands, is_durable=is_durable), None
         slow = op.f == "txn" and steps[-1][2] % SLOW_ONE_IN == 0
         pause_s, wrong, name = PAUSE_S if slow else 0.0, None, self._name(group, steps[0][1])
         if op.how == WITH_ERROR:
-            wrong = first
-            commands = [*commands[:first], ("HSET", name, "f", "v"), *commands[first:]]
-        elif op.how is not None and self._has(["MULTI"]):
-            (never,) = self._writes.commands(name, NEVER + steps[-1][2] % APART)
-            await give_up(connection, never, op.how)
-        result, role = await whole_transaction(connection, *commands, pause_s=pause_s, wrong=wrong)
+            wrong = first_step_length
+            commands = [
+                *commands[:first_step_length],
+                ("HSET", name, "f", "v"),
+                *commands[first_step_length:],
+            ]
+        elif op.how is not None and self._supports(["MULTI"]):
+            (never,) = self._writes.commands(name, FORBIDDEN_VALUES + steps[-1][2] % VALUE_RANGE)
+            await abandon_transaction(connection, never, op.how)
+        result, role = await unwatched_transaction(
+            connection, *commands, pause_s=pause_s, wrong=wrong
+        )
         self._executed.update(["MULTI"], (command[0] for command in commands))
         if slow and role == "replica" and await _is_read_only(connection):
             raise replies.WrongReply(
@@ -179,20 +198,20 @@ class RedisTransactions(TransactionWorkload):
             )
         return result, role
 
-    def _has(self, commands: Iterable[str]) -> bool:
-        """Return whether the server is known to execute some commands for this user."""
-        return self._has_all or self._executed.issuperset(commands)
+    def _supports(self, commands: Iterable[str]) -> bool:
+        """Return whether the server is known to execute the commands for this user."""
+        return self._supports_all or self._executed.issuperset(commands)
 
     def _commands(self, group: int, step: Sequence[Any]) -> Sequence[tuple[Any, ...]]:
-        what, k, value = step
+        kind, k, value = step
         name = self._name(group, k)
-        if what != "r":
+        if kind != "r":
             return self._writes.commands(name, value)
         return (("LRANGE", name, 0, -1) if self.writes == "append" else ("GET", name),)
 
-    def _seen(self, what: str, value: Any, command: str, reply: Any) -> Any:
+    def _step_value(self, kind: str, value: Any, command: str, reply: Any) -> Any:
         """Return the value of a step, from the reply to its last command. Raises `WrongReply`."""
-        if what != "r":
+        if kind != "r":
             self._writes.check(value, command, reply)
             return value
         if self.writes == "append":
@@ -203,13 +222,13 @@ class RedisTransactions(TransactionWorkload):
         return op.f in ("txn", "script", "watched")
 
     def had_effect(self, recorded: Recorded, /) -> Mapping[str, int]:
-        """Return how often transactions succeeded that were sent in one of several ways."""
-        ways = [
+        """Count the successful transactions by kind and variant."""
+        variants = [
             f"{p.invoke.f} {p.done.how}"
             for p in recorded.pairs
             if p.done is not None and p.type == "ok" and p.done.how is not None
         ]
-        return dict(sorted(Counter(ways).items()))
+        return dict(sorted(Counter(variants).items()))
 
     def _effect(self, group: int, k: int, value: int) -> tuple[str, ...]:
         return self._writes.logged(self._name(group, k), value)
@@ -229,11 +248,11 @@ class RedisListAppend(ListAppend, RedisTransactions):
 
     def without(self, op: Op, effects: Set[tuple[str, ...]]) -> Op:
         group, steps = op.value
-        kept = [
-            [what, k, [v for v in seen if self._effect(group, k, v) not in effects]]
-            for what, k, seen in steps
+        filtered = [
+            [kind, k, [v for v in seen if self._effect(group, k, v) not in effects]]
+            for kind, k, seen in steps
         ]
-        return replace(op, value=[group, kept])
+        return replace(op, value=[group, filtered])
 
 
 async def _is_read_only(connection: RedisConnection) -> bool:
@@ -241,4 +260,4 @@ async def _is_read_only(connection: RedisConnection) -> bool:
     try:
         return "slave_read_only:0" not in str(await connection.call("INFO", "replication"))
     except rx.ResponseError:
-        return False  # nobody may ask
+        return False  # INFO is not permitted

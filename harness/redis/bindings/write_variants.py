@@ -1,5 +1,4 @@
-"""One write, sent in one of several ways, after which a client asks WAIT how many replicas have it:
-whatever the way, WAIT must count it."""
+"""Variants of a single write. A WAIT that follows must cover the write in every variant."""
 
 from __future__ import annotations
 
@@ -9,45 +8,53 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
-from harness.redis.bindings.transaction_scripts import Scripts
-from harness.redis.client import ConnectFailed, Form, RedisConnection, WrongReply, whole_transaction
-from harness.workloads.base import beside
+from harness.redis.bindings.transaction_scripts import ScriptRunner
+from harness.redis.client import (
+    ConnectFailed,
+    Form,
+    RedisConnection,
+    WrongReply,
+    unwatched_transaction,
+)
+from harness.workloads.base import companion_key
 
 EXEC: Final = "EXEC"
 EXEC_WITH_ERROR: Final = "EXEC with an error"
 SCRIPT: Final = "EVAL"
 FAILING_SCRIPT: Final = "EVAL that fails"
-BEFORE_NOTHING: Final = "before a write that changes nothing"
+BEFORE_NO_OP: Final = "before a write that changes nothing"
 WOKEN: Final = "BLMOVE that was woken"
 # Half of the writes are single commands.
-WAYS: Final = (
-    None, None, None, None, None, EXEC, EXEC_WITH_ERROR, SCRIPT, FAILING_SCRIPT, BEFORE_NOTHING,
+WRITE_VARIANTS: Final = (
+    None, None, None, None, None, EXEC, EXEC_WITH_ERROR, SCRIPT, FAILING_SCRIPT, BEFORE_NO_OP,
 )  # fmt: skip
 FORMS: Final[Mapping[str, Form]] = {
     EXEC: "exec", EXEC_WITH_ERROR: "exec", SCRIPT: "plain-script", FAILING_SCRIPT: "plain-script",
 }  # fmt: skip
-BLOCKS_S: Final = 0.2
-PUSHED_AFTER_S: Final = 0.002  # so that the client is blocked by then
+BLOCK_TIMEOUT_S: Final = 0.2
+PUSH_DELAY_S: Final = 0.002  # so that the client is blocked by then
 
 
-async def write_by(connection: RedisConnection, how: str | None, *command: Any) -> Any:
-    """Send a write to a key that is no hash; return its reply, None if it was in a script that
-    failed afterwards, as it should. `how`: one of `WAYS`."""
+async def send_write(connection: RedisConnection, how: str | None, *command: Any) -> Any:
+    """Send a write in the variant `how`, one of `WRITE_VARIANTS`. The key must not be a hash.
+
+    Returns the reply, or None for a script that failed after the write as intended.
+    """
     key = command[1]
     if how in (EXEC, EXEC_WITH_ERROR):
         wrong = [("HSET", key, "f", "v")] if how == EXEC_WITH_ERROR else []
-        (reply,), _ = await whole_transaction(
+        (reply,), _ = await unwatched_transaction(
             connection, command, *wrong, wrong=1 if wrong else None
         )
         return reply
     if how in (SCRIPT, FAILING_SCRIPT):
         ends = "redis.call" if how == FAILING_SCRIPT else None
-        found, _ = await Scripts().run(connection, [key], [command], ends)
+        found, _ = await ScriptRunner().run(connection, [key], [command], ends)
         return None if found is None else found[0]
-    if how == BEFORE_NOTHING:
+    if how == BEFORE_NO_OP:
         try:
-            reply, _ = await connection.calls(command, ("DEL", beside(key)))
-        except rx.BusyLoadingError as e:  # which may be the answer to DEL
+            reply, _ = await connection.calls(command, ("DEL", companion_key(key)))
+        except rx.BusyLoadingError as e:  # may be the reply to DEL, after the write was executed
             raise rx.ConnectionError(f"LOADING {e}") from e
         if isinstance(reply, Exception):
             raise reply
@@ -56,24 +63,26 @@ async def write_by(connection: RedisConnection, how: str | None, *command: Any) 
 
 
 def source_of(key: str, number: int) -> str:
-    """Return the list from which `move_when_pushed` moves a number; it has the slot of the key."""
+    """Return the temporary list for `move_when_pushed`, in the same slot as `key`."""
     return f"{{{key}}}{number}"
 
 
 async def move_when_pushed(connection: RedisConnection, key: str, number: int, value: Any) -> None:
-    """Let a client wait for an element that another one pushes, and move it to the end of a list.
-    Raises an error of a lost connection if it did not, as it may do so later."""
+    """Append an element by a blocked BLMOVE, which a push on a second connection wakes.
+
+    If the move does not complete, raises a connection error, because it may still happen later.
+    """
     source = source_of(key, number)
     other = connection.another()
 
     async def push() -> None:
-        await asyncio.sleep(PUSHED_AFTER_S)
+        await asyncio.sleep(PUSH_DELAY_S)
         await other.call("RPUSH", source, value)
 
     try:
         await other.open()
         moved, pushed = await asyncio.gather(
-            connection.call("BLMOVE", source, key, "LEFT", "RIGHT", BLOCKS_S),
+            connection.call("BLMOVE", source, key, "LEFT", "RIGHT", BLOCK_TIMEOUT_S),
             push(),
             return_exceptions=True,
         )

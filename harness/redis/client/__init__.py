@@ -7,43 +7,48 @@ from harness.client import ConnectFailed, WrongReply
 from harness.inputs.credentials import Credentials
 from harness.redis.client import replies
 from harness.redis.client.connection import (
-    Lender,
+    ConnectionProvider,
     RedisConnection,
     error_of_exec,
     transaction,
-    whole_transaction,
+    unwatched_transaction,
     with_role,
     with_roles,
 )
-from harness.redis.client.discovery import Guide, Guiding
+from harness.redis.client.discovery import SupportsDiscovery, TopologyDiscovery
 from harness.redis.client.errors import DEFINITE_CODES, Form, error_code, outcome_of
 from harness.redis.client.parsers import SYNC_PARSER
-from harness.redis.client.tls import mismatch, tls_arguments
-from harness.redis.client.write_concern import Apply, WriteConcern, concerned, parse_concern
+from harness.redis.client.tls import diagnose_tls, tls_arguments
+from harness.redis.client.write_concern import (
+    Apply,
+    WriteConcern,
+    parse_concern,
+    with_write_concern,
+)
 
 __all__ = [
     "DEFINITE_CODES",
     "SYNC_PARSER",
     "Apply",
     "ConnectFailed",
+    "ConnectionProvider",
     "Credentials",
     "Form",
-    "Guide",
-    "Guiding",
-    "Lender",
     "RedisConnection",
+    "SupportsDiscovery",
+    "TopologyDiscovery",
     "WriteConcern",
     "WrongReply",
-    "concerned",
+    "diagnose_tls",
     "error_code",
     "error_of_exec",
-    "mismatch",
     "outcome_of",
     "parse_concern",
     "replies",
     "tls_arguments",
     "transaction",
-    "whole_transaction",
+    "unwatched_transaction",
     "with_role",
     "with_roles",
+    "with_write_concern",
 ]

@@ -1,7 +1,8 @@
-"""One connection to a Redis-like server.
+"""A single connection to a Redis-compatible server, and transactions on it.
 
-redis-py's asyncio connection is used directly, without its client on top: no pool, no retries, no
-health checks, no reconnecting behind the harness' back. One invocation sends its commands once.
+The connection uses redis-py's asyncio connection directly, without the client on top of it. There
+is no pool, retry, health check or automatic reconnect, so each invocation sends its commands at
+most once.
 """
 
 from __future__ import annotations
@@ -39,29 +40,31 @@ with contextlib.suppress(ImportError):  # redis-py works without it too
     _pack = hiredis.pack_command
 
 
-class Lender(Protocol):
-    """Lends an operation more connections of its client."""
+class ConnectionProvider(Protocol):
+    """Provides an operation with additional connections from its worker's pool."""
 
     def topology(self) -> Topology:
-        """Return the shards as they are now, as far as it is known."""
+        """Return the current topology, as far as it is known."""
         ...
 
     async def lend(self, node: str, *, readonly: bool) -> RedisConnection:
-        """Return an open connection, which the caller closes or gives back. `readonly`: for reads,
-        whatever role the node has. Raises `ConnectFailed`."""
+        """Return an open connection, which the caller must close or pass to `take_back`.
+
+        With `readonly`, the connection can read from a node in any role. Raises `ConnectFailed`.
+        """
         ...
 
     def take_back(self, node: str, connection: RedisConnection, *, readonly: bool) -> None:
-        """Take a connection back on which nothing is left."""
+        """Return a connection to the pool. It must have no unread replies."""
         ...
 
     async def forget(self, node: str) -> None:
-        """Close the connections to a node that are not lent."""
+        """Close the idle connections to a node."""
         ...
 
 
-class _Certified(SSLConnection):
-    """A connection with TLS whose certificate must name a given host."""
+class _NamedSSLConnection(SSLConnection):
+    """A TLS connection that verifies the certificate against a given host name."""
 
     def __init__(self, name: str, **options: Any) -> None:
         super().__init__(**options)
@@ -72,7 +75,7 @@ class _Certified(SSLConnection):
 
 
 class RedisConnection:
-    """One connection: opened once, used for one invocation after the other, never reopened."""
+    """A connection that is opened once, used by one invocation at a time, and never reopened."""
 
     def __init__(
         self,
@@ -85,14 +88,19 @@ class RedisConnection:
         of_primary: bool = False,
         certified_as: str | None = None,
     ) -> None:
-        """`certified_as`: the host that a certificate must name, if it is not that of the address,
-        which may be a proxy's. `of_primary`: the node must say that it is a primary. `readonly`:
-        allow reads of a replica (READONLY of Redis Cluster). `fenced`: replicas must not answer
-        without it, so the role is asked before and after each command, too."""
+        """Create an unopened connection.
+
+        Args:
+            readonly: Send Redis Cluster's READONLY, to allow reads on a replica.
+            fenced: Replicas must not reply without READONLY, so query the role both before and
+                after each command; see `with_roles`.
+            of_primary: Fail to open unless the node reports that it is a primary.
+            certified_as: The host name to verify in the certificate, if `address` is a proxy's.
+        """
         self.address = address
-        self.lender: Lender | None = None  # of the client that has opened it
+        self.lender: ConnectionProvider | None = None  # the pool of the worker that opened it
         self.asking = False  # whether each command follows an ASK redirection
-        self._queues = False  # whether the server queues commands, between MULTI and EXEC
+        self._in_multi = False  # whether the server is queueing commands, between MULTI and EXEC
         self._of_primary = of_primary
         self._readonly = readonly
         self.fenced = fenced
@@ -105,7 +113,7 @@ class RedisConnection:
         if is_socket(address):
             kind, where = UnixDomainSocketConnection, {"path": address[0]}
         elif credentials.tls:
-            kind = partial(_Certified, certified_as or address[0])
+            kind = partial(_NamedSSLConnection, certified_as or address[0])
             where |= tls_arguments(credentials)
         username, password = credentials.encoded()
         self._connection: Any = kind(
@@ -115,7 +123,7 @@ class RedisConnection:
             protocol=2,
             parser_class=ASYNC_PARSER,
             decode_responses=True,
-            encoding="latin-1",  # of replies: whatever bytes a value has
+            encoding="latin-1",  # maps any byte in a reply to one character
             socket_timeout=None,
             socket_connect_timeout=timeout_s,
             driver_info=None,
@@ -124,8 +132,8 @@ class RedisConnection:
         )
 
     def another(self) -> RedisConnection:
-        """Return a connection to the same node, which is not open yet."""
-        made = RedisConnection(
+        """Return a new, unopened connection to the same node, with the same settings."""
+        connection = RedisConnection(
             self.address,
             self._credentials,
             self._timeout_s,
@@ -134,8 +142,8 @@ class RedisConnection:
             of_primary=self._of_primary,
             certified_as=self._certified_as,
         )
-        made.asking = self.asking
-        return made
+        connection.asking = self.asking
+        return connection
 
     async def open(self) -> None:
         """Connect and log in; raises `ConnectFailed`."""
@@ -148,15 +156,18 @@ class RedisConnection:
             failed = ConnectFailed(" ".join(reason(e).split())[:160])
             failed.wrong_reply = isinstance(e, WrongReply)
             raise failed from e
-        except asyncio.CancelledError:  # whoever waits for it has given up
+        except asyncio.CancelledError:  # the caller has timed out or was cancelled
             await self.close()
             raise
 
     async def _handshake(self) -> None:
-        """Wait until the server answers: a proxy may have accepted the connection, or the kernel on
-        behalf of a stopped process. An error other than LOADING is an answer too. The text of the
-        ping is this connection's own, so that another client's reply is noticed."""
-        text = self._text()
+        """Wait until the server itself replies, then verify the role and send READONLY if needed.
+
+        A successful connect is not enough: a proxy may have accepted it, or the kernel on behalf of
+        a paused process. Any error other than LOADING counts as a reply. The PING token is unique,
+        so that a reply meant for another client is detected.
+        """
+        text = self._ping_token()
         with contextlib.suppress(rx.ResponseError):
             reply = await self.call("PING", text)
             if reply != text:
@@ -167,8 +178,8 @@ class RedisConnection:
             with contextlib.suppress(rx.ResponseError):
                 replies.ok("READONLY", await self.call("READONLY"))
 
-    def _text(self) -> str:
-        """Return a text that no other open connection to the server sends."""
+    def _ping_token(self) -> str:
+        """Return a token that no other open connection to the server uses."""
         writer = getattr(self._connection, "_writer", None)
         own = writer.get_extra_info("sockname") if writer is not None else None
         return f"harness {own[0]}:{own[1]}" if own else f"harness {id(self)}"
@@ -178,7 +189,7 @@ class RedisConnection:
         """Whether it is connected, as far as this end knows."""
         writer = self._connection._writer
         if writer is not None and writer.is_closing():
-            self._connection._close()  # else it warns that nobody did
+            self._connection._close()  # avoids redis-py's warning about an unclosed connection
         return bool(self._connection.is_connected)
 
     async def call(self, *command: Any) -> Any:
@@ -189,14 +200,14 @@ class RedisConnection:
         return reply
 
     async def calls(self, *commands: Sequence[Any]) -> list[Any]:
-        """Send commands in one write; return the replies in order, error replies as exceptions.
+        """Send commands in one write, and return their replies, with error replies as exceptions.
 
-        Raises only errors that leave replies unread: a lost connection, and LOADING, which redis-py
-        treats as one; the connection must be closed then. A server may close it after an error;
-        that error then stands for replies that would have told nothing else.
+        Raises only for errors that leave replies unread: a lost connection, or LOADING, which
+        redis-py treats the same way. The caller must then close the connection. If the server
+        closes it after an error that decides the outcome, that error replaces the missing replies.
         """
         if self.asking:
-            return await self._ask(commands)
+            return await self._calls_with_asking(commands)
         await self.send(*commands)
         connection = self._connection
         received: list[Any] = []
@@ -206,13 +217,13 @@ class RedisConnection:
             except rx.ResponseError as e:
                 received.append(e)
             except rx.ConnectionError:
-                if not _tell_all(received, commands):
+                if not _error_decides_outcome(received, commands):
                     raise
                 return received + received[-1:] * (len(commands) - len(received))
         return received
 
     async def send(self, *commands: Sequence[Any]) -> None:
-        """Send commands in one write; `receive` returns what comes back."""
+        """Send commands in one write. Use `receive` to read the replies."""
         connection = self._connection
         if not connection.is_connected:
             raise rx.ConnectionError("connection is closed")
@@ -223,52 +234,56 @@ class RedisConnection:
             packed = b"".join([_pack(tuple(c)) for c in commands])
         await connection.send_packed_command(packed, check_health=False)
 
-    async def _ask(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
-        """Send commands, each behind ASKING, which holds for one command or transaction."""
+    async def _calls_with_asking(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
+        """Send each command or transaction after ASKING, which applies only to the next one."""
         sent: list[Sequence[Any]] = []
-        wanted = []  # which of the replies are those of the commands
+        positions = []  # of the caller's commands in `sent`
         for command in commands:
-            if not self._queues:
+            if not self._in_multi:
                 sent.append(("ASKING",))
-            wanted.append(len(sent))
+            positions.append(len(sent))
             sent.append(command)
             ends = command[0] in ("EXEC", "DISCARD")
-            self._queues = command[0] == "MULTI" or (self._queues and not ends)
+            self._in_multi = command[0] == "MULTI" or (self._in_multi and not ends)
         self.asking = False
         try:
             received = await self.calls(*sent)
         finally:
             self.asking = True
-        return [received[i] for i in wanted]
+        return [received[i] for i in positions]
 
     async def receive(self) -> Any:
-        """Return the next message that a server pushes after SUBSCRIBE, or the next reply to what
-        was sent. Raises it if it is an error."""
+        """Return the next reply or Pub/Sub message. Raises if it is an error reply."""
         return await self._connection.read_response()
 
     async def close(self) -> None:
-        """Close it at once: TLS would wait for a farewell that a broken server never sends."""
+        """Close immediately, because a faulty server may never complete a TLS shutdown."""
         writer = self._connection._writer
         await self._connection.disconnect(nowait=True)
         if writer is not None and self._tls:
             writer.transport.abort()
 
 
-def _tell_all(received: Sequence[Any], commands: Sequence[Sequence[Any]]) -> bool:
-    """Return whether the replies so far end with an error after which the other commands have no
-    effect: they ask for the role, or belong to the transaction that it aborts."""
+def _error_decides_outcome(received: Sequence[Any], commands: Sequence[Sequence[Any]]) -> bool:
+    """Return whether the last reply is an error that makes the missing replies irrelevant.
+
+    That holds if each remaining command is ROLE, or is part of the transaction that the error
+    aborts.
+    """
     if not received or not isinstance(received[-1], rx.ResponseError):
         return False
     names = [command[0] for command in commands]
-    before, left = names[: len(received) - 1], names[len(received) :]
-    if "MULTI" in before and "EXEC" in left:
-        left = left[left.index("EXEC") + 1 :]
-    return all(name == "ROLE" for name in left)
+    before, remaining = names[: len(received) - 1], names[len(received) :]
+    if "MULTI" in before and "EXEC" in remaining:
+        remaining = remaining[remaining.index("EXEC") + 1 :]
+    return all(name == "ROLE" for name in remaining)
 
 
 async def with_role(connection: RedisConnection, *command: Any) -> tuple[Any, str | None]:
     """Return a command's reply, and the role (`primary`, `replica`) of the node that executed it.
-    Raises the command's error, if it is one."""
+
+    Raises an error reply as an exception.
+    """
     (reply,), role = await with_roles(connection, command)
     if isinstance(reply, Exception):
         raise reply
@@ -278,12 +293,12 @@ async def with_role(connection: RedisConnection, *command: Any) -> tuple[Any, st
 async def with_roles(
     connection: RedisConnection, *commands: Sequence[Any]
 ) -> tuple[list[Any], str | None]:
-    """Return the replies of commands, error replies as exceptions, and the role of the node right
-    after them, None if ROLE is not permitted.
+    """Return the replies to commands, with errors as exceptions, and the node's role after them.
 
-    All are sent in one write, so the server executes them one after the other. On a fenced
-    connection the role is `replica` only if it was so right before, too: a node may be demoted
-    after it has executed the commands.
+    The role is None if ROLE is not permitted. Everything is sent in one write, so the server
+    executes the commands consecutively. On a fenced connection the role is `replica` only if the
+    node was not the primary just before the commands either, because it may be demoted after it has
+    executed them.
     """
     if not connection.fenced:
         *replied, after = await connection.calls(*commands, ("ROLE",))
@@ -298,21 +313,24 @@ def _role_of(reply: Any) -> str | None:
 
 
 def error_of_exec(multi: Any, queued: Sequence[Any], error: Exception) -> Exception:
-    """Return what to raise for a transaction whose EXEC got an error, given the replies to MULTI
-    and to its commands. Without MULTI these were executed one by one, whatever EXEC says."""
+    """Return the exception to raise when EXEC fails, given the replies to MULTI and the commands.
+
+    If MULTI was refused, the commands ran individually whatever EXEC replies, so the outcome is
+    indeterminate.
+    """
     if isinstance(multi, Exception) and not all(isinstance(each, Exception) for each in queued):
         return rx.ConnectionError(f"MULTI was refused, but not what followed it: {multi}")
-    # A cluster names the right node where it refuses to queue a command.
+    # A cluster sends its redirection when a command is queued, not at EXEC.
     return next((reply for reply in queued if isinstance(reply, rx.AskError)), error)
 
 
-async def whole_transaction(
+async def unwatched_transaction(
     connection: RedisConnection,
     *commands: Sequence[Any],
     pause_s: float = 0.0,
     wrong: int | None = None,
 ) -> tuple[list[Any], str | None]:
-    """Send a transaction like `transaction`, on a connection that has watched no key."""
+    """Like `transaction`, for a connection without WATCH, where a nil reply is a violation."""
     result, role = await transaction(connection, *commands, pause_s=pause_s, wrong=wrong)
     if result is None:
         raise WrongReply("EXEC", None, "an array: no key was watched")
@@ -325,13 +343,19 @@ async def transaction(
     pause_s: float = 0.0,
     wrong: int | None = None,
 ) -> tuple[list[Any] | None, str | None]:
-    """Send commands between MULTI and EXEC; return their replies, None if a WATCH aborted the
-    transaction, and the role, see `with_roles`. All go in one write. `pause_s`: send EXEC so much
-    later, as the node may lose its role meanwhile. `wrong`: the position of a command that must
-    fail when it is executed, while the others take effect; the replies are without its error.
-    Raises the error of EXEC, or the first other one among the replies, and `WrongReply`."""
+    """Run commands in MULTI/EXEC, and return their replies and the node's role (see `with_roles`).
+
+    The replies are None if WATCH aborted the transaction. Raises the error of EXEC, the first
+    unexpected error among the replies, or `WrongReply`.
+
+    Args:
+        pause_s: Delay EXEC by this long, so that the node may lose its role in between. By default,
+            everything is sent in one write.
+        wrong: The index of a command that must fail at execution time while the others take effect.
+            Its error is omitted from the replies.
+    """
     if pause_s:
-        # The role in which the node executes it, which a ROLE after it might not tell.
+        # Queue ROLE inside the transaction, because the role may change again right after EXEC.
         commands = (*commands, ("ROLE",))
         multi, *queued = await connection.calls(("MULTI",), *commands)
         await asyncio.sleep(pause_s)
@@ -341,7 +365,7 @@ async def transaction(
         except rx.ConnectionError:
             if refused is None:
                 raise
-            raise refused from None  # which has aborted the transaction
+            raise refused from None  # this error aborted the transaction
     else:
         whole = ("MULTI",), *commands, ("EXEC",)
         (multi, *queued, result), role = await with_roles(connection, *whole)

@@ -10,39 +10,37 @@ import redis.exceptions as rx
 from harness.redis.client.connection import RedisConnection
 
 
-class Guide(Protocol):
-    """What one client knows of the primaries."""
+class TopologyDiscovery(Protocol):
+    """One client's view of which nodes are the primaries."""
 
     async def primary_for(self, keys: Sequence[str], /) -> str:
-        """Return the node for operations on some keys. Raises `ConnectFailed` if nobody names
-        one."""
+        """Return the primary for the keys. Raises `ConnectFailed` if no server reports one."""
         ...
 
     def failed(self, node: str, /) -> None:
-        """Note that an operation failed at a node, which may be the primary no longer."""
+        """Note that an operation failed on a node, which may no longer be the primary."""
         ...
 
     def redirected(self, error: rx.AskError, /) -> str | None:
-        """Return the node that a server names in a redirection (`MovedError`, `AskError`); None if
-        the client does not know it."""
+        """Return the destination of a MOVED or ASK redirection, or None if the node is unknown."""
         ...
 
 
 @runtime_checkable
-class Connects(Guide, Protocol):
-    """A guide that learns of the primary by connecting to it, as through a load balancer."""
+class ConnectingDiscovery(TopologyDiscovery, Protocol):
+    """Discovery that finds the primary by connecting to it, as through a load balancer."""
 
     def connection_to(self, node: str, /) -> RedisConnection:
-        """Return the connection to the node that it has named last. Raises `ConnectFailed`."""
+        """Return the connection to the node last discovered. Raises `ConnectFailed`."""
         ...
 
     async def close(self) -> None: ...
 
 
 @runtime_checkable
-class Guiding(Protocol):
-    """A target whose clients have guides."""
+class SupportsDiscovery(Protocol):
+    """A target whose clients discover the primaries themselves."""
 
-    def guide(self, client_host: str, /) -> Guide:
-        """Return a new guide for a client on a host."""
+    def guide(self, client_host: str, /) -> TopologyDiscovery:
+        """Return a new discovery object for a client on the given host."""
         ...

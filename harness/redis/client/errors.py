@@ -1,9 +1,9 @@
-"""The one table that maps an error of a server to fail or info.
+"""Classifies a server's errors as `fail` or `info`.
 
-`fail` says that the operation was certainly not executed. If that is wrong, a right database is
-accused as soon as somebody reads the value; a needless `info` only lets more histories pass. So an
-error that is not in the table is `info`, and marked as unclassified. The same code may mean either:
-a script that ends with WRONGTYPE may have written before.
+`fail` means that the operation definitely was not executed. A wrong `fail` causes a false positive
+as soon as a client reads the value, whereas a needless `info` only lets more histories pass. So an
+error that is not in the table is `info`, and is marked as unclassified. The outcome also depends on
+how the operation was sent: a script that ends with WRONGTYPE may already have written.
 """
 
 from __future__ import annotations
@@ -17,30 +17,32 @@ from harness.errors import reason
 from harness.history.operations import OpType, unclassified, wrong_reply
 from harness.redis.client.replies import WrongReply
 
-# How an operation reaches the server, and the error codes that mean "not executed" then. A script
-# may fail after it wrote; an error of EXEC is definite only if the whole transaction was refused.
-# What depends on the server's state and not on data is looked at before a script's first write. But
-# any script may return such an error itself: a plain one is known not to.
+# How an operation is sent, which determines the error codes that mean "not executed". A script may
+# fail after it has written. An error of EXEC is definite only if the whole transaction was refused.
+# The server checks its own state (STATE_CODES) before a script's first write, but a script may also
+# return such an error itself; a "plain-script" is known not to.
 Form = Literal["command", "script", "plain-script", "exec"]
-# A cluster looks at all keys before it begins: it says nothing of the kind in the middle.
-REROUTED = frozenset({"MOVED", "ASK", "CLUSTERDOWN", "CROSSSLOT", "TRYAGAIN"})
-UNABLE = frozenset({"READONLY", "LOADING", "MASTERDOWN", "NOREPLICAS", "OOM", "MISCONF", "NOAUTH"})
+# A cluster checks all keys before it executes anything, so these errors never come midway.
+ROUTING_CODES = frozenset({"MOVED", "ASK", "CLUSTERDOWN", "CROSSSLOT", "TRYAGAIN"})
+STATE_CODES = frozenset(
+    {"READONLY", "LOADING", "MASTERDOWN", "NOREPLICAS", "OOM", "MISCONF", "NOAUTH"}
+)
 DEFINITE_CODES: Final[Mapping[Form, frozenset[str]]] = {
     "command": frozenset(
         {
-            *REROUTED,
-            *UNABLE,
+            *ROUTING_CODES,
+            *STATE_CODES,
             "NOSCRIPT",
             "NOPERM",
             "BUSY",
             "UNBLOCKED",
             "WRONGTYPE",
-            "EXECABORT",  # of a command that was sent as a transaction of its own
+            "EXECABORT",  # for a command that was wrapped in its own transaction
         }
     ),
-    "script": frozenset({"NOSCRIPT", "BUSY", *REROUTED}),
-    "plain-script": frozenset({"NOSCRIPT", "BUSY", *REROUTED, *UNABLE}),
-    "exec": frozenset({"EXECABORT", *REROUTED}),
+    "script": frozenset({"NOSCRIPT", "BUSY", *ROUTING_CODES}),
+    "plain-script": frozenset({"NOSCRIPT", "BUSY", *ROUTING_CODES, *STATE_CODES}),
+    "exec": frozenset({"EXECABORT", *ROUTING_CODES}),
 }
 _KNOWN_CODES: Final = frozenset().union(*DEFINITE_CODES.values())
 MAX_CODE_LENGTH: Final = 64  # the code is recorded, and a history line has a size limit
@@ -54,10 +56,10 @@ _CODE_BY_CLASS: tuple[tuple[type[Exception], str], ...] = (
     (rx.AuthenticationError, "NOAUTH"),
     (rx.ExecAbortError, "EXECABORT"),
     (rx.MovedError, "MOVED"),
-    (rx.AskError, "ASK"),  # which the former is a kind of
+    (rx.AskError, "ASK"),  # the base class of MovedError, so it comes later
     (rx.TryAgainError, "TRYAGAIN"),
     (rx.MasterDownError, "MASTERDOWN"),
-    (rx.ClusterDownError, "CLUSTERDOWN"),  # likewise
+    (rx.ClusterDownError, "CLUSTERDOWN"),  # the base class of MasterDownError
     (rx.ClusterCrossSlotError, "CROSSSLOT"),
 )
 
@@ -76,9 +78,9 @@ def error_code(error: Exception) -> str | None:
 
 
 def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple[OpType, str]:
-    """Return (`fail` or `info`, the text to record) for an error of an invocation that was sent.
+    """Return the outcome (`fail` or `info`) and the text to record for an error after sending.
 
-    `read`: the operation can't have written.
+    `read` means that the operation cannot have written.
     """
     code = error_code(error)
     text = " ".join(str(error).split())[:160]
@@ -90,7 +92,7 @@ def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple
     elif code is not None:
         label = text if text.startswith(code) else f"{code} {text}"
         arity = "wrong number of arguments" in text
-        demoted = "EXEC aborted" in text  # Redis 5 and 6.0, of writes on a new replica
+        demoted = "EXEC aborted" in text  # Redis 5 and 6.0, for writes on a demoted primary
         definite = code in DEFINITE_CODES[form] or (arity and form == "command") or demoted
         if code not in _KNOWN_CODES and not arity and not demoted:
             label = unclassified(label)

@@ -12,11 +12,11 @@ from harness.redis.client.connection import RedisConnection
 from harness.running.worker import ConnectLimit
 from harness.topology import Topology
 
-CONNECT_S = 1.0
+CONNECT_TIMEOUT_S = 1.0
 
 
 class ConnectionPool:
-    """Implements `Lender`. `open_to(node, readonly)` returns a connection that is not open yet."""
+    """A `ConnectionProvider` that reuses idle connections, which `open_to` creates unopened."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class ConnectionPool:
             if connection.is_open:
                 return connection
         connection = self._open_to(node, readonly)
-        await self._limit.open(node, connection.open, CONNECT_S)
+        await self._limit.open(node, connection.open, CONNECT_TIMEOUT_S)
         return connection
 
     def take_back(self, node: str, connection: RedisConnection, *, readonly: bool) -> None:
@@ -48,6 +48,6 @@ class ConnectionPool:
                 await connection.close()
 
     async def close(self) -> None:
-        """Close all connections that are not lent."""
+        """Close all idle connections."""
         for node, _ in list(self._idle):
             await self.forget(node)

@@ -1,9 +1,9 @@
-"""The kinds of reply that commands have: a reply of another kind is a violation.
+"""Validates the type and range of replies. An invalid reply is a violation.
 
-A server that answers GET with an integer, SET with anything but OK, or a ping with another client's
-text has mixed up replies or made them up. Operations that got such a reply are recorded with an
-error that begins with `wrong reply: `, which the claim `replies` judges. Error replies are not of
-a wrong kind; `errors` classifies them.
+A server that replies to GET with an integer, to SET with anything but OK, or to PING with another
+client's token has mixed up or fabricated replies. The operation is recorded with an error that
+begins with `wrong reply: `, which the check `replies` reports. Error replies are not invalid; the
+module `errors` classifies them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _DECIMAL: Final = re.compile(r"0|-?[1-9][0-9]{0,18}")
 
 
 def ok(command: str, reply: Any) -> None:
-    """Check the reply of a command that answers OK. Raises `WrongReply`."""
+    """Raise `WrongReply` unless the reply is OK."""
     if reply != "OK":
         raise WrongReply(command, reply, "OK")
 
@@ -34,7 +34,7 @@ def integer(command: str, reply: Any, *, least: int | None = None, most: int | N
 
 
 def number(command: str, reply: Any) -> int | None:
-    """Return a stored number; None where there is none. Raises `WrongReply`."""
+    """Return a stored number, or None for nil. Raises `WrongReply`."""
     if reply is None:
         return None
     if not isinstance(reply, str) or not _DECIMAL.fullmatch(reply):
@@ -44,14 +44,14 @@ def number(command: str, reply: Any) -> int | None:
 
 def numbers(command: str, reply: Any) -> list[int]:
     """Return an array of stored numbers. Raises `WrongReply`."""
-    made = [number(command, each) for each in array(command, reply)]
-    if None in made:
+    parsed = [number(command, each) for each in array(command, reply)]
+    if None in parsed:
         raise WrongReply(command, reply, "an array without nil")
-    return made  # type: ignore[return-value]
+    return parsed  # type: ignore[return-value]
 
 
 def array(command: str, reply: Any, *, length: int | None = None) -> Sequence[Any]:
-    """Return an array, of so many replies if a length is given. Raises `WrongReply`."""
+    """Return an array reply, of `length` elements if that is set. Raises `WrongReply`."""
     if not isinstance(reply, list):
         raise WrongReply(command, reply, "an array")
     if length is not None and len(reply) != length:
@@ -67,8 +67,10 @@ def role(reply: Any) -> str:
 
 
 def replicas(reply: Any) -> int:
-    """Return how many replicas a primary has, from the reply to ROLE; 0 if that is another one, or
-    one of them has two connections."""
+    """Return the number of replicas in a primary's reply to ROLE.
+
+    Returns 0 for any other reply, and if a replica is connected twice.
+    """
     if not isinstance(reply, list) or len(reply) != 3 or reply[0] != "master":
         return 0
     distinct = {tuple(each[:2]) for each in reply[2]}

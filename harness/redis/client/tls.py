@@ -1,7 +1,7 @@
-"""Why a server and a client can't agree about TLS: one has none, or does not trust the other.
+"""TLS settings for redis-py, and diagnosis of TLS mismatches between client and server.
 
-Often neither side says so: a server without TLS waits for the end of a line that never comes, and
-one with TLS closes the connection.
+A mismatch rarely produces a useful error: a server without TLS waits for a line ending that never
+comes, and a server with TLS closes the connection.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from harness.host import Address
 from harness.inputs.addresses import is_socket, shown
 from harness.inputs.credentials import Credentials
 
-ASK_S = 1.0
+PROBE_TIMEOUT_S = 1.0
 
 
 def tls_arguments(credentials: Credentials) -> dict[str, Any]:
@@ -27,48 +27,50 @@ def tls_arguments(credentials: Credentials) -> dict[str, Any]:
     }
 
 
-def mismatch(address: Address, used: Credentials) -> str | None:
-    """Return the cause in a sentence, and what to give; None if it is another one. `used`: by the
-    client."""
+def diagnose_tls(address: Address, credentials: Credentials) -> str | None:
+    """Describe the TLS problem that prevents a connection, and its remedy, if there is one."""
     if is_socket(address):
         return None
     with contextlib.suppress(OSError):
-        if not used.tls:
-            _shake_hands(address)
+        if not credentials.tls:
+            _try_handshake(address)
             return f"{shown(address)} requires TLS; pass --tls, or use a rediss:// URL"
-        if _answers_without(address):
+        if _replies_in_plaintext(address):
             return f"{shown(address)} does not use TLS; remove --tls, or use a redis:// URL"
-        return _distrust(address, used)
+        return _certificate_problem(address, credentials)
     return None
 
 
-def _shake_hands(address: Address) -> None:
-    """Begin to talk TLS. Raises OSError if the server does not."""
+def _try_handshake(address: Address) -> None:
+    """Perform a TLS handshake. Raises OSError if the server does not speak TLS."""
     context = ssl.create_default_context()
     context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE  # nothing is sent to it
-    with socket.create_connection(address, ASK_S) as connection, context.wrap_socket(connection):
+    context.verify_mode = ssl.CERT_NONE  # no data is sent
+    with (
+        socket.create_connection(address, PROBE_TIMEOUT_S) as connection,
+        context.wrap_socket(connection),
+    ):
         pass
 
 
-def _answers_without(address: Address) -> bool:
-    """Return whether a server answers without TLS. Raises OSError if it can't be reached."""
-    with socket.create_connection(address, ASK_S) as connection:
-        with contextlib.suppress(OSError):  # one with TLS may reset the connection
+def _replies_in_plaintext(address: Address) -> bool:
+    """Return whether a server replies without TLS. Raises OSError if it is unreachable."""
+    with socket.create_connection(address, PROBE_TIMEOUT_S) as connection:
+        with contextlib.suppress(OSError):  # a TLS server may reset the connection
             connection.sendall(b"PING\r\n")
             return connection.recv(1) in (b"+", b"-")
         return False
 
 
-def _distrust(address: Address, used: Credentials) -> str | None:
-    """Return which certificate is missing between two sides with TLS. Raises OSError."""
-    context = used.context()
+def _certificate_problem(address: Address, credentials: Credentials) -> str | None:
+    """Describe the certificate that is missing when both sides use TLS. Raises OSError."""
+    context = credentials.context()
     try:
         with (
-            socket.create_connection(address, ASK_S) as connection,
+            socket.create_connection(address, PROBE_TIMEOUT_S) as connection,
             context.wrap_socket(connection, server_hostname=address[0]) as secured,
         ):
-            secured.recv(1)  # a server refuses a client without a certificate only now
+            secured.recv(1)  # a missing client certificate is reported only on the first read
     except ssl.SSLCertVerificationError as e:
         why = e.verify_message.rstrip(".")
         return (

@@ -1,7 +1,7 @@
-"""The worker for Redis: it adds topology discovery, redirections, WAIT and the table of errors.
+"""The Redis worker, which adds topology discovery, redirections, WAIT and error classification.
 
-Unlike usual Redis clients, it never sends a command twice: an INCR whose first reply was lost would
-count double. It follows one MOVED or ASK, because these prove that nothing was executed.
+Unlike typical Redis clients, it never retries a command: an INCR whose first reply was lost would
+be applied twice. It does follow one MOVED or ASK, because those prove that nothing was executed.
 """
 
 from __future__ import annotations
@@ -16,10 +16,15 @@ import redis.exceptions as rx
 from harness.client import Client, ConnectFailed, WrongReply
 from harness.history.operations import Op
 from harness.redis.client.connection import RedisConnection
-from harness.redis.client.discovery import Connects, Guiding
+from harness.redis.client.discovery import ConnectingDiscovery, SupportsDiscovery
 from harness.redis.client.errors import outcome_of
 from harness.redis.client.pool import ConnectionPool
-from harness.redis.client.write_concern import Apply, WriteConcern, concerned, parse_concern
+from harness.redis.client.write_concern import (
+    Apply,
+    WriteConcern,
+    parse_concern,
+    with_write_concern,
+)
 from harness.running.worker import Worker, WorkerOptions, not_sent
 from harness.workloads.base import Workload
 
@@ -46,18 +51,22 @@ class RedisWorker(Worker):
 
     def __init__(self, database: Any, workload: Workload, options: WorkerOptions) -> None:
         super().__init__(database, workload, options)
-        self._guide = database.guide(options.host) if isinstance(database, Guiding) else None
-        self._balancer = self._guide if isinstance(self._guide, Connects) else None
+        self._discovery = (
+            database.guide(options.host) if isinstance(database, SupportsDiscovery) else None
+        )
+        self._balancer = (
+            self._discovery if isinstance(self._discovery, ConnectingDiscovery) else None
+        )
         self._pool = ConnectionPool(database.topology, self._new_connection, options.limit)
         self._redirecting = False
         self._apply: Apply = workload.apply
         if isinstance(options.concern, WriteConcern):
-            self._apply = concerned(self._apply, options.concern, workload.reads)
+            self._apply = with_write_concern(self._apply, options.concern, workload.reads)
 
     async def connect(self) -> None:
         with contextlib.suppress(ConnectFailed):
-            if self._guide is not None:
-                await self._guide.primary_for(("",))  # discovers the primaries of all shards
+            if self._discovery is not None:
+                await self._discovery.primary_for(("",))  # discovers the primaries of all shards
             await super().connect()
 
     async def close(self) -> None:
@@ -75,22 +84,24 @@ class RedisWorker(Worker):
         return RedisClient(connection, self._apply)
 
     def _new_connection(self, node: str, readonly: bool) -> RedisConnection:
-        made: RedisConnection = self._database.open_to(node, self._options.host, readonly=readonly)
-        return made
+        connection: RedisConnection = self._database.open_to(
+            node, self._options.host, readonly=readonly
+        )
+        return connection
 
     def _is_open(self, client: Any) -> bool:
         return client.connection.is_open  # type: ignore[no-any-return]
 
     def _route(self, op: Op) -> Coroutine[Any, Any, str]:  # not async, to save a frame
-        if self._guide is not None and op.node is None:
-            return self._guide.primary_for(self._options.keys_of(op))
+        if self._discovery is not None and op.node is None:
+            return self._discovery.primary_for(self._options.keys_of(op))
         return Worker._route(self, op)
 
     def _forget_route(self, op: Op, node: str | None) -> None:
-        if self._guide is None:
+        if self._discovery is None:
             super()._forget_route(op, node)
         elif node is not None and op.node is None:
-            self._guide.failed(node)
+            self._discovery.failed(node)
 
     def _validated(self, op: Op, done: Op) -> Op:
         if not isinstance(done, Op):
@@ -111,14 +122,16 @@ class RedisWorker(Worker):
         form = forms.get(op.how or "", forms.get(op.f, "command"))
         type, text = outcome_of(error, read=op.f in self._workload.reads, form=form)
         follows = type == "fail" and op.node is None and not self._redirecting
-        if follows and self._guide is not None and isinstance(error, rx.AskError):
-            named = self._guide.redirected(error)
-            if named is not None:
-                return await self._redirect(op, named, asking=not isinstance(error, rx.MovedError))
+        if follows and self._discovery is not None and isinstance(error, rx.AskError):
+            destination = self._discovery.redirected(error)
+            if destination is not None:
+                return await self._redirect(
+                    op, destination, asking=not isinstance(error, rx.MovedError)
+                )
         return op.completed(type, error=text, node=node)
 
     async def _redirect(self, op: Op, node: str, *, asking: bool) -> Op:
-        """Send an operation to the node that MOVED or ASK has named."""
+        """Send an operation to the destination of a MOVED or ASK redirection."""
         try:
             client = await self._connected(node, readonly=False)
         except ConnectFailed as e:

@@ -1,4 +1,4 @@
-"""Write concern: what must have a write before it counts as acknowledged."""
+"""Write concern: the acknowledgements required for each write, by WAIT or WAITAOF."""
 
 from __future__ import annotations
 
@@ -17,20 +17,24 @@ from harness.redis.client.connection import RedisConnection
 Apply = Callable[[RedisConnection, Op], Awaitable[Op]]
 
 WAIT_MS: Final = 500
-LEAST_TIMEOUT_S: Final = WAIT_MS / 1000 + 0.2  # of a client, so that the server answers before it
+MIN_TIMEOUT_S: Final = WAIT_MS / 1000 + 0.2  # so that WAIT returns before the client times out
 
 
 class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
-    """`replicas`: how many must have a write. `local`: for WAITAOF, whether the primary's own file
-    must have it (1 or 0), and then the files of the replicas; None for WAIT, which asks for their
-    memory."""
+    """The acknowledgements that a write needs before it counts as `ok`.
+
+    Attributes:
+        replicas: The number of replicas that must acknowledge it.
+        local: None for WAIT, which confirms the write in the replicas' memory. For WAITAOF, which
+            confirms it in their AOFs, 1 if the primary's AOF must also have it, else 0.
+    """
 
     replicas: int
     local: int | None = None
 
     @property
     def least_timeout_s(self) -> float:
-        return LEAST_TIMEOUT_S
+        return MIN_TIMEOUT_S
 
     def command(self) -> tuple[str | int, ...]:
         if self.local is None:
@@ -49,7 +53,7 @@ class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_concern(text: str) -> WriteConcern | None:
-    """Return the concern in `none`, `wait=2` or `waitaof=1,1`; raises `UsageError`."""
+    """Parse `none`, `wait=2` or `waitaof=1,1`. Raises `UsageError`."""
     if text == "none":
         return None
     found = re.fullmatch(r"wait=([0-9]{1,3})|waitaof=([01]),([0-9]{1,3})", text)
@@ -64,9 +68,12 @@ def parse_concern(text: str) -> WriteConcern | None:
     return WriteConcern(replicas=int(files), local=int(local))
 
 
-def concerned(apply: Apply, concern: WriteConcern, reads: frozenset[str]) -> Apply:
-    """Return `apply`, with WAIT or WAITAOF after each success that may have written: if too few
-    have the write, its outcome is unknown. `reads`: kinds of operation that can't write."""
+def with_write_concern(apply: Apply, concern: WriteConcern, reads: frozenset[str]) -> Apply:
+    """Wrap `apply` to send WAIT or WAITAOF after each successful operation that may have written.
+
+    With too few acknowledgements the outcome is `info`. `reads` lists the kinds of operation that
+    cannot write.
+    """
 
     async def applied(connection: RedisConnection, op: Op) -> Op:
         done = await apply(connection, op)
@@ -75,17 +82,19 @@ def concerned(apply: Apply, concern: WriteConcern, reads: frozenset[str]) -> App
         name = str(concern.command()[0])
         try:
             reply = await connection.call(*concern.command())
-        except rx.RedisError as e:  # whatever the error, the write was answered
+        except rx.RedisError as e:  # the write was executed, so this is never `fail`
             await connection.close()
             return op.completed("info", error=f"{name}: {e}"[:160])
-        asked = [concern.local or 0, concern.replicas]
-        have = [0, reply] if concern.local is None else replies.array(name, reply, length=2)
-        reached = [replies.integer(name, each, least=0) for each in have]
-        if all(each >= least for each, least in zip(reached, asked, strict=True)):
+        required = [concern.local or 0, concern.replicas]
+        counts = [0, reply] if concern.local is None else replies.array(name, reply, length=2)
+        reached = [replies.integer(name, each, least=0) for each in counts]
+        if all(each >= least for each, least in zip(reached, required, strict=True)):
             return done
-        files = f"{reached[0]} of {asked[0]} local files and " if concern.local is not None else ""
+        files = (
+            f"{reached[0]} of {required[0]} local files and " if concern.local is not None else ""
+        )
         return op.completed(
-            "info", error=f"{name} reached {files}{reached[1]} of {asked[1]} replicas"
+            "info", error=f"{name} reached {files}{reached[1]} of {required[1]} replicas"
         )
 
     return applied

@@ -1,7 +1,7 @@
-"""Drivers: programs that perform commands through a client library, as it is.
+"""Drivers: programs that send commands through an unmodified client library.
 
-They speak the line protocol of docs/drivers.md, which programs of the user's speak, too. They
-import nothing of the harness, so that they run with the user's own version of the library.
+They use the line protocol in docs/drivers.md, as a user's own driver does. They import nothing from
+the harness, so that they can run with the user's version of the library.
 """
 
 from __future__ import annotations
@@ -25,5 +25,5 @@ BUILT_IN: Final[Mapping[str, Sequence[str]]] = {
 
 
 def command_of(driver: str) -> str:
-    """Return the command that starts a driver, given as `--driver`."""
+    """Return the shell command for a value of `--driver`."""
     return shlex.join(BUILT_IN[driver]) if driver in BUILT_IN else driver

@@ -12,15 +12,20 @@ from typing import Final, NamedTuple
 from harness.history.application_events import DriverCall
 from harness.redis.checkers.driver_effects import ACQUIRE, RELEASE, TAKE
 
-CALLS_A_KEY: Final = 2000  # of all callers, so that no set or list becomes long
+CALLS_PER_KEY: Final = 2000  # across all callers, to keep sets and lists short
 LEASE_MS: Final = 500
 CACHE: Final = "cache"
-CACHED_KEYS: Final = 16  # of a writer
+CACHED_KEYS: Final = 16  # per writer
 REPEATABLE: Final = frozenset({"SADD", RELEASE})  # each element and each owner is unique
 
 
-class Turn(NamedTuple):
-    """A caller's turn. `number`: that of the call in the run; `before`: the caller's last call."""
+class CallContext(NamedTuple):
+    """The inputs from which a caller's next command is built.
+
+    Attributes:
+        number: The call's sequence number in the run.
+        before: The caller's previous call.
+    """
 
     prefix: str
     caller: int
@@ -28,45 +33,51 @@ class Turn(NamedTuple):
     before: DriverCall | None
 
     def key(self, kind: str, shared: int = 1) -> str:
-        """Return a key that so many callers use."""
-        return f"{self.prefix}{kind}{self.caller // shared}:{self.number // CALLS_A_KEY}"
+        """Return a key that `shared` callers have in common."""
+        return f"{self.prefix}{kind}{self.caller // shared}:{self.number // CALLS_PER_KEY}"
 
 
-def _add(turn: Turn) -> list[str]:
-    return ["SADD", turn.key("set"), str(turn.number)]
+def _add(context: CallContext) -> list[str]:
+    return ["SADD", context.key("set"), str(context.number)]
 
 
-def _count(turn: Turn) -> list[str]:
-    return ["INCRBY", turn.key("counter"), str(turn.number)]
+def _count(context: CallContext) -> list[str]:
+    return ["INCRBY", context.key("counter"), str(context.number)]
 
 
-def _push_or_take(turn: Turn) -> list[str]:
-    """Push a job, or take one by a script, which gets the number that no other call has."""
-    jobs, number = turn.key("jobs", shared=2), str(turn.number)
-    return ["EVAL", TAKE, "1", jobs, number] if turn.caller % 2 else ["RPUSH", jobs, number]
+def _push_or_take(context: CallContext) -> list[str]:
+    """Push a job, or take one by a script whose argument is the unique call number."""
+    jobs, number = context.key("jobs", shared=2), str(context.number)
+    return ["EVAL", TAKE, "1", jobs, number] if context.caller % 2 else ["RPUSH", jobs, number]
 
 
-def _lock_or_release(turn: Turn) -> list[str]:
-    """Release the lock that the caller knows to hold, or try to get one."""
-    before = turn.before
+def _lock_or_release(context: CallContext) -> list[str]:
+    """Release the lock if the previous call acquired it, otherwise try to acquire it."""
+    before = context.before
     if before is not None and before.command[1] == ACQUIRE and before.value == 1:
         return ["EVAL", RELEASE, "1", *before.command[3:5]]
-    lock = turn.key("lock", shared=2)
-    return ["EVAL", ACQUIRE, "1", lock, str(turn.number), str(LEASE_MS)]
+    lock = context.key("lock", shared=2)
+    return ["EVAL", ACQUIRE, "1", lock, str(context.number), str(LEASE_MS)]
 
 
-def _write_or_read(turn: Turn) -> list[str]:
-    """Every fourth caller writes its own keys in turn. The others read them through a cache, and
-    now and then ask what no cache answers."""
-    writer, mixed = turn.caller // 4, turn.number * 2654435761 >> 16
-    if turn.caller % 4:
+def _write_or_read(context: CallContext) -> list[str]:
+    """Write keys in turn (every fourth caller), or read them through the client-side cache.
+
+    One read in eight is a STRLEN, which the cache does not serve.
+    """
+    writer, mixed = context.caller // 4, context.number * 2654435761 >> 16
+    if context.caller % 4:
         name = "GET" if mixed // CACHED_KEYS % 8 else "STRLEN"
-        return [name, f"{turn.prefix}cached{writer}:{mixed % CACHED_KEYS}"]
-    last = -1 if turn.before is None else int(turn.before.command[1].rpartition(":")[2])
-    return ["SET", f"{turn.prefix}cached{writer}:{(last + 1) % CACHED_KEYS}", str(turn.number)]
+        return [name, f"{context.prefix}cached{writer}:{mixed % CACHED_KEYS}"]
+    last = -1 if context.before is None else int(context.before.command[1].rpartition(":")[2])
+    return [
+        "SET",
+        f"{context.prefix}cached{writer}:{(last + 1) % CACHED_KEYS}",
+        str(context.number),
+    ]
 
 
-COMMANDS: Final[Mapping[str, Callable[[Turn], list[str]]]] = {
+COMMANDS: Final[Mapping[str, Callable[[CallContext], list[str]]]] = {
     "set": _add, "queue": _push_or_take, "counter": _count, "lock": _lock_or_release,
     CACHE: _write_or_read,
 }  # fmt: skip
@@ -78,5 +89,5 @@ def key_of(command: list[str]) -> str:
 
 
 def is_cached(command: list[str]) -> bool:
-    """Return whether a call is one of the client with a cache."""
+    """Return whether a call uses the client with client-side caching."""
     return command[0] in ("GET", "STRLEN")

@@ -1,8 +1,8 @@
-"""The phase in which a workload is played through a driver: a program that performs commands.
+"""The phase of a run in which the workload goes through a driver.
 
-The driver is not spared: its callers go on when the faults are over, until each of them has got an
-answer again, or has waited in vain. What it says to the servers is recorded as that of an
-application is, and beside that what it told its callers.
+Callers continue after the faults are healed, until each has had a successful call or
+`RECOVERY_TIMEOUT_S` has passed. The driver's traffic is recorded like that of an application,
+together with the results that it returned to its callers.
 """
 
 from __future__ import annotations
@@ -26,21 +26,26 @@ from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
 from harness.redis.application.running.variables import variables
 from harness.redis.drivers import command_of
-from harness.redis.drivers.calls import COMMANDS, Turn
+from harness.redis.drivers.calls import COMMANDS, CallContext
 from harness.redis.drivers.protocol import Driver
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 
 FLAG: Final = "--driver"
-FIRST_S: Final = 30.0  # for the first answer
-BACK_S: Final = 15.0  # for every caller to get an answer again, when the faults are over
-LAST_S: Final = 5.0  # for the answers that are still to come in the end
-LOOK_S: Final = 0.1  # between two looks whether they did
+FIRST_REPLY_TIMEOUT_S: Final = 30.0
+RECOVERY_TIMEOUT_S: Final = 15.0  # for every caller to succeed again after healing
+DRAIN_TIMEOUT_S: Final = 5.0  # for the calls in flight at the end
+POLL_INTERVAL_S: Final = 0.1
 
 
 class _Callers:
-    """Those who call the driver. `made`: their calls by number, in order. `over`: they are to call
-    no more."""
+    """The concurrent callers of a driver.
+
+    Attributes:
+        answered: Set by the first successful call.
+        over: Set to stop the callers.
+        calls: All calls by number, in order.
+    """
 
     def __init__(self, run: RunContext, driver: Driver) -> None:
         self._run, self._driver = run, driver
@@ -48,44 +53,44 @@ class _Callers:
         self._prefix = key_prefix(run.env, run.folder.path)
         self._numbers = itertools.count(1)
         self._healed_at: int | None = None
-        self._back: set[int] = set()  # those who got an answer after that
+        self._recovered: set[int] = set()  # callers with a successful call since healing
         self.answered = asyncio.Event()
         self.over = asyncio.Event()
-        self.made: dict[int, DriverCall] = {}
+        self.calls: dict[int, DriverCall] = {}
 
     async def call(self, caller: int) -> None:
-        """Make one call after the other, at the rate of the run, until it is over."""
+        """Make calls one at a time, at the run's rate, until `over` is set."""
         run, spec = self._run, self._run.spec
         pause_s = spec.concurrency / spec.rate if spec.rate else 0.0
         before: DriverCall | None = None
         while not self.over.is_set():
             number, called = next(self._numbers), run.now()
-            command = self._command(Turn(self._prefix, caller, number, before))
-            self.made[number] = DriverCall(caller, called, command)
+            command = self._command(CallContext(self._prefix, caller, number, before))
+            self.calls[number] = DriverCall(caller, called, command)
             answer = await self._driver.call(number, command)
-            before = self.made[number] = replace(
-                self.made[number], returned=run.now(), value=answer.value, error=answer.error
+            before = self.calls[number] = replace(
+                self.calls[number], returned=run.now(), value=answer.value, error=answer.error
             )
             if answer.error is None:
                 self.answered.set()
                 if self._healed_at is not None and called > self._healed_at:
-                    self._back.add(caller)
+                    self._recovered.add(caller)
             await wait(pause_s - (run.now() - called) / 1e9, self.over)
 
-    async def all_back(self) -> None:
-        """Wait until each caller has got an answer to a call that it made after now."""
+    async def await_recovery(self) -> None:
+        """Wait until each caller has completed a new call successfully, or until a timeout."""
         self._healed_at = self._run.now()
-        for _ in range(round(BACK_S / LOOK_S)):
-            if len(self._back) == self._run.spec.concurrency or self.over.is_set():
+        for _ in range(round(RECOVERY_TIMEOUT_S / POLL_INTERVAL_S)):
+            if len(self._recovered) == self._run.spec.concurrency or self.over.is_set():
                 return
-            await wait(LOOK_S, self.over)
+            await wait(POLL_INTERVAL_S, self.over)
 
 
 async def call(run: RunContext) -> None:
-    """Play the workload through the driver while faults happen."""
+    """Run the workload through the driver while faults are injected."""
     try:
         await _call(run)
-    finally:  # the keys of the calls are the run's own, whatever else the program may have written
+    finally:  # the run owns the keys with its prefix, but no others that the driver wrote
         prefix = key_prefix(run.env, run.folder.path)
         run.keys = {key: None for key in run.keys if key.startswith(prefix)}
         run.owns_keys = True
@@ -103,38 +108,43 @@ async def _call(run: RunContext) -> None:
         async with program.started(talks=True) as process:
             driver = Driver(process, program.log, program.hide)
             callers = _Callers(run, driver)
-            await _play(run, driver, callers)
-        made = list(callers.made.values())
+            await _run_with_faults(run, driver, callers)
+        calls = list(callers.calls.values())
         if not callers.answered.is_set():
-            why = driver.error or f"no call to the driver succeeded within {FIRST_S:g} s"
-            errors = [each.error for each in made if each.error is not None]
+            why = (
+                driver.error
+                or f"no call to the driver succeeded within {FIRST_REPLY_TIMEOUT_S:g} s"
+            )
+            errors = [each.error for each in calls if each.error is not None]
             last = (errors or program.said())[-1:]
             raise UsageError(": ".join([f"{FLAG} {run.spec.driver}", why, *last]))
-    _note(run, made)
+    _record_calls(run, calls)
     if driver.error is not None:
         run.note(Doubt(what=f"the driver failed before the end of the run: {driver.error}"))
 
 
-async def _play(run: RunContext, driver: Driver, callers: _Callers) -> None:
-    """Let the callers call while faults happen, and a while longer."""
+async def _run_with_faults(run: RunContext, driver: Driver, callers: _Callers) -> None:
+    """Run the callers during the faults, and afterwards until they have recovered."""
     over = callers.over
     listening = asyncio.create_task(driver.listen())
     listening.add_done_callback(lambda _: over.set())
-    telling = asyncio.create_task(report_progress(run, environment_of(run), over))
+    progress = asyncio.create_task(report_progress(run, environment_of(run), over))
     calling = [asyncio.create_task(callers.call(n)) for n in range(run.spec.concurrency)]
     first = asyncio.create_task(callers.answered.wait())
     try:
-        await asyncio.wait([first, listening], timeout=FIRST_S, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(
+            [first, listening], timeout=FIRST_REPLY_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED
+        )
         if callers.answered.is_set():
             ends_at = run.now() + round(run.spec.time_limit_s * 1e9)
             await inject(run, planned(run.parts.plan.faults), over)
             await wait((ends_at - run.now()) / 1e9, over)
-            await callers.all_back()
+            await callers.await_recovery()
         over.set()
-        await asyncio.wait(calling, timeout=LAST_S)
+        await asyncio.wait(calling, timeout=DRAIN_TIMEOUT_S)
     finally:
         over.set()
-        tasks = [first, listening, telling, *calling]
+        tasks = [first, listening, progress, *calling]
         for task in tasks:
             task.cancel()
         for ended in await asyncio.gather(*tasks, return_exceptions=True):
@@ -142,11 +152,11 @@ async def _play(run: RunContext, driver: Driver, callers: _Callers) -> None:
                 raise ended
 
 
-def _note(run: RunContext, made: Sequence[DriverCall]) -> None:
-    """Record the calls, as many in an event as fit into a line."""
+def _record_calls(run: RunContext, calls: Sequence[DriverCall]) -> None:
+    """Record the calls, split into events that each fit in a history line."""
     part: list[DriverCall] = []
     size = 0
-    for each in made:
+    for each in calls:
         length = len(msgspec.json.encode(each)) + 1
         if part and size + length > LINE_BYTES_MAX // 2:
             run.note(DriverCalled(calls=part))

@@ -1,4 +1,4 @@
-"""The lines that a driver's program reads and writes, see docs/drivers.md."""
+"""The harness's side of the line protocol of drivers; see docs/drivers.md."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from harness.redis.drivers.calls import is_cached, key_of
 from harness.running.hiding import Hider
 
 ENDED: Final = "the driver program exited"
-SHOWN: Final = 80  # characters of a line that is none
-GIVEN: Final = re.compile(r'null|"OK"|"?-?\d+"?')  # as servers answer the calls: no password
+MAX_SHOWN_CHARS: Final = 80  # of an invalid line
+# Ordinary replies, which cannot contain a password.
+SAFE_VALUE: Final = re.compile(r'null|"OK"|"?-?\d+"?')
 
 
-class _Asked(msgspec.Struct, omit_defaults=True):
-    """A line to the driver."""
+class _Request(msgspec.Struct, omit_defaults=True):
+    """A request line to the driver."""
 
     id: int
     key: str
@@ -27,8 +28,8 @@ class _Asked(msgspec.Struct, omit_defaults=True):
     cached: bool = False
 
 
-class Answer(msgspec.Struct):
-    """An answer of the driver: a value or an error."""
+class DriverReply(msgspec.Struct):
+    """A reply line from the driver, with a value or an error."""
 
     id: int
     value: Any = msgspec.UNSET
@@ -43,19 +44,27 @@ class Answer(msgspec.Struct):
             )
 
 
-def answers_in(line: bytes) -> Iterator[Answer]:
-    """Yield the answers in a line: several if the program's threads print at the same time. Raises
-    `MsgspecError` or ValueError if there is something else."""
+def parse_replies(line: bytes) -> Iterator[DriverReply]:
+    """Yield the replies in a line, which has several if the driver's threads print concurrently.
+
+    Raises `MsgspecError` or `ValueError` for any other content.
+    """
     text, at = line.decode().rstrip(), 0
     while at < len(text):
         found, at = json.JSONDecoder().raw_decode(text, at)
-        yield msgspec.convert(found, Answer)
+        yield msgspec.convert(found, DriverReply)
 
 
 class Driver:
-    """A driver's program as it runs. `log`: takes the lines that are no answers, as libraries may
-    print, too. `hide`: takes the password of the servers out of what it tells. `error`: why it
-    can't be used any longer."""
+    """A running driver process.
+
+    Args:
+        log: Receives the output lines that are not replies, because libraries may print too.
+        hide: Redacts the servers' password from the driver's output.
+
+    Attributes:
+        error: Why the driver is no longer usable, or None.
+    """
 
     def __init__(
         self, process: asyncio.subprocess.Process, log: Callable[[bytes], object], hide: Hider
@@ -64,45 +73,46 @@ class Driver:
         assert process.stdout is not None
         self._input, self._output = process.stdin, process.stdout
         self._log, self._hide = log, hide
-        self._waiting: dict[int, asyncio.Future[Answer]] = {}
+        self._waiting: dict[int, asyncio.Future[DriverReply]] = {}
         self.error: str | None = None
 
     async def listen(self) -> None:
-        """Hand out the answers, until the program has ended."""
+        """Deliver replies to their callers until the driver exits."""
         line = b""
         try:
             while line := await self._output.readline():
                 if line.startswith(b"{"):
-                    for answer in answers_in(line):
-                        self._waiting.pop(answer.id).set_result(self._without_password(answer))
+                    for reply in parse_replies(line):
+                        self._waiting.pop(reply.id).set_result(self._without_password(reply))
                 elif line.strip():
                     self._log(line)
             self.error = ENDED
-        except (msgspec.MsgspecError, ValueError, KeyError):  # also for a line that does not end
+        # ValueError also covers an overlong line.
+        except (msgspec.MsgspecError, ValueError, KeyError):
             text = self._hide(line).decode(errors="replace").strip()
             self.error = (
-                f"the driver program printed {text[:SHOWN]!r}, which is not a reply to a pending "
-                "call"
+                f"the driver program printed {text[:MAX_SHOWN_CHARS]!r}, which is not a reply to "
+                "a pending call"
             )
-        for answered in self._waiting.values():
-            answered.cancel()
+        for future in self._waiting.values():
+            future.cancel()
 
-    def _without_password(self, answer: Answer) -> Answer:
-        if answer.error is not None:
-            return Answer(answer.id, error=self._hide.in_text(answer.error))
-        told = json.dumps(answer.value)
-        if GIVEN.fullmatch(told):
-            return answer
-        hidden = self._hide.in_text(told)
-        return answer if hidden == told else Answer(answer.id, value=hidden)
+    def _without_password(self, reply: DriverReply) -> DriverReply:
+        if reply.error is not None:
+            return DriverReply(reply.id, error=self._hide.in_text(reply.error))
+        text = json.dumps(reply.value)
+        if SAFE_VALUE.fullmatch(text):
+            return reply
+        hidden = self._hide.in_text(text)
+        return reply if hidden == text else DriverReply(reply.id, value=hidden)
 
-    async def call(self, number: int, command: list[str]) -> Answer:
-        """Have a command performed. Is cancelled if the program ends."""
-        answered: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+    async def call(self, number: int, command: list[str]) -> DriverReply:
+        """Send a command to the driver and return its reply. Cancelled if the driver exits."""
+        future: asyncio.Future[DriverReply] = asyncio.get_running_loop().create_future()
         if self.error is not None or self._input.is_closing():
-            answered.cancel()
+            future.cancel()
         else:
-            self._waiting[number] = answered
-            asked = _Asked(number, key_of(command), command, is_cached(command))
-            self._input.write(msgspec.json.encode(asked) + b"\n")
-        return await answered
+            self._waiting[number] = future
+            request = _Request(number, key_of(command), command, is_cached(command))
+            self._input.write(msgspec.json.encode(request) + b"\n")
+        return await future

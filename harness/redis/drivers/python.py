@@ -1,8 +1,6 @@
-"""Performs commands through redis-py or valkey-glide, with their own defaults.
+"""A driver that sends commands through redis-py or valkey-glide, with their default settings.
 
-    python harness/redis/drivers/python.py redis-py
-
-See docs/drivers.md for the lines that it reads and writes.
+Run it as `python harness/redis/drivers/python.py redis-py`. See docs/drivers.md for the protocol.
 """
 
 from __future__ import annotations
@@ -16,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TextIO
 
 Call = Callable[[list[str]], Awaitable[Any]]
-THREADS = 2000  # as many as there can be callers
+THREADS = 2000  # one for each possible caller
 TLS = os.environ.get("REDIS_URL", "").startswith("rediss:")
 
 
@@ -27,7 +25,7 @@ def addresses(variable: str) -> list[tuple[str, int]]:
 
 
 async def redis_py() -> Call:
-    """Return what performs a command through redis-py."""
+    """Return a function that sends a command through redis-py."""
     import redis
     from redis.cluster import ClusterNode, RedisCluster
     from redis.sentinel import Sentinel
@@ -50,15 +48,15 @@ async def redis_py() -> Call:
     threads = ThreadPoolExecutor(THREADS)
     loop = asyncio.get_running_loop()
 
-    async def call(words: list[str]) -> Any:
-        value = await loop.run_in_executor(threads, lambda: client.execute_command(*words))
+    async def call(command: list[str]) -> Any:
+        value = await loop.run_in_executor(threads, lambda: client.execute_command(*command))
         return "OK" if value is True else value
 
     return call
 
 
 async def valkey_glide() -> Call:
-    """Return what performs a command through valkey-glide."""
+    """Return a function that sends a command through valkey-glide."""
     import glide
 
     password = os.environ.get("REDIS_PASSWORD")
@@ -74,11 +72,11 @@ async def valkey_glide() -> Call:
         client = await glide.GlideClusterClient.create(clustered)
     else:
         first = glide.NodeAddress(os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"]))
-        alone = glide.GlideClientConfiguration([first], TLS, login)
-        client = await glide.GlideClient.create(alone)
+        standalone = glide.GlideClientConfiguration([first], TLS, login)
+        client = await glide.GlideClient.create(standalone)
 
-    async def call(words: list[str]) -> Any:
-        return await client.custom_command(words)
+    async def call(command: list[str]) -> Any:
+        return await client.custom_command(command)
 
     return call
 
@@ -87,27 +85,27 @@ DRIVERS = {"redis-py": redis_py, "valkey-glide": valkey_glide}
 
 
 def plain(value: Any) -> Any:
-    """Return a reply as JSON has it."""
+    """Convert a reply to JSON types."""
     if isinstance(value, bytes):
         return value.decode(errors="backslashreplace")
     return [plain(each) for each in value] if isinstance(value, list) else value
 
 
-async def answer(call: Call, asked: dict[str, Any], answers: TextIO) -> None:
-    """Perform one command, and write its answer."""
+async def answer(call: Call, request: dict[str, Any], output: TextIO) -> None:
+    """Execute one request, and write its reply."""
     try:
-        told = {"value": plain(await call(asked["command"]))}
+        result = {"value": plain(await call(request["command"]))}
     except Exception as e:
-        told = {"error": f"{type(e).__name__}: {e}"}
-    answers.write(json.dumps({"id": asked["id"], **told}) + "\n")
-    answers.flush()
+        result = {"error": f"{type(e).__name__}: {e}"}
+    output.write(json.dumps({"id": request["id"], **result}) + "\n")
+    output.flush()
 
 
 async def main(name: str) -> None:
-    """Answer the lines of the standard input until it ends."""
+    """Serve requests from standard input until it closes."""
     if "REDIS_URL" not in os.environ:
         sys.exit("REDIS_URL is not set")
-    answers = os.fdopen(os.dup(1), "w")
+    output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # valkey-glide logs to the standard output
     try:
         call = await DRIVERS[name]()
@@ -118,12 +116,12 @@ async def main(name: str) -> None:
     lines = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
-    under_way = set()
+    in_flight = set()
     async for line in lines:
-        task = asyncio.create_task(answer(call, json.loads(line), answers))
-        under_way.add(task)
-        task.add_done_callback(under_way.discard)
-    os._exit(0)  # threads may wait for a server for long
+        task = asyncio.create_task(answer(call, json.loads(line), output))
+        in_flight.add(task)
+        task.add_done_callback(in_flight.discard)
+    os._exit(0)  # do not join threads that may be blocked on a server
 
 
 if __name__ == "__main__":

@@ -1,12 +1,13 @@
-"""What reaches servers round the recorder, while an application's commands are recorded.
+"""Detects writes that bypass the recorder while an application is recorded.
 
-On servers that run already, other programs may write to the same keys. Nobody has seen these
-writes, so they look like losses. The servers count what they execute: what a primary has executed
-more often than it was recorded, others have sent. Replicas execute the primary's stream, too, so
-they are not asked. From where it came, a server tells of the connections that it has right now.
+On servers that were already running, other programs may write to the same keys. Those writes are
+not in the history, so they look like data loss. The probe compares each primary's command
+statistics with the recording: any surplus was sent by a foreign client. Replicas are not counted,
+because they also execute the replication stream. CLIENT LIST identifies the foreign clients that
+are connected at the time of a poll.
 
-Rejected: MONITOR, which has everything, as it may halve what a server can do; and keyspace
-notifications, which a setting of the server must allow.
+MONITOR would show every command, but may halve a server's throughput. Keyspace notifications
+require a server setting.
 """
 
 from __future__ import annotations
@@ -27,40 +28,52 @@ from harness.history.application_events import OthersSeen
 from harness.inputs.addresses import shown
 from harness.redis.client import ConnectFailed, RedisConnection
 
-EVERY_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 2.0
-NAMED: Final = 20  # connections
+MAX_REPORTED_CLIENTS: Final = 20
 SCRIPTS: Final = frozenset({"eval", "evalsha", "fcall"})
-SENTINEL: Final = "sentinel-"  # names of a Sentinel's connections begin so
+SENTINEL_NAME_PREFIX: Final = "sentinel-"
 _CALLS: Final = re.compile(r"^cmdstat_([^:]+):calls=(\d+)(?:.*?failed_calls=(\d+))?", re.MULTILINE)
 _FIELD: Final = re.compile(r"^(run_id|role|master_replid):(\S+)", re.MULTILINE)
 _WORD: Final = re.compile(r"[a-z_]+")
-_SERVERS: Final = frozenset("SM")  # flags of connections by which servers follow each other
+_REPLICATION_FLAGS: Final = frozenset("SM")  # CLIENT LIST flags of replica and primary links
 
-Calls = Counter[str]  # by the name of the command
-Recorded = Mapping[tuple[str, bytes], int]  # by node and name of the command
+Calls = Counter[str]  # by command name
+RecordedCalls = Mapping[tuple[str, bytes], int]  # by node and command name
 
 
-class _Term(msgspec.Struct):
-    """A time in which a process was a primary all along: at its end it has the same id, and the
-    same history. `first`, `last`: what it had executed."""
+class _PrimaryPeriod(msgspec.Struct):
+    """A period in which a process stayed primary, with the same run id and replication id.
+
+    Attributes:
+        first: The command counts at the first poll.
+        last: The command counts at the latest poll.
+    """
 
     first: Calls
     last: Calls
 
 
-class _Met(msgspec.Struct):
-    """A connection of another program. `sent`: commands that it was seen to send; `looks`: how
-    often it was there."""
+class _ForeignClient(msgspec.Struct):
+    """A connection of another program.
+
+    Attributes:
+        sent: The commands that CLIENT LIST has shown for it, as an ordered set.
+        polls: The number of polls in which it was connected.
+    """
 
     address: str
     sent: dict[str, None]
-    looks: int = 0
+    polls: int = 0
 
 
-class Others:
-    """Watches some nodes. `open_to`: returns a connection that no fault disturbs. `origins`:
-    returns from where the links of the run reach the nodes."""
+class BypassProbe:
+    """Polls nodes for commands and connections that are not part of the run.
+
+    Args:
+        open_to: Returns a connection to a node that no fault affects.
+        origins: Returns the source addresses from which the run's links reach the nodes.
+    """
 
     def __init__(
         self,
@@ -70,17 +83,18 @@ class Others:
     ) -> None:
         self._open_to, self._origins = open_to, origins
         self._connections: dict[str, RedisConnection] = {}
-        self._terms: dict[str, dict[tuple[str, ...], _Term]] = {node: {} for node in nodes}
-        self._met: dict[tuple[str, str], _Met] = {}
-        self._untold: str | None = None
-        self._looks: asyncio.Task[None] | None = None
+        self._periods: dict[str, dict[tuple[str, ...], _PrimaryPeriod]] = {
+            node: {} for node in nodes
+        }
+        self._foreign: dict[tuple[str, str], _ForeignClient] = {}
+        self._unavailable: str | None = None
+        self._poller: asyncio.Task[None] | None = None
 
     @contextlib.asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
-        """Look at the nodes now, and then again and again until `seen` is called, or the block
-        ends."""
-        await self._look()
-        self._looks = asyncio.create_task(self._repeat())
+        """Poll the nodes now, and periodically until `seen` is called or the block ends."""
+        await self._poll()
+        self._poller = asyncio.create_task(self._repeat())
         try:
             yield
         finally:
@@ -89,38 +103,42 @@ class Others:
                 await connection.close()
 
     async def _stop(self) -> None:
-        if self._looks is not None:
-            self._looks.cancel()
-            await asyncio.gather(self._looks, return_exceptions=True)
+        if self._poller is not None:
+            self._poller.cancel()
+            await asyncio.gather(self._poller, return_exceptions=True)
 
     async def _repeat(self) -> None:
         while True:
-            await asyncio.sleep(EVERY_S)
-            await self._look()
+            await asyncio.sleep(POLL_INTERVAL_S)
+            await self._poll()
 
-    async def _look(self) -> None:
-        await asyncio.gather(*map(self._look_at, self._terms))
+    async def _poll(self) -> None:
+        await asyncio.gather(*map(self._poll_node, self._periods))
 
-    async def _look_at(self, node: str) -> None:
-        """Note what a node has executed, and who is connected; nothing if it does not answer."""
-        replies = await self._asked(node, ("INFO", "all"), ("CLIENT", "LIST"))
+    async def _poll_node(self, node: str) -> None:
+        """Record a node's command counts and clients, if it responds."""
+        replies = await self._query(node, ("INFO", "all"), ("CLIENT", "LIST"))
         if not replies:
             return
         info, clients = replies
         if isinstance(info, Exception) or "cmdstat_" not in str(info):
             why = f": {info}" if isinstance(info, Exception) else ""
-            self._untold = f"{node} does not report command statistics (INFO commandstats){why}"
+            self._unavailable = (
+                f"{node} does not report command statistics (INFO commandstats){why}"
+            )
             return
-        its = dict(_FIELD.findall(info))
-        if its.get("role") == "master":
+        identity = dict(_FIELD.findall(info))
+        if identity.get("role") == "master":
             calls = _calls(info)
-            term = self._terms[node].setdefault(tuple(its.values()), _Term(calls, calls))
-            term.last = calls
+            period = self._periods[node].setdefault(
+                tuple(identity.values()), _PrimaryPeriod(calls, calls)
+            )
+            period.last = calls
         if not isinstance(clients, Exception):
-            await self._meet(node, str(clients))
+            await self._note_foreign_clients(node, str(clients))
 
-    async def _asked(self, node: str, *commands: tuple[str, ...]) -> list[Any]:
-        """Return the replies of a node, errors as exceptions; none if it does not answer."""
+    async def _query(self, node: str, *commands: tuple[str, ...]) -> list[Any]:
+        """Return a node's replies, with errors as exceptions; empty if it does not respond."""
         connection = self._connections.get(node)
         try:
             async with asyncio.timeout(TIMEOUT_S):
@@ -133,81 +151,84 @@ class Others:
                 await connection.close()
             return []
 
-    async def _meet(self, node: str, listed: str) -> None:
-        """Note the connections of other programs. Where addresses are translated on the way, they
-        can't be told from those of the run."""
+    async def _note_foreign_clients(self, node: str, listed: str) -> None:
+        """Record the connections of other programs, from the reply to CLIENT LIST."""
         own = _own_addresses()
         clients = [dict(f.split("=", 1) for f in line.split() if "=" in f)
                    for line in listed.splitlines()]  # fmt: skip
+        # Behind NAT our own addresses are not listed, and foreign clients cannot be identified.
         if not any(client.get("addr") in own for client in clients):
             return
         known = own | set(await self._origins())
         for client in clients:
             address = client.get("addr", "")
-            if address in known or _SERVERS & set(client.get("flags", "")):
+            if address in known or _REPLICATION_FLAGS & set(client.get("flags", "")):
                 continue
-            if client.get("name", "").startswith(SENTINEL):
+            if client.get("name", "").startswith(SENTINEL_NAME_PREFIX):
                 continue
-            met = self._met.setdefault((node, client["id"]), _Met(address, {}))
-            met.looks += 1
-            met.sent.setdefault(_base(client.get("cmd", "")))
+            foreign = self._foreign.setdefault((node, client["id"]), _ForeignClient(address, {}))
+            foreign.polls += 1
+            foreign.sent.setdefault(_command_name(client.get("cmd", "")))
 
     async def seen(
-        self, executed: Recorded, unanswered: Recorded, scripts: Iterable[str]
+        self, executed: RecordedCalls, unanswered: RecordedCalls, scripts: Iterable[str]
     ) -> OthersSeen:
-        """Return what others did until now. `executed`: how often each node executed a recorded
-        command; `unanswered`: how often it may have, beside; `scripts`: the texts of those that
-        were recorded."""
+        """Stop polling, and return the activity of foreign clients.
+
+        Args:
+            executed: The number of recorded commands that each node executed.
+            unanswered: The number of recorded commands without a reply, which it may have executed.
+            scripts: The source of the recorded scripts.
+        """
         await self._stop()
-        await self._look()
-        more = {node: self._more(node, executed) for node in self._terms}
-        names = {name for its in more.values() for name in its}
-        names |= {name for met in self._met.values() for name in met.sent}
-        writing = await self._writing(sorted(names))
+        await self._poll()
+        surplus = {node: self._surplus(node, executed) for node in self._periods}
+        names = {name for calls in surplus.values() for name in calls}
+        names |= {name for foreign in self._foreign.values() for name in foreign.sent}
+        writing = await self._write_commands(sorted(names))
         if writing is None:
             return OthersSeen(untold="no server reports which commands are writes")
-        writers = [m for m in self._met.values() if not writing.isdisjoint(m.sent)]
-        readers = [m for m in self._met.values() if m not in writers and m.looks > 1]
+        writers = [m for m in self._foreign.values() if not writing.isdisjoint(m.sent)]
+        readers = [m for m in self._foreign.values() if m not in writers and m.polls > 1]
         recorded = Counter(executed)
-        if not writers:  # else what had no answer may have been theirs
+        if not writers:  # with a foreign writer, the surplus may be its commands instead
             recorded += Counter(unanswered)
-            more = {node: self._more(node, recorded) for node in self._terms}
-        inner = _by_scripts({*executed, *unanswered}, scripts)
-        written, unsure = {}, set[str]()
-        for node, its in more.items():
-            found = {name: n for name, n in its.items() if name in writing - SCRIPTS}
-            # A script's commands are counted, too: those of the application are no others'.
-            sure = {
+            surplus = {node: self._surplus(node, recorded) for node in self._periods}
+        may_be_from_script = _script_may_call({*executed, *unanswered}, scripts)
+        written, uncertain = {}, set[str]()
+        for node, calls in surplus.items():
+            found = {name: n for name, n in calls.items() if name in writing - SCRIPTS}
+            # The statistics include commands inside scripts, which may be the application's own.
+            certain = {
                 name: n
-                for name, n in its.items()
-                if name in SCRIPTS or (name in found and not inner(name))
+                for name, n in calls.items()
+                if name in SCRIPTS or (name in found and not may_be_from_script(name))
             }
-            if found and (sure or writers):
-                written[node] = sure or found
-                unsure.update(() if sure else found)
+            if found and (certain or writers):
+                written[node] = certain or found
+                uncertain.update(() if certain else found)
         return OthersSeen(
             written=written,
-            of_scripts=sorted(unsure),
-            writers=[_told(met) for met in writers[:NAMED]],
-            readers=[_told(met) for met in readers[:NAMED]],
-            untold=self._untold,
+            of_scripts=sorted(uncertain),
+            writers=[_describe(foreign) for foreign in writers[:MAX_REPORTED_CLIENTS]],
+            readers=[_describe(foreign) for foreign in readers[:MAX_REPORTED_CLIENTS]],
+            untold=self._unavailable,
         )
 
-    def _more(self, node: str, recorded: Recorded) -> Calls:
-        """Return what a node has executed more often than it was recorded."""
-        more: Calls = Counter()
-        for term in self._terms[node].values():
-            more += term.last - term.first
+    def _surplus(self, node: str, recorded: RecordedCalls) -> Calls:
+        """Return the commands that a node executed in excess of the recorded counts."""
+        surplus: Calls = Counter()
+        for period in self._periods[node].values():
+            surplus += period.last - period.first
         for (at, name), count in recorded.items():
             if at == node:
-                more[name.decode("latin-1").lower()] -= count
-        return +more
+                surplus[name.decode("latin-1").lower()] -= count
+        return +surplus
 
-    async def _writing(self, names: list[str]) -> set[str] | None:
-        """Return which commands write, and those that run scripts, which may; None if no server
-        tells."""
-        for node in self._terms:
-            for reply in await self._asked(node, ("COMMAND", "INFO", *names, "set")):
+    async def _write_commands(self, names: list[str]) -> set[str] | None:
+        """Return the commands that write or run scripts; None if no server reports them."""
+        for node in self._periods:
+            for reply in await self._query(node, ("COMMAND", "INFO", *names, "set")):
                 if isinstance(reply, list):
                     known = [each for each in reply if each]
                     return {str(each[0]) for each in known if "write" in each[2]} | SCRIPTS
@@ -218,7 +239,7 @@ def _own_addresses() -> set[str]:
     """Return the local addresses of this process's connections."""
     found = set()
     for name in os.listdir("/dev/fd"):
-        with contextlib.suppress(OSError):  # no socket, or the folder that is read here
+        with contextlib.suppress(OSError):  # not a socket, or the descriptor of this directory
             each = socket.socket(fileno=int(name))
             try:
                 if each.family in (socket.AF_INET, socket.AF_INET6):
@@ -229,26 +250,26 @@ def _own_addresses() -> set[str]:
 
 
 def _calls(info: str) -> Calls:
-    """Return how often commands were executed without an error. Redis counts them by subcommand."""
+    """Return the successful calls of each command, summed over its subcommands."""
     found: Calls = Counter()
     for name, calls, failed in _CALLS.findall(info):
-        found[_base(name)] += int(calls) - int(failed or 0)
+        found[_command_name(name)] += int(calls) - int(failed or 0)
     return found
 
 
-def _base(name: str) -> str:
+def _command_name(name: str) -> str:
     return name.partition("|")[0]
 
 
-def _by_scripts(
+def _script_may_call(
     recorded: Collection[tuple[str, bytes]], scripts: Iterable[str]
 ) -> Callable[[str], bool]:
-    """Return what says whether a recorded script may have executed a command."""
+    """Return a predicate: whether a recorded script may have called a given command."""
     names = {name.decode("latin-1").lower() for _, name in recorded} & SCRIPTS
     words = {word for text in scripts for word in _WORD.findall(text.lower())}
     unseen = bool(names) and (not words or "fcall" in names)
     return lambda name: unseen or name in words
 
 
-def _told(met: _Met) -> str:
-    return f"{met.address} ({', '.join(met.sent)})"
+def _describe(foreign: _ForeignClient) -> str:
+    return f"{foreign.address} ({', '.join(foreign.sent)})"

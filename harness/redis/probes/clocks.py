@@ -1,9 +1,9 @@
-"""How far the clocks of servers go wrong, as a run sees it.
+"""Measures the clock error of the servers during a run.
 
-Nobody has checked the clocks of servers that run already, and a second of doubt hides every key
-that lives 300 ms too long. So while clients use them, the nodes are asked for the time again and
-again. What counts is not what a clock shows but that it goes on as the harness' own does: each
-answer bounds the distance between the two, by the times of the question and of the answer.
+The clocks of servers that were already running are unverified, and assuming an error of one second
+would hide a key that expires 300 ms late. So the probe polls TIME while the clients run. What
+matters is not a clock's absolute value, but that its offset from the harness's clock stays
+constant. The times of each request and its reply bound that offset.
 """
 
 from __future__ import annotations
@@ -18,28 +18,28 @@ import redis.exceptions as rx
 from harness.history.events import ClocksSeen
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 
-EVERY_S: Final = 0.1
+POLL_INTERVAL_S: Final = 0.1
 TIMEOUT_S: Final = 2.0
-JITTER_NS: Final = 5_000_000  # answers that took so much longer than the quickest are as good
+JITTER_NS: Final = 5_000_000  # samples within this margin of the fastest round trip count as fast
 
 Open = Callable[[str], RedisConnection]
-Bounds = tuple[int, int]  # of a clock's distance from the harness' own, in ns
+Bounds = tuple[int, int]  # on a clock's offset from the harness's clock, in ns
 
 
-class Clocks:
-    """The answers of some nodes to TIME."""
+class ClockProbe:
+    """Polls TIME on some nodes, and bounds the offset of each node's clock."""
 
     def __init__(self, nodes: Sequence[str], open_to: Open, now: Callable[[], int]) -> None:
-        """`open_to(node)`: returns a new connection. `now`: the harness' own clock, in ns."""
+        """`open_to(node)` returns a new connection, and `now()` the harness's clock in ns."""
         self._open_to = open_to
         self._now = now
-        self._seen: dict[str, list[Bounds]] = {node: [] for node in nodes}
+        self._samples: dict[str, list[Bounds]] = {node: [] for node in nodes}
 
     @contextlib.asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
-        """Ask the nodes until the end of the block."""
+        """Poll the nodes until the end of the block."""
         loop = asyncio.get_running_loop()
-        tasks = [loop.create_task(self._watch(node)) for node in self._seen]
+        tasks = [loop.create_task(self._watch(node)) for node in self._samples]
         try:
             yield
         finally:
@@ -54,35 +54,38 @@ class Clocks:
                 await connection.open()
                 while True:
                     async with asyncio.timeout(TIMEOUT_S):
-                        await self._ask(node, connection)
-                    await asyncio.sleep(EVERY_S)
+                        await self._sample(node, connection)
+                    await asyncio.sleep(POLL_INTERVAL_S)
             except rx.ResponseError:
-                return  # nobody may ask
+                return  # TIME is not permitted
             except (ConnectFailed, rx.RedisError, OSError, TimeoutError, WrongReply, ValueError):
-                await asyncio.sleep(EVERY_S)
+                await asyncio.sleep(POLL_INTERVAL_S)
             finally:
                 await connection.close()
 
-    async def _ask(self, node: str, connection: RedisConnection) -> None:
-        asked = self._now()
+    async def _sample(self, node: str, connection: RedisConnection) -> None:
+        sent = self._now()
         reply = await connection.call("TIME")
-        answered = self._now()
+        received = self._now()
         seconds, micros = map(int, replies.array("TIME", reply, length=2))
-        its = seconds * 1_000_000_000 + micros * 1000
-        self._seen[node].append((its - answered, its - asked))
+        server_time = seconds * 1_000_000_000 + micros * 1000
+        self._samples[node].append((server_time - received, server_time - sent))
 
     def seen(self) -> ClocksSeen:
-        """Return by how much the clock of each node that answered was ahead."""
-        return ClocksSeen(ahead={node: union(its) for node, its in self._seen.items() if its})
+        """Return the bounds on the clock offset of each node that responded."""
+        return ClocksSeen(
+            ahead={
+                node: offset_bounds(samples) for node, samples in self._samples.items() if samples
+            }
+        )
 
 
-def union(answers: Sequence[Bounds]) -> Bounds:
-    """Return bounds that hold for all of the time: those of the quick answers, and of slow ones
-    that show another distance."""
-    quick = min(high - low for low, high in answers) + JITTER_NS
-    least = min(low for low, high in answers if high - low <= quick)
-    most = max(high for low, high in answers if high - low <= quick)
-    for low, high in answers:
+def offset_bounds(samples: Sequence[Bounds]) -> Bounds:
+    """Return bounds for the whole run: those of the fast samples, widened by any that disagree."""
+    max_fast_width = min(high - low for low, high in samples) + JITTER_NS
+    least = min(low for low, high in samples if high - low <= max_fast_width)
+    most = max(high for low, high in samples if high - low <= max_fast_width)
+    for low, high in samples:
         if low > most or high < least:
             least, most = min(least, low), max(most, high)
     return least, most

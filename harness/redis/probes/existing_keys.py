@@ -1,7 +1,7 @@
-"""The keys that servers have before an application uses them.
+"""Lists the keys that servers already have when an application starts.
 
-What such a key holds is known only when a command has set it whole; all others are empty, as on
-servers that a run has started itself.
+The value of such a key is unknown until a command overwrites it completely. All other keys start
+empty, as on servers that the harness has started.
 """
 
 from __future__ import annotations
@@ -11,18 +11,20 @@ from typing import Final
 
 from harness.redis.client import RedisConnection, replies
 
-MOST: Final = 1_000_000  # keys: others take too long, and too much memory
-AT_ONCE: Final = 2000
+MAX_EXISTING_KEYS: Final = 1_000_000  # listing more takes too much time and memory
+SCAN_COUNT: Final = 2000
 _DATABASE: Final = re.compile(r"^db(\d+):keys=(\d+)", re.MULTILINE)
 
-Existing = dict[int, set[str]]  # by database, which may have none; names are in Latin-1
+Existing = dict[int, set[str]]  # key names in Latin-1, by database; a set may be empty
 
 
 async def add_existing(connection: RedisConnection, to: Existing) -> bool:
-    """Add the keys of a server; return False if there are too many. Raises `RedisError`,
-    `WrongReply`."""
+    """Add a server's keys to `to`, or return False if there are too many.
+
+    Raises `RedisError` or `WrongReply`.
+    """
     found = _DATABASE.findall(str(await connection.call("INFO", "keyspace")))
-    if sum(int(count) for _, count in found) > MOST:
+    if sum(int(count) for _, count in found) > MAX_EXISTING_KEYS:
         return False
     for database, _ in found:
         keys = to.setdefault(int(database), set())
@@ -30,7 +32,7 @@ async def add_existing(connection: RedisConnection, to: Existing) -> bool:
             await connection.call("SELECT", database)
         cursor = None
         while cursor != "0":
-            reply = await connection.call("SCAN", cursor or "0", "COUNT", AT_ONCE)
+            reply = await connection.call("SCAN", cursor or "0", "COUNT", SCAN_COUNT)
             cursor, names = replies.array("SCAN", reply, length=2)
             keys.update(names)
     return True

@@ -16,12 +16,12 @@ import redis.exceptions as rx
 from harness.db import Database
 from harness.errors import EnvironmentFailed, reason
 from harness.redis.client import ConnectFailed, RedisConnection, error_code
-from harness.redis.client.errors import REROUTED
+from harness.redis.client.errors import ROUTING_CODES
 from harness.topology import Shard, slot_of
 
 TIMEOUT_S, RETRY_S = 1.0, 0.05
-REFUSES_WRITES = frozenset(
-    {"READONLY", "LOADING", "MASTERDOWN", "NOREPLICAS", "MISCONF", "OOM", *REROUTED}
+WRITE_REFUSAL_CODES = frozenset(
+    {"READONLY", "LOADING", "MASTERDOWN", "NOREPLICAS", "MISCONF", "OOM", *ROUTING_CODES}
 )
 
 
@@ -33,8 +33,10 @@ async def await_write(
     deadline: int,
     sent: Counter[str],
 ) -> None:
-    """Wait until a shard's primary accepts a write, and count the DELs by node in `sent`. Raises
-    `EnvironmentFailed` when `now()` passes the deadline."""
+    """Wait until a shard's primary accepts a write, and count the DELs by node in `sent`.
+
+    Raises `EnvironmentFailed` when `now()` passes the deadline.
+    """
     error = "no node is known to be the primary"
     while now() < deadline:
         current = database.topology().shard_named(shard.name)
@@ -51,7 +53,7 @@ async def await_write(
                     await connection.call("DEL", key)
                 return
             except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
-                if isinstance(e, rx.ResponseError) and error_code(e) not in REFUSES_WRITES:
+                if isinstance(e, rx.ResponseError) and error_code(e) not in WRITE_REFUSAL_CODES:
                     return  # the server has no DEL, or this user may not send it
                 error = f"{current.primary}: {reason(e)}"
             finally:

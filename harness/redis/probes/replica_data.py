@@ -1,19 +1,19 @@
-"""Compares what the nodes of a shard hold of a run's keys, after the last write.
+"""Detects replica divergence by comparing the run's keys on all nodes of a shard.
 
-When every replica has reached the offset that the primary had, in the history that the primary has
-now (after a restart Redis begins another one), primary and replicas hold the same:
-which keys exist, as a read sees it, their types, values and absolute deadlines, the deadlines of
-fields of hashes, and groups of streams with their pending entries. The names of consumers are
-compared apart, as many versions do not replicate all. Encodings, idle times and access
-frequencies may differ, and so may the cached count of a HyperLogLog.
-Of a vector set only the names of the elements are compared.
-A key whose deadline passes during a look is left out of it.
+The comparison runs after the last write. It first waits until each replica has reached the
+primary's offset under the primary's current replication ID, which changes on a restart.
 
-A difference counts when it is the same in `LOOKS` looks, `PAUSE_S` apart: nodes that agree have
-converged, however late somebody looked.
+These must then be equal: which keys a read finds, their types, values and absolute expiry times,
+the expiry times of hash fields, and the consumer groups of streams with their pending entries.
+Consumer names are compared separately, because many versions do not replicate all of them.
+Encodings, idle times, access frequencies and the cached count of a HyperLogLog may differ. Vector
+sets are compared by element names only. A key that expires during a comparison is skipped.
 
-A replica that does not hide expired keys shows them until the primary deletes them, which it also
-does when it is asked for them. So replicas are asked first, and such keys must go by themselves.
+A difference counts only if it is unchanged in `STABLE_ROUNDS` rounds, `PAUSE_S` apart. Nodes that
+agree in any round have converged.
+
+Some replicas return expired keys until the primary deletes them, and reading such a key on the
+primary triggers the deletion. So replicas are read first, and those keys must disappear unaided.
 """
 
 from __future__ import annotations
@@ -38,22 +38,22 @@ from harness.redis.probes import streams as copied_streams
 from harness.redis.probes.streams import as_tuple, read_in_parts, stream_of
 from harness.topology import Shard
 
-LOOKS: Final = 3
-LOOKS_MAX: Final = 10  # looks at nodes whose differences change
+STABLE_ROUNDS: Final = 3
+MAX_ROUNDS: Final = 10  # while the differences keep changing
 PAUSE_S: Final = 1.0
-CATCH_UP_S: Final = 30.0
+CATCH_UP_TIMEOUT_S: Final = 30.0
 POLL_S: Final = 0.02
-TIMEOUT_S: Final = 10.0  # of one batch of commands
-BATCH: Final = 200
-TOLD_MAX: Final = 4  # differences of one shard that are told
-NOT_EXACT_MS: Final = 1000  # by so much deadlines may differ that are told as times to live
-SWEPT_MS: Final = 100  # after its deadline a key may well be there
-SHOWN: Final = 300  # characters of a value
-BEFORE: Final = 30  # of them before the first one that differs
-TOLD_BYTES_MAX: Final = 3000  # of all differences together, so that they fit into a line
+TIMEOUT_S: Final = 10.0  # per batch of commands
+BATCH_SIZE: Final = 200
+MAX_REPORTED_DIFFERENCES: Final = 4  # per shard
+TTL_TOLERANCE_MS: Final = 1000  # for expiry times that are derived from PTTL
+EXPIRY_GRACE_MS: Final = 100  # how long an expired key may remain before it counts as lingering
+MAX_SHOWN_CHARS: Final = 300  # per value
+CONTEXT_CHARS: Final = 30  # shown before the first differing character
+MAX_REPORT_BYTES: Final = 3000  # for all differences together, so that they fit in a history line
 
-# How to read a whole value of a type.
-READ: Final[dict[str, Callable[[str], tuple[Any, ...]]]] = {
+# The command that reads a whole value, by type.
+READ_COMMANDS: Final[dict[str, Callable[[str], tuple[Any, ...]]]] = {
     "string": lambda key: ("GET", key),
     "list": lambda key: ("LRANGE", key, 0, -1),
     "set": lambda key: ("SMEMBERS", key),
@@ -76,19 +76,24 @@ _EMPTY: Final[dict[str, Any]] = {
 
 
 class CannotCompare(Exception):
-    """Nodes could not be compared; the text is the reason."""
+    """The nodes could not be compared; the message gives the reason."""
 
 
 Open = Callable[[str], RedisConnection]
-# What the primary and another node hold, in words, by (node, key).
+# By (node, key): descriptions of the value on the primary and on that node.
 _Differences = dict[tuple[str, str], tuple[str, str]]
 
 
 @dataclass(frozen=True)
-class _Held:
-    """A key at a node. `deadline_ms`: in Unix time, None without one. `value`: comparable.
-    `fields`: pairs of the fields of a hash that expire and their deadlines. `consumers`: those of
-    the groups of a stream, which are compared apart."""
+class _KeyState:
+    """The state of a key on one node.
+
+    Attributes:
+        value: The value, normalized for comparison.
+        deadline_ms: The expiry time as Unix time, or None.
+        fields: Pairs (field, expiry time) for the fields of a hash that expire.
+        consumers: The consumers of a stream's groups, which are compared separately.
+    """
 
     type: str
     value: Any
@@ -96,46 +101,51 @@ class _Held:
     fields: Any = ()
     consumers: Any = ()
 
-    def until(self, deadline_ms: int | None) -> _Held:
-        """Return the same with another deadline."""
+    def with_expiry(self, deadline_ms: int | None) -> _KeyState:
         return dataclasses.replace(self, deadline_ms=deadline_ms)
 
-    def words(self, other: _Held | None) -> str:
-        """Return it in words; of a long value, where it begins to differ from another one."""
-        text = self._whole()
-        if len(text) > SHOWN:  # two long values differ in the digest at least
+    def describe(self, other: _KeyState | None) -> str:
+        """Describe the key. For a long value, show where it first differs from `other`."""
+        text = self._full_text()
+        if len(text) > MAX_SHOWN_CHARS:  # the digest distinguishes values whose excerpts are equal
             digest = hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()[:12]
-            its = "" if other is None else other._whole()
-            places = (i for i, (a, b) in enumerate(zip(text, its, strict=False)) if a != b)
-            same = next(places, min(len(text), len(its)))
-            if same > 3 * BEFORE:
-                text = f"{text[:BEFORE]}…{text[same - BEFORE :]}"
-            text = f"{text[:SHOWN]}{'…' * (len(text) > SHOWN)} (sha256 {digest})"
+            other_text = "" if other is None else other._full_text()
+            mismatches = (
+                i for i, (a, b) in enumerate(zip(text, other_text, strict=False)) if a != b
+            )
+            common_length = next(mismatches, min(len(text), len(other_text)))
+            if common_length > 3 * CONTEXT_CHARS:
+                text = f"{text[:CONTEXT_CHARS]}…{text[common_length - CONTEXT_CHARS :]}"
+            text = (
+                f"{text[:MAX_SHOWN_CHARS]}{'…' * (len(text) > MAX_SHOWN_CHARS)} (sha256 {digest})"
+            )
         return text + ("" if self.deadline_ms is None else f", expires at {self.deadline_ms} ms")
 
-    def _whole(self) -> str:
-        fields = f" whose fields expire at {_shown(self.fields)} ms" if self.fields else ""
-        return f"{self.type} {_shown(self.value)}{fields}"
+    def _full_text(self) -> str:
+        fields = f" whose fields expire at {_format(self.fields)} ms" if self.fields else ""
+        return f"{self.type} {_format(self.value)}{fields}"
 
 
 class _Node:
-    """One node, as far as comparing needs it."""
+    """Reads the replication state and the data of one node."""
 
     def __init__(self, name: str, open_to: Open) -> None:
         self.name = name
         self._open_to = open_to
         self._connection: RedisConnection | None = None
-        self._knows: dict[str, bool] = {}  # whether the server has a command
+        self._has_command: dict[str, bool] = {}  # by command name
         self._relative: bool | None = None
 
     @property
     def exact(self) -> bool:
-        """Whether it tells deadlines, and not only times to live."""
-        return self._knows.get("PEXPIRETIME", True)
+        """Whether the node reports absolute expiry times, and not only TTLs."""
+        return self._has_command.get("PEXPIRETIME", True)
 
-    async def replicates_times_to_live(self) -> bool:
-        """Return whether replicas get the time to live of a key and not its deadline, as before
-        Redis 7.0: one that gets it late keeps the key for longer."""
+    async def replicates_relative_ttls(self) -> bool:
+        """Return whether the server replicates TTLs rather than expiry times, as before Redis 7.0.
+
+        A replica that receives a TTL late then keeps the key longer.
+        """
         if self._relative is None:
             (info,) = await self.calls(("INFO", "server"))
             found = re.search(r"^redis_version:[0-6]\.", str(info), re.MULTILINE)
@@ -156,11 +166,11 @@ class _Node:
 
     async def in_batches(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
         found: list[Any] = []
-        for start in range(0, len(commands), BATCH):
-            found += await self.calls(*commands[start : start + BATCH])
+        for start in range(0, len(commands), BATCH_SIZE):
+            found += await self.calls(*commands[start : start + BATCH_SIZE])
         return found
 
-    def _accept(self, command: str, reply: Any) -> None:
+    def _raise_if_error(self, command: str, reply: Any) -> None:
         """Raise `CannotCompare` for an error reply."""
         if isinstance(reply, Exception):
             raise CannotCompare(f"{self.name} returned an error for {command}: {reply}")
@@ -171,101 +181,106 @@ class _Node:
             self._connection = None
 
     async def position(self) -> tuple[str, str, int]:
-        """Return the role (`primary`, `replica`), the id of the history that is replicated ("" if
-        the server tells none), and the offset in it. A replica that is not connected with its
-        primary has offset -1."""
+        """Return the node's role (`primary`, `replica`), replication ID and offset.
+
+        The ID is empty if the server reports none. A disconnected replica has offset -1.
+        """
         role, info = await self.calls(("ROLE",), ("INFO", "replication"))
-        self._accept("ROLE", role)
-        history = re.search(r"^master_replid:(\w+)", str(info), re.MULTILINE)
+        self._raise_if_error("ROLE", role)
+        replid = re.search(r"^master_replid:(\w+)", str(info), re.MULTILINE)
         try:
             name = replies.role(role)
         except WrongReply as e:
             raise CannotCompare(f"{self.name}: {e}") from e
-        at = 1 if name == "primary" else 4
-        if len(role) <= at:
+        offset_index = 1 if name == "primary" else 4
+        if len(role) <= offset_index:
             raise CannotCompare(f"{self.name} returned a malformed reply to ROLE: {role}")
         connected = name == "primary" or role[3] == "connected"
-        offset = self._integer("ROLE", role[at]) if connected else -1
-        return name, history[1] if history else "", offset
+        offset = self._integer("ROLE", role[offset_index]) if connected else -1
+        return name, replid[1] if replid else "", offset
 
     async def time_ms(self) -> int:
         (now,) = await self.calls(("TIME",))
-        self._accept("TIME", now)
+        self._raise_if_error("TIME", now)
         try:
             seconds, micros = map(int, replies.array("TIME", now, length=2))
         except (WrongReply, ValueError, TypeError) as e:
             raise CannotCompare(f"{self.name} returned a malformed reply to TIME: {e}") from e
         return seconds * 1000 + micros // 1000
 
-    async def held(self, keys: Sequence[str]) -> dict[str, _Held]:
-        """Return what the node holds of some keys."""
+    async def held(self, keys: Sequence[str]) -> dict[str, _KeyState]:
+        """Return the state of each of the keys that exists on this node."""
         types = await self.in_batches([("TYPE", key) for key in keys])
         for key, type in zip(keys, types, strict=True):
-            self._accept(f"TYPE {key}", type)
+            self._raise_if_error(f"TYPE {key}", type)
         existing = {k: str(t) for k, t in zip(keys, types, strict=True) if t != "none"}
-        deadlines = await self._deadlines(list(existing))
-        reads = [READ[t](k) if t in READ else ("DUMP", k) for k, t in existing.items()]
+        deadlines = await self._expiry_times(list(existing))
+        reads = [
+            READ_COMMANDS[t](k) if t in READ_COMMANDS else ("DUMP", k) for k, t in existing.items()
+        ]
         values = await self.in_batches(reads)
-        fields = await self._field_deadlines([k for k, t in existing.items() if t == "hash"])
+        fields = await self._field_expiry_times([k for k, t in existing.items() if t == "hash"])
         held = {}
         for (key, type), read, value in zip(existing.items(), reads, values, strict=True):
             if "no such key" in str(value) and isinstance(value, Exception):
                 value = None  # a stream that expired after its TYPE was read
             if type == "stream" and "unknown subcommand" in str(value).lower():
                 value = await read_in_parts(key, self._arrays)  # before Redis 6.0
-            self._accept(" ".join(map(str, read)), value)
+            self._raise_if_error(" ".join(map(str, read)), value)
             if value == _EMPTY.get(type, ...) or value is None:
                 continue  # it expired after its TYPE was read
             try:
-                made, consumers = (
+                comparable, consumers = (
                     stream_of(value) if type == "stream" else (_comparable(type, value), ())
                 )
             except (ValueError, TypeError, LookupError) as e:
                 raise CannotCompare(
                     f"{self.name} returned a malformed value for the {type} {key}: {e}"
                 ) from e
-            held[key] = _Held(type, made, deadlines[key], fields.get(key, ()), consumers)
+            held[key] = _KeyState(type, comparable, deadlines[key], fields.get(key, ()), consumers)
         return held
 
-    async def _deadlines(self, keys: Sequence[str]) -> dict[str, int | None]:
+    async def _expiry_times(self, keys: Sequence[str]) -> dict[str, int | None]:
         if not keys:
             return {}
         if await self._has("PEXPIRETIME", keys[0]):
             found = await self.in_batches([("PEXPIRETIME", key) for key in keys])
-            ends = [self._integer("PEXPIRETIME", each) for each in found]
-            return {k: d if d >= 0 else None for k, d in zip(keys, ends, strict=True)}
+            expiry_times = [self._integer("PEXPIRETIME", each) for each in found]
+            return {k: d if d >= 0 else None for k, d in zip(keys, expiry_times, strict=True)}
         found = await self.in_batches([("PTTL", key) for key in keys])
         now = await self.time_ms()
-        left = [self._integer("PTTL", each) for each in found]
-        return {k: now + d if d >= 0 else None for k, d in zip(keys, left, strict=True)}
+        ttls = [self._integer("PTTL", each) for each in found]
+        return {k: now + d if d >= 0 else None for k, d in zip(keys, ttls, strict=True)}
 
     def _integer(self, command: str, reply: Any) -> int:
-        self._accept(command, reply)
+        self._raise_if_error(command, reply)
         try:
             return replies.integer(command, reply)
         except WrongReply as e:
             raise CannotCompare(f"{self.name}: {e}") from e
 
-    async def _field_deadlines(self, keys: Sequence[str]) -> dict[str, Any]:
-        """Return by hash the deadlines of its fields that have one."""
+    async def _field_expiry_times(self, keys: Sequence[str]) -> dict[str, Any]:
+        """Return, for each hash, the expiry times of its fields that have one."""
         if not keys or not await self._has("HPEXPIRETIME", keys[0], "FIELDS", 1, "f"):
             return {}
         names = await self._arrays([("HKEYS", key) for key in keys])
-        asked = [(k, n) for k, n in zip(keys, names, strict=True) if n]
+        hashes = [(k, n) for k, n in zip(keys, names, strict=True) if n]
         found = await self._arrays(
-            [("HPEXPIRETIME", key, "FIELDS", len(n), *n) for key, n in asked]
+            [("HPEXPIRETIME", key, "FIELDS", len(n), *n) for key, n in hashes]
         )
         return {
-            key: tuple(sorted((f, int(d)) for f, d in zip(n, ends, strict=True) if int(d) >= 0))
-            for (key, n), ends in zip(asked, found, strict=True)
-            if len(ends) == len(n)  # else it expired after its keys were read
+            key: tuple(
+                sorted((f, int(d)) for f, d in zip(n, expiry_times, strict=True) if int(d) >= 0)
+            )
+            for (key, n), expiry_times in zip(hashes, found, strict=True)
+            if len(expiry_times) == len(n)  # otherwise the hash expired after HKEYS
         }
 
     async def _arrays(self, commands: Sequence[Sequence[Any]]) -> list[list[Any]]:
         """Return replies that are arrays, [] for null; raises `CannotCompare`."""
         found = await self.in_batches(commands)
         for command, reply in zip(commands, found, strict=True):
-            self._accept(f"{command[0]} {command[1]}", reply)
+            self._raise_if_error(f"{command[0]} {command[1]}", reply)
             if not isinstance(reply, (list, NoneType)):
                 raise CannotCompare(
                     f"{self.name} returned a malformed reply to {command[0]} {command[1]}: {reply}"
@@ -274,11 +289,11 @@ class _Node:
 
     async def _has(self, *command: Any) -> bool:
         name = command[0]
-        if name not in self._knows:
+        if name not in self._has_command:
             (reply,) = await self.calls(command)
             unknown = isinstance(reply, Exception) and "unknown command" in str(reply).lower()
-            self._knows[name] = not unknown
-        return self._knows[name]
+            self._has_command[name] = not unknown
+        return self._has_command[name]
 
 
 async def compare(
@@ -289,9 +304,13 @@ async def compare(
     *,
     gone: Container[str] = (),
 ) -> Compared:
-    """Compare what the primary and the replicas of a shard hold of some keys. `open_to(node)`
-    returns a new connection that may read at a replica; `now_s`: a clock. `gone`: nodes that are
-    left out."""
+    """Compare the keys on a shard's primary with those on its replicas.
+
+    Args:
+        open_to: Returns a new connection that can read from a replica.
+        now_s: Returns the time in seconds.
+        gone: The nodes to skip.
+    """
     absent = [name for name in shard.nodes if name in gone]
     nodes = {name: _Node(name, open_to) for name in shard.nodes if name not in absent}
     try:
@@ -302,7 +321,7 @@ async def compare(
         if not replicas:
             return Compared(keys=len(keys), primary=primary, gone=absent)
         await _catch_up(nodes[primary], [nodes[name] for name in replicas], now_s)
-        return replace(await _looks(nodes, primary, replicas, keys), gone=absent)
+        return replace(await _compare_until_stable(nodes, primary, replicas, keys), gone=absent)
     except CannotCompare as e:
         return Compared(keys=len(keys), primary=shard.primary, error=str(e)[:300], gone=absent)
     finally:
@@ -311,76 +330,86 @@ async def compare(
 
 
 async def _catch_up(primary: _Node, replicas: Sequence[_Node], now_s: Callable[[], float]) -> None:
-    """Wait until every replica has reached the offset that the primary has now. A replica that has
-    not noticed yet that its primary was restarted tells an offset of the history before."""
-    role, _, wanted = await primary.position()
+    """Wait until every replica has reached the primary's current offset.
+
+    The replication IDs must match too: a replica that has not yet noticed a restart of its primary
+    reports an offset under the old ID.
+    """
+    role, _, target_offset = await primary.position()
     if role != "primary":
         raise CannotCompare(f"{primary.name} is no longer the primary")
-    deadline = now_s() + CATCH_UP_S
+    deadline = now_s() + CATCH_UP_TIMEOUT_S
     for replica in replicas:
         while True:
-            # Asked anew: a primary begins another history when its first replica comes back.
-            _, history, _ = await primary.position()
-            role, followed, offset = await replica.position()
-            follows = not history or not followed or followed == history
+            # Query again: a primary gets a new replication ID when its first replica reconnects.
+            _, primary_id, _ = await primary.position()
+            role, replica_id, offset = await replica.position()
+            follows = not primary_id or not replica_id or replica_id == primary_id
             if role == "primary":
                 raise CannotCompare(f"{replica.name} and {primary.name} both claim to be the "
                                     "primary")  # fmt: skip
-            if offset >= wanted and follows:
+            if offset >= target_offset and follows:
                 break
             if now_s() > deadline:
                 where = f"is at offset {offset}" if offset >= 0 else "is not connected"
                 where += "" if follows else " under a different replication ID"
                 raise CannotCompare(
                     f"{replica.name} did not catch up with {primary.name} (replication offset "
-                    f"{wanted}) within {CATCH_UP_S:g} s: it {where}"
+                    f"{target_offset}) within {CATCH_UP_TIMEOUT_S:g} s: it {where}"
                 )
             await asyncio.sleep(POLL_S)
 
 
-async def _looks(
+async def _compare_until_stable(
     nodes: dict[str, _Node], primary: str, replicas: Sequence[str], keys: Sequence[str]
 ) -> Compared:
-    """Look until the nodes agree, or differ in the same way `LOOKS` times."""
-    same, before = 0, None
-    looked = keys
-    first: _Seen | None = None
-    for look in range(1, LOOKS_MAX + 1):
-        seen = await _look(nodes, primary, replicas, looked)
+    """Compare in rounds until the nodes agree, or the differences are stable."""
+    stable, before = 0, None
+    suspect_keys = keys
+    first: _Round | None = None
+    for round_number in range(1, MAX_ROUNDS + 1):
+        seen = await _compare_once(nodes, primary, replicas, suspect_keys)
         first, differences = first or seen, seen.lingering | seen.differences
-        same = same + 1 if differences == before else 1
+        stable = stable + 1 if differences == before else 1
         before = differences
-        if not differences or same >= LOOKS or seen.lingering:
+        if not differences or stable >= STABLE_ROUNDS or seen.lingering:
             return Compared(
                 keys=len(keys), held=first.held, primary=primary, replicas=list(replicas),
-                looks=look, differences=_told(primary, differences), count=len(differences),
-                groups=first.groups, consumers=_told(primary, first.consumers)[:1],
+                looks=round_number, differences=_reported(primary, differences),
+                count=len(differences), groups=first.groups,
+                consumers=_reported(primary, first.consumers)[:1],
                 consumers_count=len(first.consumers), late=first.late, late_ms=first.late_ms,
             )  # fmt: skip
         await asyncio.sleep(PAUSE_S)
-        looked = list(dict.fromkeys(key for _, key in differences))
-    raise CannotCompare(f"the data on the nodes was still changing after {LOOKS_MAX} comparisons")
+        suspect_keys = list(dict.fromkeys(key for _, key in differences))
+    raise CannotCompare(f"the data on the nodes was still changing after {MAX_ROUNDS} comparisons")
 
 
-def _told(primary: str, differences: _Differences) -> list[Difference]:
+def _reported(primary: str, differences: _Differences) -> list[Difference]:
     """Return as many differences as fit into a line of the history."""
-    told: list[Difference] = []
+    reported: list[Difference] = []
     size = 0
-    for (node, key), (one, other) in list(differences.items())[:TOLD_MAX]:
+    for (node, key), (one, other) in list(differences.items())[:MAX_REPORTED_DIFFERENCES]:
         each = Difference(key=key, primary=primary, node=node, at_primary=one, at_node=other)
         size += len(msgspec.json.encode(each))
-        if size > TOLD_BYTES_MAX:
+        if size > MAX_REPORT_BYTES:
             break
-        told.append(each)
-    return told
+        reported.append(each)
+    return reported
 
 
-class _Seen(NamedTuple):
-    """What a look found. `differences`: between the primary and each replica, by (replica, key).
-    `held`: how many of the keys the primary has; `groups`: and how many groups of consumers.
-    `consumers`: differences in the names of consumers alone. `late`: how many copies of keys live
-    longer at replicas, as far as their version explains it, and `late_ms`, by how much at most.
-    `lingering`: expired keys that a replica showed until the primary was asked for them."""
+class _Round(NamedTuple):
+    """The result of one round of comparison.
+
+    Attributes:
+        differences: The differences between the primary and each replica.
+        held: The number of the keys that exist on the primary.
+        groups: The number of consumer groups on the primary.
+        consumers: The differences in consumer names only.
+        late: The number of keys that expire later on a replica because TTLs are replicated.
+        late_ms: The largest such delay.
+        lingering: Expired keys that a replica returned until they were read on the primary.
+    """
 
     differences: _Differences
     held: int
@@ -391,105 +420,112 @@ class _Seen(NamedTuple):
     lingering: _Differences
 
 
-async def _look(
+async def _compare_once(
     nodes: dict[str, _Node], primary: str, replicas: Sequence[str], keys: Sequence[str]
-) -> _Seen:
-    at = {name: await nodes[name].held(keys) for name in replicas}
-    lingering = {name: await _lingering(nodes[name], at[name]) for name in replicas}
-    at[primary] = await nodes[primary].held(keys)
-    if any(its is not None for its in lingering.values()):  # time has passed
-        at |= {name: await nodes[name].held(keys) for name in replicas}
+) -> _Round:
+    by_node = {name: await nodes[name].held(keys) for name in replicas}
+    lingering = {name: await _lingering(nodes[name], by_node[name]) for name in replicas}
+    by_node[primary] = await nodes[primary].held(keys)
+    if any(state is not None for state in lingering.values()):  # `_lingering` has slept
+        by_node |= {name: await nodes[name].held(keys) for name in replicas}
     now_ms = max([await nodes[name].time_ms() for name in (primary, *replicas)])
     exact = all(node.exact for node in nodes.values())
     differences: _Differences = {}
     consumers: _Differences = {}
-    relative = not exact and await nodes[primary].replicates_times_to_live()
+    relative = not exact and await nodes[primary].replicates_relative_ttls()
     late: list[int] = []
     for name in replicas:
         for key in keys:
-            one, other = at[primary].get(key), at[name].get(key)
+            one, other = by_node[primary].get(key), by_node[name].get(key)
             if _expired(one, now_ms) or _expired(other, now_ms):
                 continue
-            if relative and (longer := _longer_ms(one, other)) > NOT_EXACT_MS:
+            if relative and (longer := _expiry_lag_ms(one, other)) > TTL_TOLERANCE_MS:
                 late.append(longer)
-                other = one and other and other.until(one.deadline_ms)
-            if not _alike(one, other, exact=exact):
-                differences[name, key] = (_words(one, other), _words(other, one))
+                other = one and other and other.with_expiry(one.deadline_ms)
+            if not _is_equal(one, other, exact=exact):
+                differences[name, key] = (_describe(one, other), _describe(other, one))
             elif one is not None and other is not None and one.consumers != other.consumers:
-                consumers[name, key] = (_shown(one.consumers), _shown(other.consumers))
-    groups = sum(len(held.consumers) for held in at[primary].values())
-    held = len(at[primary])
-    kept = {
-        (name, key): ("nothing", f"{its.words(None)}, {now_ms - (its.deadline_ms or 0)} ms ago")
+                consumers[name, key] = (_format(one.consumers), _format(other.consumers))
+    groups = sum(len(held.consumers) for held in by_node[primary].values())
+    held = len(by_node[primary])
+    expired = {
+        (name, key): (
+            "nothing",
+            f"{state.describe(None)}, {now_ms - (state.deadline_ms or 0)} ms ago",
+        )
         for name in replicas
-        for key, its in (lingering[name] or {}).items()
-        if key not in at[primary]
+        for key, state in (lingering[name] or {}).items()
+        if key not in by_node[primary]
     }
-    return _Seen(differences, held, groups, consumers, len(late), max(late, default=0), kept)
+    return _Round(differences, held, groups, consumers, len(late), max(late, default=0), expired)
 
 
-async def _lingering(replica: _Node, held: dict[str, _Held]) -> dict[str, _Held] | None:
-    """Return the expired keys that a replica still shows when none of them has gone for `LOOKS`
-    pauses; None if it showed none that had expired for long."""
+async def _lingering(replica: _Node, held: dict[str, _KeyState]) -> dict[str, _KeyState] | None:
+    """Return the expired keys that a replica still returns after `STABLE_ROUNDS` unchanged rounds.
+
+    Returns None, without waiting, if no key has been expired for `EXPIRY_GRACE_MS`.
+    """
     now_ms = await replica.time_ms() if held else 0
-    left = {key: its for key, its in held.items() if _expired(its, now_ms - SWEPT_MS)}
-    if not left:
+    remaining = {
+        key: state for key, state in held.items() if _expired(state, now_ms - EXPIRY_GRACE_MS)
+    }
+    if not remaining:
         return None
-    same = 0
-    for _ in range(LOOKS_MAX):
+    stable = 0
+    for _ in range(MAX_ROUNDS):
         await asyncio.sleep(PAUSE_S)
-        before, held = left, await replica.held(list(left))
-        left = {key: its for key, its in before.items() if held.get(key) == its}
-        same = same + 1 if left == before else 0
-        if not left or same == LOOKS:
-            return left
-    return {}  # they go, though slowly
+        before, held = remaining, await replica.held(list(remaining))
+        remaining = {key: state for key, state in before.items() if held.get(key) == state}
+        stable = stable + 1 if remaining == before else 0
+        if not remaining or stable == STABLE_ROUNDS:
+            return remaining
+    return {}  # the keys are disappearing, although slowly
 
 
-def _expired(held: _Held | None, now_ms: int) -> bool:
+def _expired(held: _KeyState | None, now_ms: int) -> bool:
     return held is not None and held.deadline_ms is not None and held.deadline_ms <= now_ms
 
 
-def _longer_ms(one: _Held | None, other: _Held | None) -> int:
-    """Return by how much the deadline of a copy is later than the primary's."""
+def _expiry_lag_ms(one: _KeyState | None, other: _KeyState | None) -> int:
+    """Return how much later a key expires on a replica (`other`) than on the primary (`one`)."""
     if one is None or other is None or one.deadline_ms is None or other.deadline_ms is None:
         return 0
     return other.deadline_ms - one.deadline_ms
 
 
-def _alike(one: _Held | None, other: _Held | None, *, exact: bool) -> bool:
+def _is_equal(one: _KeyState | None, other: _KeyState | None, *, exact: bool) -> bool:
     if one is None or other is None:
         return one is other
     if (one.type, one.value, one.fields) != (other.type, other.value, other.fields):
         return False
     if one.deadline_ms is None or other.deadline_ms is None:
         return one.deadline_ms is other.deadline_ms
-    return abs(one.deadline_ms - other.deadline_ms) <= (0 if exact else NOT_EXACT_MS)
+    return abs(one.deadline_ms - other.deadline_ms) <= (0 if exact else TTL_TOLERANCE_MS)
 
 
-def _shown(value: Any) -> str:
-    """Return a comparable value in words."""
+def _format(value: Any) -> str:
+    """Format a normalized value for a message."""
     if isinstance(value, tuple):
-        return f"[{', '.join(map(_shown, value))}]"
+        return f"[{', '.join(map(_format, value))}]"
     if isinstance(value, str):
         plain = value.isprintable() and not set(value) & set(' ,[]"')
         return value if value and plain else json.dumps(value)
     return "nil" if value is None else str(value)
 
 
-def _words(held: _Held | None, other: _Held | None) -> str:
-    return "nothing" if held is None else held.words(other)
+def _describe(held: _KeyState | None, other: _KeyState | None) -> str:
+    return "nothing" if held is None else held.describe(other)
 
 
 def _comparable(type: str, value: Any) -> Any:
-    """Return a value such that equal ones compare equal, whatever the order of the server."""
+    """Normalize a value for comparison, independently of the server's element order."""
     if type in ("set", "vectorset"):
         return tuple(sorted(value))
     if type == "hash":
         return tuple(sorted(zip(value[::2], value[1::2], strict=True)))
     if isinstance(value, str) and value.startswith("HYLL") and len(value) > 16:
         value = value[:8] + "\0" * 8 + value[16:]  # PFCOUNT on a replica caches its result there
-    if isinstance(value, str) and len(value) > 4 * SHOWN:
+    if isinstance(value, str) and len(value) > 4 * MAX_SHOWN_CHARS:
         digest = hashlib.sha256(value.encode("latin-1")).hexdigest()[:16]
-        return f"{value[:SHOWN]}… ({len(value)} bytes, sha256 {digest})"
+        return f"{value[:MAX_SHOWN_CHARS]}… ({len(value)} bytes, sha256 {digest})"
     return as_tuple(value)

@@ -1,61 +1,71 @@
-"""What a node holds of a stream, as far as copies of it must be equal."""
+"""Reads the parts of a stream that must be equal on a primary and its replicas."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-# How to read a whole stream. Redis has it since 6.0; see `read_in_parts`.
+# The command that reads a whole stream, since Redis 6.0. For older servers see `read_in_parts`.
 READ: Final = ("XINFO", "STREAM"), ("FULL", "COUNT", 0)
-# Of XINFO STREAM FULL: what is compared of a stream, and of a group. Redis 6.2 says `pel`.
-_OF_STREAM: Final = ("length", "last-generated-id", "entries")
-_OF_GROUP: Final = ("name", "last-delivered-id")
-_PENDING: Final = ("pending", "pel")
-PENDING_MAX: Final = 10_000
+# The fields of XINFO STREAM FULL to compare. Redis 6.2 calls the pending entries `pel`.
+_STREAM_FIELDS: Final = ("length", "last-generated-id", "entries")
+_GROUP_FIELDS: Final = ("name", "last-delivered-id")
+_PENDING_FIELDS: Final = ("pending", "pel")
+MAX_PENDING_ENTRIES: Final = 10_000
 
 
 class Stream(NamedTuple):
-    """`value`: the entries, the last id, and of each group the last id, and the ids and consumers
-    of pending entries. `consumers`: the names of all consumers by group."""
+    """The comparable state of a stream.
+
+    Attributes:
+        value: The entries and the last id; for each group, its last id and the id and consumer of
+            each pending entry.
+        consumers: The names of all consumers, by group.
+    """
 
     value: Any
     consumers: tuple[tuple[str, tuple[str, ...]], ...]
 
 
 def stream_of(reply: Any) -> Stream:
-    """Return what a reply to XINFO STREAM FULL tells."""
+    """Parse a reply to XINFO STREAM FULL."""
     stream = _map(reply)
     groups, consumers = [], []
     for each in map(_map, stream.get("groups", ())):
-        pending: list[Any] = next((each[name] for name in _PENDING if name in each), [])
+        pending: list[Any] = next((each[name] for name in _PENDING_FIELDS if name in each), [])
         owned = tuple((entry[0], entry[1]) for entry in pending)
-        groups.append((*(each.get(name) for name in _OF_GROUP), owned))
+        groups.append((*(each.get(name) for name in _GROUP_FIELDS), owned))
         names = sorted(str(_map(consumer)["name"]) for consumer in each.get("consumers", ()))
         consumers.append((str(each["name"]), tuple(names)))
-    value = (*(as_tuple(stream.get(name)) for name in _OF_STREAM), tuple(sorted(groups)))
+    value = (*(as_tuple(stream.get(name)) for name in _STREAM_FIELDS), tuple(sorted(groups)))
     return Stream(value, tuple(sorted(consumers)))
 
 
 async def read_in_parts(
-    key: str, ask: Callable[[Sequence[Sequence[Any]]], Awaitable[list[list[Any]]]]
+    key: str, query: Callable[[Sequence[Sequence[Any]]], Awaitable[list[list[Any]]]]
 ) -> list[Any]:
-    """Return what XINFO STREAM FULL tells, from a server that does not have it. `ask`: returns the
-    replies to commands, which are arrays."""
-    stream, entries, groups = await ask(
+    """Emulate XINFO STREAM FULL for a server that lacks it.
+
+    `query` sends commands and returns their array replies.
+    """
+    stream, entries, groups = await query(
         [("XINFO", "STREAM", key), ("XRANGE", key, "-", "+"), ("XINFO", "GROUPS", key)]
     )
-    of_groups = []
+    full_groups = []
     for group in groups:
-        name, last = (_map(group)[what] for what in _OF_GROUP)
-        consumers, pending = await ask(
-            [("XINFO", "CONSUMERS", key, name), ("XPENDING", key, name, "-", "+", PENDING_MAX)]
+        name, last = (_map(group)[field] for field in _GROUP_FIELDS)
+        consumers, pending = await query(
+            [
+                ("XINFO", "CONSUMERS", key, name),
+                ("XPENDING", key, name, "-", "+", MAX_PENDING_ENTRIES),
+            ]
         )
-        of_groups.append(
+        full_groups.append(
             ["name", name, "last-delivered-id", last, "pel", pending, "consumers", consumers]
         )
-    known = {"entries": entries, "groups": of_groups}
-    left = {name: value for name, value in _map(stream).items() if name not in known}
-    return [word for item in {**left, **known}.items() for word in item]
+    known = {"entries": entries, "groups": full_groups}
+    other_fields = {name: value for name, value in _map(stream).items() if name not in known}
+    return [element for item in {**other_fields, **known}.items() for element in item]
 
 
 def _map(flat: Any) -> dict[str, Any]:
@@ -63,5 +73,5 @@ def _map(flat: Any) -> dict[str, Any]:
 
 
 def as_tuple(value: Any) -> Any:
-    """Return a reply with tuples for its arrays."""
+    """Convert the arrays in a reply to tuples, recursively."""
     return tuple(map(as_tuple, value)) if isinstance(value, list) else value

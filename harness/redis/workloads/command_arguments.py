@@ -1,11 +1,11 @@
-"""The arguments of random commands: mostly what the keys hold, as far as a client knows.
+"""Generates the arguments of random commands, biased towards the current contents of the keys.
 
-Commands with arguments from small pools alone mostly found nothing: an LINSERT whose pivot is in no
-list shows nothing of how lists work. So keys have homes, one or more for each kind of data, whose
-contents overlap, and an argument is looked for in the key that was drawn before it.
+Arguments from fixed pools rarely match anything: an LINSERT whose pivot is in no list tests little.
+So each kind of data has its own keys, whose contents overlap, and an argument is usually taken from
+the key that precedes it in the command.
 
-Each choice draws one number, whatever there is to choose from. So a client draws the same when
-others do other things.
+Each choice consumes exactly one random number, however many candidates there are. A client's random
+stream therefore does not depend on what other clients have written.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
 T = TypeVar("T")
-Word = Any  # a text, or a list that stands for other bytes, see `Model.bytes_of`
+Word = Any  # a string, or a list that encodes other bytes; see `Model.bytes_of`
 
-# The kinds of keys, and how many keys are of each. The type of the first five is string.
-HOMES: Final = {
+# The number of keys for each kind of data. The first five kinds have the type string.
+KEYS_PER_KIND: Final = {
     "number": 2, "text": 2, "bitmap": 2, "payload": 2, "hyperloglog": 2, "list": 2, "hash": 2,
     "set": 3, "sorted-set": 3, "geo": 2, "stream": 2,
 }  # fmt: skip
@@ -32,10 +32,10 @@ MEMBERS: Final = ("a", "b", "c", "a", "b", "c", "d", "1", "2", "3.5", "", NUL, L
 TEXTS: Final = ("cab hello", "abcabc", "xaybzc", "below", NUL, LINES, TEXT, "")
 NUMBERS: Final = ("0", "1", "2", "3", "-1", "10", "100", "-7")
 FLOATS: Final = ("0.5", "2.25", "-1.5", "10", "0.125", "0.1", "0.7")
-# Numbers that are another one if they are kept as a double, or as a number at all.
+# Numbers that change if they are stored as a double, or parsed as a number at all.
 LARGE: Final = ("9007199254740993", "-9007199254740995")
 PRECISE: Final = (*LARGE, "007", "1e3", "0.30000000000000004", "+5", " 1")
-# Payloads as users have them, in bytes: texts, binary data, lines.
+# Realistic large values as [pattern, size in bytes]: binary data, lines, UTF-8 and JSON.
 PAYLOADS: Final = tuple(
     [text, size]
     for text, size in zip(
@@ -44,29 +44,40 @@ PAYLOADS: Final = tuple(
         strict=True,
     )
 )
-PAYLOAD_PERCENT: Final = 4  # of the values of other types than strings
-# Members of keys with positions, each at a place of its own: no two distances are equal.
-PLACES: Final = {
+PAYLOAD_PERCENT: Final = 4  # share of the values in non-string types
+# Members of geo keys. Each has its own position, so that no two distances are equal.
+LOCATIONS: Final = {
     "Palermo": ("13.361389", "38.115556"), "Catania": ("15.087269", "37.502669"),
     "x": ("12.758489", "38.788135"), "y": ("17.24151", "39.1"), "z": ("2.5", "10"),
     "w": ("-70.5", "-33.25"), "v": ("11.1", "44.4"), "u": ("14.2", "36.7"),
 }  # fmt: skip
 EXPIRING: Final = ("TTL", "PTTL", "PERSIST", "EXPIRETIME", "PEXPIRETIME")
-PICKY: Final = (*EXPIRING, "XACK", "XREADGROUP")  # they need what few keys have
-CREATING: Final = ("SETNX", "MSETNX")  # nothing but keys that are absent
+# Few keys have the state that these need.
+NEEDS_RARE_STATE: Final = (*EXPIRING, "XACK", "XREADGROUP")
+CREATING: Final = ("SETNX", "MSETNX")  # these write only keys that do not exist
 # Arguments that are keys which a command replaces.
-WRITTEN: Final = ("destination", "destkey", "newkey", "dst", "storekey", "storedistkey")
-# Commands that add what others look for: they are drawn more often, and with more elements.
+# The names of arguments that are keys which the command overwrites.
+DESTINATION_ARGUMENTS: Final = (
+    "destination",
+    "destkey",
+    "newkey",
+    "dst",
+    "storekey",
+    "storedistkey",
+)
+# Commands that add data for other commands to find. They are chosen more often, and get more
+# elements.
 ADDING: Final = (
     "SADD", "SADD", "ZADD", "ZADD", "ZADD", "HSET", "RPUSH", "XADD", "XADD", "XADD", "XREADGROUP",
     "XREADGROUP",     "XGROUP CREATE", "GEOADD", "SETBIT", "MSET", "MSET", "PFADD",
 )  # fmt: skip
-FILLING_PERCENT: Final = 50  # of what is added or stored goes to absent keys, if there are any
-KNOWN_PERCENT: Final = 80  # of the arguments that can be what is there
+# Share of the adds and stores that go to a missing key, if there is one.
+FILLING_PERCENT: Final = 50
+KNOWN_PERCENT: Final = 80  # share of the arguments that are taken from the key's contents
 
 
 class Contents(Protocol):
-    """What a key holds, see `targets.engine.value_summary`."""
+    """The contents of a key; see `targets.engine.value_summary`."""
 
     @property
     def kind(self) -> str: ...
@@ -84,17 +95,17 @@ class Contents(Protocol):
     def expires(self) -> bool: ...
 
 
-class Keys:
-    """The keys that a command may use. `holds`: returns what one contains, None if it is absent."""
+class KeyPool:
+    """The keys that a command may use. `holds` returns a key's contents, or None."""
 
     def __init__(self, names: Sequence[str], holds: Callable[[str], Contents | None]) -> None:
         self.names = names
         self._holds = holds
         self._held: dict[str, Contents | None] = {}
-        self._homes: dict[str, Sequence[str]] = {}
+        self._by_kind: dict[str, Sequence[str]] = {}
         first = 0
-        for kind, count in HOMES.items():
-            self._homes[kind] = names[first : first + count]
+        for kind, count in KEYS_PER_KIND.items():
+            self._by_kind[kind] = names[first : first + count]
             first += count
 
     def holds(self, name: str) -> Contents | None:
@@ -104,18 +115,20 @@ class Keys:
         return self._held[name]
 
     def of(self, kind: str) -> Sequence[str]:
-        """Return the keys whose home is of a kind."""
-        return self._homes[kind]
+        """Return the keys assigned to a kind of data."""
+        return self._by_kind[kind]
 
     def alive(self, kind: str) -> Sequence[str]:
-        """Return those that hold it now; all if none does."""
+        """Return the keys of a kind that currently have its type, or all of them if none does."""
         wanted = TYPES.get(kind, kind)
-        found = [k for k in self._homes[kind] if (c := self.holds(k)) and c.kind == wanted]
-        return found or self._homes[kind]
+        found = [k for k in self._by_kind[kind] if (c := self.holds(k)) and c.kind == wanted]
+        return found or self._by_kind[kind]
 
     def unlike(self, name: str) -> Sequence[str]:
-        """Return the keys that hold another type than this one. Those of payloads are left out: LCS
-        of two of them would take minutes."""
+        """Return the existing keys whose type differs from that of `name`.
+
+        Payload keys are excluded, because LCS on two of them would take minutes.
+        """
         held = self.holds(name)
         return [
             key for key in self.names
@@ -124,12 +137,12 @@ class Keys:
         ]  # fmt: skip
 
     def absent(self) -> Sequence[str]:
-        """Return the keys that hold nothing."""
+        """Return the keys that do not exist."""
         return [name for name in self.names if self.holds(name) is None]
 
 
 def pick(rng: random.Random, choices: Sequence[T]) -> T:
-    """Return one of these. Always draws one number."""
+    """Choose an element. Unlike `rng.choice`, this always consumes exactly one random number."""
     return choices[int(rng.random() * len(choices))]
 
 
@@ -137,20 +150,19 @@ def chance(rng: random.Random, percent: int) -> bool:
     return rng.random() * 100 < percent
 
 
-class Arguments:
-    """Draws the arguments of one command. `key`: the last key that was drawn."""
+class ArgumentGenerator:
+    """Generates the arguments of one command. `key` is the key that was chosen last."""
 
     def __init__(
         self,
         command: str,
-        keys: Keys,
+        keys: KeyPool,
         rng: random.Random,
         kind: str,
         *,
         times: Mapping[str, Sequence[str]],
     ) -> None:
-        """`kind`: of the keys that the command is to use. `times`: times to live by the names of
-        arguments."""
+        """`kind` selects the keys to use. `times` has the candidate TTLs by argument name."""
         self.rng = rng
         self._command = command
         self._keys = keys
@@ -160,15 +172,17 @@ class Arguments:
         self._used: dict[str, None] = {}
 
     def draw_key(self, name: str, before: Sequence[Word]) -> str:
-        """Return a key for an argument: another one than before, if there is any. `before`: the
-        words before it."""
-        anywhere = name in WRITTEN or self._command in ADDING
+        """Choose a key, preferring one that the command does not use yet.
+
+        `before` holds the preceding arguments.
+        """
+        anywhere = name in DESTINATION_ARGUMENTS or self._command in ADDING
         choices = self._keys.of(self.kind) if anywhere else self._keys.alive(self.kind)
         fills = anywhere and chance(self.rng, FILLING_PERCENT)
         if fills or self._command in CREATING:
             absent = self._keys.absent()
             choices = [key for key in self._keys.of(self.kind) if key in absent] or choices
-        if self._command in PICKY or "DELCONSUMER" in before:
+        if self._command in NEEDS_RARE_STATE or "DELCONSUMER" in before:
             every = self._keys.names if self._command in EXPIRING else choices
             choices = [key for key in every if self._suits(key, before)] or choices
         others = [key for key in choices if key not in self._used]
@@ -178,7 +192,7 @@ class Arguments:
         return self.key
 
     def _suits(self, key: str, before: Sequence[Word]) -> bool:
-        """Return whether a key has what a picky command looks for."""
+        """Return whether a key has the state that the command needs to have an effect."""
         held = self._keys.holds(key)
         if held is None or self._command in EXPIRING:
             return held is not None and held.expires
@@ -187,7 +201,7 @@ class Arguments:
         return any(group.name == before[2] and group.waiting for group in held.groups)
 
     def draw(self, name: str, kind: str, before: Sequence[Word]) -> Word:
-        """Return a word for an argument of this name and type. `before`: the words before it."""
+        """Choose a value for an argument of this name and type, after the arguments `before`."""
         name = name.replace("_", "-")
         if name in self._times:
             return pick(self.rng, self._times[name])
@@ -195,35 +209,36 @@ class Arguments:
         found = getattr(self, "_" + name.rstrip("12").replace("-", "_"), None)
         if found is not None:
             return found(held, before)
-        if name in CONSTANT:
-            return pick(self.rng, CONSTANT[name])
+        if name in FIXED_POOLS:
+            return pick(self.rng, FIXED_POOLS[name])
         return pick(
             self.rng, NUMBERS if kind == "integer" else FLOATS if kind == "double" else MEMBERS
         )
 
-    def _known(self, words: Iterable[Word], others: Sequence[Word], percent: int) -> Word:
-        """Return one of the words that are there, or another one."""
-        there = list(words)
-        known = chance(self.rng, percent) and bool(there)
-        return pick(self.rng, there if known else others)
+    def _known(self, existing: Iterable[Word], others: Sequence[Word], percent: int) -> Word:
+        """Choose from `existing` with a chance of `percent`, otherwise from `others`."""
+        candidates = list(existing)
+        known = chance(self.rng, percent) and bool(candidates)
+        return pick(self.rng, candidates if known else others)
 
-    # --- by the names of arguments
+    # --- one method for each argument name; `draw` finds them by `getattr`
 
     def _longitude(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        """Return that of a place. No two have the same: servers list places that are equally near
-        in any order."""
-        return pick(self.rng, [longitude for longitude, _ in PLACES.values()])
+        """Choose a longitude. All differ, because servers order equal distances arbitrarily."""
+        return pick(self.rng, [longitude for longitude, _ in LOCATIONS.values()])
 
     def _member(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        if before[0] == "GEOADD":  # whose place was drawn just before
-            return next(name for name, (longitude, _) in PLACES.items() if longitude == before[-2])
-        pool: Sequence[Word] = tuple(PLACES) if self.kind == "geo" else MEMBERS
+        if before[0] == "GEOADD":  # the longitude was chosen just before
+            return next(
+                name for name, (longitude, _) in LOCATIONS.items() if longitude == before[-2]
+            )
+        pool: Sequence[Word] = tuple(LOCATIONS) if self.kind == "geo" else MEMBERS
         adds = before[0] in ("SADD", "ZADD")
         return self._known(held.items if held else (), pool, 40 if adds else KNOWN_PERCENT)
 
     def _field(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        there = held.items if held and held.kind == "hash" else ()
-        return self._known(there, MEMBERS, 30 if "SET" in str(before[0]) else KNOWN_PERCENT)
+        fields = held.items if held and held.kind == "hash" else ()
+        return self._known(fields, MEMBERS, 30 if "SET" in str(before[0]) else KNOWN_PERCENT)
 
     def _pivot(self, held: Contents | None, before: Sequence[Word]) -> Word:
         return self._known(held.items if held else (), MEMBERS, 95)
@@ -296,7 +311,7 @@ class Arguments:
             return ids[int(share * min(len(ids), 4))] if ids else "1"
         return str(max(0, length - 1 - int(share * 3)) if before[0] == "XTRIM" else 12)
 
-    # --- of streams
+    # --- stream arguments
 
     def _id(self, held: Contents | None, before: Sequence[Word]) -> Word:
         share = self.rng.random()
@@ -319,11 +334,11 @@ class Arguments:
         return f"{ms}-{seq + int(self.rng.random() * 3)}"
 
     def _group(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        """Return a group of the stream; for XGROUP CREATE one that it has not."""
+        """Return a group of the stream, or for XGROUP CREATE a name that is not in use."""
         known = [group.name for group in held.groups] if held else []
         if "CREATE" in before:
             return pick(self.rng, [name for name in GROUPS if name not in known] or GROUPS)
-        if before[0] == "XREADGROUP":  # its key comes later
+        if before[0] == "XREADGROUP":  # the key follows the group, so it is not chosen yet
             every = [g for k in self._keys.alive("stream") if (c := self._keys.holds(k))
                      for g in c.groups]  # fmt: skip
             known = [g.name for g in every if g.waiting] or [g.name for g in every]
@@ -336,8 +351,8 @@ class Arguments:
 
 GROUPS: Final = ("g", "h", "i")
 CONSUMERS: Final = ("alice", "bob")
-# Arguments that depend on nothing else.
-CONSTANT: Final[Mapping[str, Sequence[str]]] = {
+# Candidates for the arguments that do not depend on any state.
+FIXED_POOLS: Final[Mapping[str, Sequence[str]]] = {
     "operation": ("AND", "OR", "XOR", "NOT"), "encoding": ("u8", "i8", "u4", "i16", "u1"),
     "offset": ("0", "1", "7", "8", "3"), "bit": ("1", "1", "0"), "decrement": NUMBERS[1:],
     "consumer": CONSUMERS, "consumername": CONSUMERS, "score": (*NUMBERS, *FLOATS),

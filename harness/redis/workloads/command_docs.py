@@ -8,17 +8,17 @@ from typing import Any
 
 import msgspec
 
-from harness.redis.workloads.command_arguments import ADDING, Arguments, Word, chance, pick
+from harness.redis.workloads.command_arguments import ADDING, ArgumentGenerator, Word, chance, pick
 
-# Counts of what follows: of words, or of pairs of words for these commands.
-COUNTS = ("numkeys", "numfields", "numids")
+# Arguments that give the number of arguments that follow, or of pairs for PAIRED commands.
+COUNT_ARGUMENTS = ("numkeys", "numfields", "numids")
 PAIRED = ("MSETEX", "HSETEX")
-BLOCK_MS = "10"  # as long as the time-out of other commands that block
+BLOCK_MS = "10"  # equals the timeout of the other blocking commands
 OPTIONAL_PERCENT = 30
-MORE_PERCENT, MORE_OF_KEYS, MORE_OF_ADDED = 45, 80, 75
-MORE_MAX = 5
-KEYS_MAX = 3
-SOURCES = ("key", "sourcekey")  # arguments of which a command may have several
+REPEAT_PERCENT, REPEAT_KEY_PERCENT, REPEAT_ADDED_PERCENT = 45, 80, 75
+MAX_REPEATS = 5
+MAX_KEYS = 3
+SOURCES = ("key", "sourcekey")  # key arguments that may be repeated
 ANY_KEYS = ("DEL", "UNLINK", "EXISTS", "TOUCH")
 
 
@@ -32,8 +32,13 @@ class Argument(msgspec.Struct, frozen=True):
     arguments: tuple[Argument, ...] = ()
 
 
-class Documented(msgspec.Struct, frozen=True):
-    """A command. `words`: its name and subcommand. `group`: its group in COMMAND DOCS."""
+class CommandDoc(msgspec.Struct, frozen=True):
+    """A command as COMMAND DOCS describes it.
+
+    Attributes:
+        words: Its name, and its subcommand if any.
+        group: Its group, such as `string` or `hash`.
+    """
 
     words: tuple[str, ...]
     group: str
@@ -41,7 +46,7 @@ class Documented(msgspec.Struct, frozen=True):
     arguments: tuple[Argument, ...]
 
 
-def read_docs(docs: Sequence[Any], info: Sequence[Any]) -> list[Documented]:
+def read_docs(docs: Sequence[Any], info: Sequence[Any]) -> list[CommandDoc]:
     """Return the commands that read or write keys, sorted by name.
 
     `docs`, `info`: the replies to COMMAND DOCS and COMMAND INFO in RESP2.
@@ -49,7 +54,7 @@ def read_docs(docs: Sequence[Any], info: Sequence[Any]) -> list[Documented]:
     flags: dict[str, frozenset[str]] = {}
     for entry in info:
         _flags(entry, flags)
-    found: list[Documented] = []
+    found: list[CommandDoc] = []
     for name, doc in _pairs(docs):
         _read(name, dict(_pairs(doc)), flags, found)
     return sorted(found, key=lambda each: each.words)
@@ -67,7 +72,7 @@ def _flags(entry: Any, into: dict[str, frozenset[str]]) -> None:
 
 
 def _read(
-    name: str, doc: dict[str, Any], flags: dict[str, frozenset[str]], into: list[Documented]
+    name: str, doc: dict[str, Any], flags: dict[str, frozenset[str]], into: list[CommandDoc]
 ) -> None:
     for part, of_part in _pairs(doc.get("subcommands", ())):
         _read(part, dict(_pairs(of_part)), flags, into)
@@ -77,7 +82,7 @@ def _read(
     arguments = tuple(_argument(dict(_pairs(each))) for each in doc.get("arguments", ()))
     if usable and any(_has_key(argument) for argument in arguments):
         words = tuple(name.upper().split("|"))
-        into.append(Documented(words, doc.get("group", ""), "write" in flagged, arguments))
+        into.append(CommandDoc(words, doc.get("group", ""), "write" in flagged, arguments))
 
 
 def _argument(doc: dict[str, Any]) -> Argument:
@@ -94,37 +99,39 @@ def _has_key(argument: Argument) -> bool:
     return argument.type == "key" or any(map(_has_key, argument.arguments))
 
 
-def has_several_keys(command: Documented) -> bool:
+def has_several_keys(command: CommandDoc) -> bool:
     """Return whether a command may name more than one key."""
     keyed = [argument for argument in command.arguments if _has_key(argument)]
     return len(keyed) > 1 or any("multiple" in argument.flags for argument in keyed)
 
 
-def with_own_subcommands(info: Sequence[Any], own: Sequence[Any]) -> list[Any]:
-    """Return the reply to COMMAND of a server that lists no subcommands, with those of another
-    one."""
-    parts = {entry[0]: entry[9] for entry in own if len(entry) > 9}
+def fill_in_subcommands(info: Sequence[Any], fallback: Sequence[Any]) -> list[Any]:
+    """Add subcommands from the COMMAND reply `fallback` to a reply that lists none."""
+    parts = {entry[0]: entry[9] for entry in fallback if len(entry) > 9}
     return [
         [*entry, *[[]] * (9 - len(entry)), parts.get(entry[0], [])] if len(entry) < 10 else entry
         for entry in info
     ]
 
 
-def draw(command: Documented, arguments: Arguments) -> list[Word]:
-    """Return the words of a command with random arguments."""
-    drawing = _Drawing(arguments, list(command.words))
+def generate_command(command: CommandDoc, arguments: ArgumentGenerator) -> list[Word]:
+    """Return a command with random arguments."""
+    builder = _CommandBuilder(arguments, list(command.words))
     for argument in command.arguments:
-        drawing.add(argument)
-    words = drawing.words
-    for position in drawing.counts:
-        count = _counted(words, position + 1, drawing.keys, drawing.ends.get(position))
-        words[position] = str(count // 2 if command.words[0] in PAIRED else count)
-    return words
+        builder.add(argument)
+    argv = builder.words
+    for position in builder.counts:
+        count = _count_value(argv, position + 1, builder.keys, builder.ends.get(position))
+        argv[position] = str(count // 2 if command.words[0] in PAIRED else count)
+    return argv
 
 
-def _counted(words: Sequence[Word], first: int, keys: Sequence[int], end: int | None) -> int:
-    """Return how many words a count is of: those up to `end`, or the keys that follow it. `keys`:
-    their positions."""
+def _count_value(argv: Sequence[Word], first: int, keys: Sequence[int], end: int | None) -> int:
+    """Return the value of a count argument such as `numkeys`.
+
+    It counts the arguments from `first` to `end`, or without `end` the consecutive keys from
+    `first` on. `keys` lists the positions of the keys.
+    """
     if end is not None:
         return end - first
     count = 0
@@ -133,20 +140,27 @@ def _counted(words: Sequence[Word], first: int, keys: Sequence[int], end: int | 
     return count
 
 
-class _Drawing:
-    """Draws the words of one command. `keys`: the positions of keys; `counts`: those of counts;
-    `ends`: by position, where what is counted ends, if it is not keys alone."""
+class _CommandBuilder:
+    """Builds the arguments of one command.
 
-    def __init__(self, arguments: Arguments, words: list[Word]) -> None:
+    Attributes:
+        argv: The command so far.
+        keys: The positions of the keys.
+        counts: The positions of the count arguments, which are filled in last.
+        ends: For each count of something other than keys, the position where the counted arguments
+            end.
+    """
+
+    def __init__(self, arguments: ArgumentGenerator, words: list[Word]) -> None:
         self.words = words
         self.keys: list[int] = []
         self.counts: list[int] = []
         self.ends: dict[int, int] = {}
         self._arguments = arguments
-        self._open: int | None = None  # a count whose words have not been drawn yet
+        self._open: int | None = None  # a count argument whose items come next
 
     def add(self, argument: Argument) -> None:
-        """Add the words of an argument, if it is not left out."""
+        """Append an argument, or randomly omit it if it is optional."""
         rng = self._arguments.rng
         if "optional" in argument.flags and not chance(rng, OPTIONAL_PERCENT):
             return
@@ -155,17 +169,17 @@ class _Drawing:
             if argument.token is not None and (i == 0 or "multiple_token" in argument.flags):
                 self.words.append(argument.token)
             if argument.type == "oneof":
-                self.add(_needed(pick(rng, argument.arguments)))
+                self.add(_as_required(pick(rng, argument.arguments)))
             elif argument.type == "block":
                 for part in argument.arguments:
                     self.add(part)
             elif argument.type != "pure-token":
-                self._add_word(argument)
+                self._add_value(argument)
         if counting is not None and argument.type != "key":
             self.ends[counting] = len(self.words)
 
     def _times(self, argument: Argument) -> int:
-        """Return how often an argument occurs."""
+        """Choose how many times an argument is repeated."""
         if "multiple" not in argument.flags:
             return 1
         if argument.name == "weight" or (argument.name == "id" and "STREAMS" in self.words):
@@ -173,21 +187,26 @@ class _Drawing:
             return sum(key > first for key in self.keys)  # one for each key
         rng, command = self._arguments.rng, str(self.words[0])
         if argument.name not in SOURCES:
-            more = MORE_OF_ADDED if command in ADDING else MORE_PERCENT
-            return _times(rng, MORE_MAX, more)
+            percent = REPEAT_ADDED_PERCENT if command in ADDING else REPEAT_PERCENT
+            return _times(rng, MAX_REPEATS, percent)
         if "NOT" in self.words:
             return 1
-        # Several keys show more than one does, where they are not treated one by one.
-        alone = command.startswith("X") or command in ANY_KEYS
-        most = 2 if alone or "DIFF" in command or "ZINTER" in command else KEYS_MAX
-        return _times(rng, most, 20) if alone else min(1 + _times(rng, most, MORE_OF_KEYS), most)
+        # Prefer several keys for commands that combine them, as opposed to handling each
+        # separately.
+        is_per_key = command.startswith("X") or command in ANY_KEYS
+        limit = 2 if is_per_key or "DIFF" in command or "ZINTER" in command else MAX_KEYS
+        return (
+            _times(rng, limit, 20)
+            if is_per_key
+            else min(1 + _times(rng, limit, REPEAT_KEY_PERCENT), limit)
+        )
 
-    def _add_word(self, argument: Argument) -> None:
+    def _add_value(self, argument: Argument) -> None:
         if argument.type == "key":
             self.keys.append(len(self.words))
             self.words.append(self._arguments.draw_key(argument.name, self.words))
             return
-        if argument.name in COUNTS:
+        if argument.name in COUNT_ARGUMENTS:
             self._open = len(self.words)
             self.counts.append(self._open)
         if argument.token == "BLOCK":
@@ -196,13 +215,13 @@ class _Drawing:
         self.words.append(self._arguments.draw(argument.name, argument.type, self.words))
 
 
-def _times(rng: random.Random, most: int, percent: int) -> int:
-    """Return a number from 1 on; after each there is another one with this chance."""
+def _times(rng: random.Random, limit: int, percent: int) -> int:
+    """Return a count from 1 to `limit`, which keeps growing with a chance of `percent`."""
     times = 1
-    while times < most and chance(rng, percent):
+    while times < limit and chance(rng, percent):
         times += 1
     return times
 
 
-def _needed(argument: Argument) -> Argument:
+def _as_required(argument: Argument) -> Argument:
     return msgspec.structs.replace(argument, flags=argument.flags - {"optional"})

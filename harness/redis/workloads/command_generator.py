@@ -1,5 +1,4 @@
-"""Random commands that mostly have an effect, wrong calls among them, and reads that look at what a
-command has left behind."""
+"""Generates random commands: mostly effective ones, some invalid ones, and follow-up reads."""
 
 from __future__ import annotations
 
@@ -13,111 +12,119 @@ from harness.history.columns import freeze
 from harness.redis.workloads.command_arguments import (
     ADDING,
     CONSUMERS,
-    HOMES,
+    KEYS_PER_KIND,
     NUMERIC,
     SORTED,
-    Arguments,
+    ArgumentGenerator,
     Contents,
-    Keys,
+    KeyPool,
     Word,
     chance,
     pick,
 )
-from harness.redis.workloads.command_docs import Documented, draw
+from harness.redis.workloads.command_docs import CommandDoc, generate_command
 from harness.registry import load
 
-CANDIDATES: Final = 4  # of which the command is taken that had the fewest effects
-# Ways in which a call is wrong, and tries at each.
-OTHER_TYPE, ABSENT, TOO_FEW, TOO_MANY, NONSENSE = WAYS = (
+CANDIDATES: Final = 4  # commands sampled; the one with the fewest effects so far is used
+# The kinds of invalid call, and the number of attempts to build each.
+OTHER_TYPE, ABSENT, TOO_FEW, TOO_MANY, NONSENSE = INVALID_KINDS = (
     "a key of another type", "an absent key", "too few words", "a word too many", "nonsense",
 )  # fmt: skip
-SPOILS: Final = 4
+CORRUPTION_ATTEMPTS: Final = 4
 A_KEY: Final = "a key"
-TRIES: Final = 8  # at commands of one name, until one has an effect
-ADDING_PERCENT: Final = 30  # of the writes
-FILLING_PERCENT: Final = 80  # of the writes for which nothing is there: one that adds it instead
-WRONG_PERCENT: Final = 10  # of the commands
-LOOKS_PERCENT: Final = 25  # of the writes are followed by a look at their key; wrong calls always
-# So are those whose replies tell nothing of where they put what.
-LOOKED_AT: Final = frozenset({"LINSERT", "LREM", "LSET", "LTRIM", "SETRANGE", "ZADD", "GEOADD"})
-# Of commands on strings, those that make sense for numbers, too; APPEND would make them long.
-OF_ANY_STRING: Final = frozenset(
+EFFECT_ATTEMPTS: Final = 8  # to find arguments with which a command has an effect
+ADDING_PERCENT: Final = 30  # share of the writes
+# Share of the ineffective writes that are replaced by one that adds data.
+FILLING_PERCENT: Final = 80
+INVALID_PERCENT: Final = 10  # share of all commands
+READ_BACK_PERCENT: Final = 25  # share of the writes; invalid calls are always read back
+# The replies of these writes do not show what they stored, or where.
+ALWAYS_READ_BACK: Final = frozenset(
+    {"LINSERT", "LREM", "LSET", "LTRIM", "SETRANGE", "ZADD", "GEOADD"}
+)
+# String commands that also suit numbers. APPEND is excluded, because it would make them too long.
+ANY_STRING_COMMANDS: Final = frozenset(
     {"GET", "SET", "MGET", "MSET", "MSETNX", "GETSET", "GETDEL", "GETEX", "SETEX", "PSETEX",
      "SETNX", "STRLEN"}
 )  # fmt: skip
-# In place of an argument of a wrong call.
+# Replacements for an argument of an invalid call.
 JUNK: Final = ("x", "", "-1", "1.5", "99999999999999999999", "inf")
-# Of commands that add to numbers, it may also be one after which nothing can be added.
-HIGHEST: Final = "9223372036854775807"
-# Times to live, and those of keys that may expire soon.
+# An additional replacement for increments and decrements, to provoke an overflow.
+INT64_MAX: Final = "9223372036854775807"
+# Candidate TTLs by argument name. With SHORT_TIMES, keys may expire during the run.
 Times = Mapping[str, Sequence[str]]
 LONG_TIMES: Final[Times] = {
     "seconds": ("1000", "100000", "100000", "-1"), "milliseconds": ("1000000", "100000000", "-1"),
 }  # fmt: skip
-SOON: Final[Times] = {
+SHORT_TIMES: Final[Times] = {
     "seconds": ("1", "2", "1000", "-1"), "milliseconds": ("50", "200", "600", "1000000", "-1"),
 }  # fmt: skip
-# The command that reads all of a value, by type.
-WHOLE: Final[Mapping[str, Sequence[str]]] = {
+# The command that reads a whole value, by type.
+READ_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     "string": ("GET",), "list": ("LRANGE", "0", "-1"), "hash": ("HGETALL",), "set": ("SMEMBERS",),
     "sorted-set": ("ZRANGE", "0", "-1", "WITHSCORES"), "stream": ("XRANGE", "-", "+"),
     "hyperloglog": ("GET",),
 }  # fmt: skip
 
 
-CHANGE: Final[Mapping[str, Sequence[str]]] = {
+CHANGE_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     "string": ("SETRANGE", "0", "7"), "list": ("RPUSH", "w"), "hash": ("HSET", "a", "7"),
     "set": ("SADD", "w"), "sorted-set": ("ZINCRBY", "1", "a"), "hyperloglog": ("PFADD", "w"),
     "stream": ("XTRIM", "MAXLEN", "3"),
 }  # fmt: skip
 
 
-# Commands whose effects are for the server to choose, or are not the same on all of them.
-CHOOSING: Final = ("X", "PF", "SPOP")
+# Commands whose effects the server chooses, or that differ between servers.
+NONDETERMINISTIC_PREFIXES: Final = ("X", "PF", "SPOP")
 
 
-# How often each command had an effect, by its name, and how often it gave an error, by
-# `Drawer.outcome`.
+# By command name, how often it had an effect; and by `CommandGenerator.outcome`, how often each
+# error occurred.
 Counts = Mapping[str, int]
-ACCEPTED: Final = "accepted"  # the outcome of a wrong call that is no error
+ACCEPTED: Final = "accepted"  # the outcome of an invalid call that returns no error
 NO_COUNTS: Final[Counts] = {}
 
 
-class Drawn(NamedTuple):
-    """`look`: the key at which the client is to look afterwards."""
+class GeneratedCommand(NamedTuple):
+    """A command, and the key to read back after it, if any."""
 
     words: list[Word]
-    look: str | None
+    read_back: str | None
 
 
-class Situation(NamedTuple):
-    """What a client knows when it draws. `known`: the state of its keys, as far as the answers tell
-    it. `times`: those to live, by the names of arguments. `counts`: of what has happened before."""
+class GenerationContext(NamedTuple):
+    """What a client knows when it generates a command.
+
+    Attributes:
+        known: The model's state of the keys, as inferred from replies.
+        times: The candidate TTLs, by argument name.
+        counts: The outcomes so far; rare ones are preferred.
+    """
 
     known: Any
-    keys: Keys
+    keys: KeyPool
     time_ms: int
     times: Times
     counts: Counts
 
 
-class Found(NamedTuple):
-    """The words of a command. `kind`: of the keys that it uses; `effect`: whether it has one."""
+class Candidate(NamedTuple):
+    """A command, the kind of keys that it uses, and whether the model predicts an effect."""
 
     words: list[Word]
     kind: str
     effect: bool
 
 
-class Drawer:
-    """Draws commands that a model follows. `commands`: those of the server."""
+class CommandGenerator:
+    """Generates commands, out of those that the server has and the model supports."""
 
     def __init__(
-        self, model: Any, commands: Sequence[Documented], *, of_fields: bool = False
+        self, model: Any, commands: Sequence[CommandDoc], *, of_fields: bool = False
     ) -> None:
-        """`of_fields`: the fields of hashes may expire soon, too."""
+        """With `of_fields`, hash fields may get short TTLs too."""
         self._model = model
-        self._of_fields = of_fields
+        self._expire_fields = of_fields
         commands = [each for each in commands if model.follows(each.words)]
         self._commands = {
             writes: [c for c in commands if c.writes is writes] for writes in (False, True)
@@ -128,67 +135,80 @@ class Drawer:
     def draw(
         self, rng: random.Random, known: Any, names: Sequence[str], *,
         reads: bool, time_ms: int, times: Times, counts: Counts = NO_COUNTS,
-    ) -> Drawn:  # fmt: skip
-        """Return a command on these keys. For the arguments see `Situation`."""
-        keys = Keys(names, lambda name: self._model.contents(known, name, time_ms))
-        there = Situation(known, keys, time_ms, times, counts)
-        wrong, looks = chance(rng, WRONG_PERCENT), chance(rng, LOOKS_PERCENT)
-        some = [pick(rng, self._commands[not reads]) for _ in range(CANDIDATES)]
-        command = some[0] if wrong else min(some, key=lambda c: counts.get(name_of(c), 0))
+    ) -> GeneratedCommand:  # fmt: skip
+        """Generate a command on the keys `names`. See `GenerationContext` for the rest."""
+        keys = KeyPool(names, lambda name: self._model.contents(known, name, time_ms))
+        context = GenerationContext(known, keys, time_ms, times, counts)
+        is_invalid, reads_back = chance(rng, INVALID_PERCENT), chance(rng, READ_BACK_PERCENT)
+        sample = [pick(rng, self._commands[not reads]) for _ in range(CANDIDATES)]
+        command = sample[0] if is_invalid else min(sample, key=lambda c: counts.get(name_of(c), 0))
         if not reads and chance(rng, ADDING_PERCENT):
             command = pick(rng, self._adding)
-        found = self._effective(command, rng, there)
-        if found and not (found.effect or reads or wrong) and chance(rng, FILLING_PERCENT):
+        found = self._effective(command, rng, context)
+        if found and not (found.effect or reads or is_invalid) and chance(rng, FILLING_PERCENT):
             command = pick(
                 rng, [c for c in self._adding if found.kind in kinds_for(c)] or [command]
             )
-            found = self._effective(command, rng, there, found.kind)
+            found = self._effective(command, rng, context, found.kind)
         if found is None or not (found.effect or self._understands(found.words, names)):
-            return Drawn(["GET", names[0]] if reads else ["SET", names[0], "1"], None)
+            return GeneratedCommand(["GET", names[0]] if reads else ["SET", names[0], "1"], None)
         words = found.words
-        looks = wrong or command.words[0] in LOOKED_AT or (looks and not reads)
-        named = self._model.keys_of(words) if looks else ()
-        if wrong:
-            words = self._wrong(words, len(command.words), rng, there)
-            named = self._model.keys_of(words) or named  # it may be refused before it names any
-        return Drawn(words, named[0] if named else None)
+        reads_back = (
+            is_invalid or command.words[0] in ALWAYS_READ_BACK or (reads_back and not reads)
+        )
+        named = self._model.keys_of(words) if reads_back else ()
+        if is_invalid:
+            words = self._invalid_call(words, len(command.words), rng, context)
+            named = self._model.keys_of(words) or named  # an invalid call may name no key
+        return GeneratedCommand(words, named[0] if named else None)
 
     def _understands(self, words: Sequence[Word], names: Sequence[str]) -> bool:
-        """Return whether the model does. It tries many values, but which keys are named is all the
-        same."""
+        """Return whether the model supports a command.
+
+        The test is expensive and does not depend on the key names, so it is cached without them.
+        """
         shape = freeze([A_KEY if word in names else word for word in words])
         return _is_understood(self._model.version, shape)
 
     def _effective(
-        self, command: Documented, rng: random.Random, there: Situation, kind: str | None = None
-    ) -> Found | None:
-        """Return the command with arguments with which it has an effect, if some are found soon;
-        None if the model never follows it. `kind`: of the keys to use, if not any that suit it."""
-        spare = None
-        if command.group == "hash" and not self._of_fields:
-            there = there._replace(times=LONG_TIMES)
-        for _ in range(TRIES):
-            used = kind or pick(rng, kinds_for(command))
-            words = draw(
-                command, Arguments(command.words[0], there.keys, rng, used, times=there.times)
-            )
-            if self._model.may_follow(words, there.keys.names):
-                if self._model.tried(there.known, words, there.time_ms).effect:
-                    return Found(words, used, effect=True)
-                spare = spare or Found(words, used, effect=False)
-        return spare
+        self,
+        command: CommandDoc,
+        rng: random.Random,
+        context: GenerationContext,
+        kind: str | None = None,
+    ) -> Candidate | None:
+        """Search for arguments with which a command has an effect, or settle for ineffective ones.
 
-    def _wrong(
-        self, words: list[Word], first: int, rng: random.Random, there: Situation
+        Returns None if the model supports none of the attempts. `kind` restricts the keys to use.
+        """
+        fallback = None
+        if command.group == "hash" and not self._expire_fields:
+            context = context._replace(times=LONG_TIMES)
+        for _ in range(EFFECT_ATTEMPTS):
+            used = kind or pick(rng, kinds_for(command))
+            words = generate_command(
+                command,
+                ArgumentGenerator(command.words[0], context.keys, rng, used, times=context.times),
+            )
+            if self._model.may_follow(words, context.keys.names):
+                if self._model.tried(context.known, words, context.time_ms).effect:
+                    return Candidate(words, used, effect=True)
+                fallback = fallback or Candidate(words, used, effect=False)
+        return fallback
+
+    def _invalid_call(
+        self, words: list[Word], first: int, rng: random.Random, context: GenerationContext
     ) -> list[Word]:
-        """Return the wrong call whose outcome was the rarest so far, of one of each way. `first`:
-        the first argument."""
-        start, rarest, found = int(rng.random() * len(WAYS)), (math.inf, False), words
-        for way in WAYS[start:] + WAYS[:start]:
-            call = self._spoilt(words, first, way, rng, there.keys)
+        """Try each kind of invalid call, and return the call whose outcome is the rarest so far.
+
+        `first` is the index of the first argument after the command name.
+        """
+        start, rarest, found = int(rng.random() * len(INVALID_KINDS)), (math.inf, False), words
+        for invalid_kind in INVALID_KINDS[start:] + INVALID_KINDS[:start]:
+            call = self._corrupted(words, first, invalid_kind, rng, context.keys)
             if call is not None:
-                outcome = self.outcome(there.known, call, there.time_ms)
-                rarity = there.counts.get(outcome, 0), outcome.endswith(ACCEPTED)
+                outcome = self.outcome(context.known, call, context.time_ms)
+                rarity = context.counts.get(outcome, 0), outcome.endswith(ACCEPTED)
                 if rarity == (0, False):
                     return call
                 if rarity < rarest:
@@ -196,45 +216,48 @@ class Drawer:
         return found
 
     def outcome(self, known: Any, words: Sequence[Word], time_ms: int) -> str:
-        """Return the name under which the outcome of a wrong call is counted."""
+        """Return the name under which the outcome of an invalid call is counted."""
         error = self._model.tried(known, words, time_ms).error
         return f"{self._model.name_of(words)}: {error or ACCEPTED}"
 
-    def _spoilt(
-        self, words: list[Word], first: int, way: str, rng: random.Random, keys: Keys
+    def _corrupted(
+        self, words: list[Word], first: int, invalid_kind: str, rng: random.Random, keys: KeyPool
     ) -> list[Word] | None:
-        """Return a call that is wrong in a way, None if the model does not follow any."""
-        for _ in range(SPOILS):
-            spoilt, share = list(words), rng.random()
+        """Make a call invalid in the given way. Return None if the model supports no such call."""
+        for _ in range(CORRUPTION_ATTEMPTS):
+            corrupted, share = list(words), rng.random()
             at = first + int(share * (len(words) - first))
-            if way in (OTHER_TYPE, ABSENT):
-                places = [i for i, word in enumerate(words) if i >= first and word in keys.names]
-                if places:
-                    place = places[int(share * len(places))]
-                    others = keys.absent() if way == ABSENT else keys.unlike(words[place])
-                    spoilt[place] = pick(rng, others or keys.names)
-            elif way == TOO_FEW:
-                del spoilt[at:]
-            elif way == TOO_MANY:
-                spoilt.append("x")
+            if invalid_kind in (OTHER_TYPE, ABSENT):
+                positions = [i for i, word in enumerate(words) if i >= first and word in keys.names]
+                if positions:
+                    position = positions[int(share * len(positions))]
+                    others = (
+                        keys.absent() if invalid_kind == ABSENT else keys.unlike(words[position])
+                    )
+                    corrupted[position] = pick(rng, others or keys.names)
+            elif invalid_kind == TOO_FEW:
+                del corrupted[at:]
+            elif invalid_kind == TOO_MANY:
+                corrupted.append("x")
             elif at < len(words) and words[at] not in keys.names:
-                junk = (*JUNK, HIGHEST) if "INCR" in words[0] or "DECR" in words[0] else JUNK
-                spoilt[at] = pick(rng, JUNK[:3] if "BLOCK" in words or words[0][0] == "B" else junk)
-            if spoilt != words and self._model.may_follow(spoilt, keys.names):
-                return spoilt
+                junk = (*JUNK, INT64_MAX) if "INCR" in words[0] or "DECR" in words[0] else JUNK
+                corrupted[at] = pick(
+                    rng, JUNK[:3] if "BLOCK" in words or words[0][0] == "B" else junk
+                )
+            if corrupted != words and self._model.may_follow(corrupted, keys.names):
+                return corrupted
         return None
 
-    def look(self, known: Any, key: str, time_ms: int) -> list[Word]:
-        """Return the command that reads all of a key."""
+    def read_back(self, known: Any, key: str, time_ms: int) -> list[Word]:
+        """Return the command that reads a key's whole value."""
         held: Contents | None = self._model.contents(known, key, time_ms)
         if held is None:
             return ["TYPE", key]
-        name, *more = WHOLE[held.kind]
+        name, *more = READ_COMMANDS[held.kind]
         return [name, key, *more]
 
     def views(self, known: Any, key: str, time_ms: int) -> list[list[Word]]:
-        """Return the commands that show all of a key: what it holds, its time to live, and what
-        consumers have not acknowledged."""
+        """Return the commands that show a key's full state: value, TTL and pending entries."""
         held: Contents | None = self._model.contents(known, key, time_ms)
         if held is None:
             return [["TYPE", key]]
@@ -242,25 +265,29 @@ class Drawer:
             ["XREADGROUP", "GROUP", group.name, consumer, "STREAMS", key, "0"]
             for group in held.groups if group.pending for consumer in CONSUMERS
         ]  # fmt: skip
-        return [self.look(known, key, time_ms), ["PTTL", key], *pending]
+        return [self.read_back(known, key, time_ms), ["PTTL", key], *pending]
 
     def write(
         self, rng: random.Random, known: Any, names: Sequence[str], time_ms: int
     ) -> list[Word] | None:
-        """Return a command that changes something, if one is found soon, without a choice of the
-        server."""
-        keys = Keys(names, lambda name: self._model.contents(known, name, time_ms))
-        there = Situation(known, keys, time_ms, LONG_TIMES, NO_COUNTS)
+        """Return a deterministic write that has an effect, or None if none is found quickly."""
+        keys = KeyPool(names, lambda name: self._model.contents(known, name, time_ms))
+        context = GenerationContext(known, keys, time_ms, LONG_TIMES, NO_COUNTS)
         command = pick(
-            rng, [c for c in self._commands[True] if not c.words[0].startswith(CHOOSING)]
+            rng,
+            [
+                c
+                for c in self._commands[True]
+                if not c.words[0].startswith(NONDETERMINISTIC_PREFIXES)
+            ],
         )
-        found = self._effective(command, rng, there)
+        found = self._effective(command, rng, context)
         return found.words if found is not None and found.effect else None
 
     def change(self, known: Any, key: str, time_ms: int) -> list[Word]:
         """Return a command that changes a key without changing its type."""
         held: Contents | None = self._model.contents(known, key, time_ms)
-        name, *more = CHANGE["string" if held is None else held.kind]
+        name, *more = CHANGE_COMMANDS["string" if held is None else held.kind]
         return [name, key, *more]
 
 
@@ -269,11 +296,11 @@ def _is_understood(version: Hashable, words: Sequence[Word]) -> bool:
     return bool(load("harness.models", "redis")(version).understands(words, (A_KEY,)))
 
 
-def name_of(command: Documented) -> str:
+def name_of(command: CommandDoc) -> str:
     return " ".join(command.words)
 
 
-def kinds_for(command: Documented) -> Sequence[str]:
+def kinds_for(command: CommandDoc) -> Sequence[str]:
     """Return the kinds of keys that a command can use."""
     name, group = command.words[0], command.group
     if group == "string":
@@ -281,7 +308,7 @@ def kinds_for(command: Documented) -> Sequence[str]:
             return ("number",)
         if name == "LCS":
             return ("text",)
-        return ("text", "payload", "number") if name in OF_ANY_STRING else ("text", "payload")
+        return ("text", "payload", "number") if name in ANY_STRING_COMMANDS else ("text", "payload")
     if name.startswith("SORT"):
         return SORTED
-    return (group,) if group in HOMES else tuple(HOMES)
+    return (group,) if group in KEYS_PER_KIND else tuple(KEYS_PER_KIND)

@@ -1,4 +1,4 @@
-"""What workloads of arbitrary commands ask a server before they begin: version, time, commands."""
+"""Queries a server's version, clock and commands, for the workloads of random commands."""
 
 from __future__ import annotations
 
@@ -9,19 +9,24 @@ import redis.exceptions as rx
 
 from harness.errors import UsageError
 from harness.redis.client import RedisConnection, error_code, replies
-from harness.redis.workloads.command_docs import Documented, read_docs, with_own_subcommands
+from harness.redis.workloads.command_docs import CommandDoc, fill_in_subcommands, read_docs
 from harness.registry import load
 
-QUICK_MS = 1.0  # a round trip after which the server's clock is known well enough
-ASKING_MS = 700.0  # for how long it is asked again
+FAST_ROUND_TRIP_MS = 1.0  # bounds the server's clock offset tightly enough
+CLOCK_SYNC_TIMEOUT_MS = 700.0
 
 
-class Server(NamedTuple):
-    """`model`: of its version. `commands`: those on keys. `ahead_ms`: its clock, from that of the
-    event loop."""
+class ServerInfo(NamedTuple):
+    """The properties of a server that command generation depends on.
+
+    Attributes:
+        model: The model for the server's version.
+        commands: Its commands that use keys.
+        ahead_ms: The offset of its clock from the event loop's.
+    """
 
     model: Any
-    commands: list[Documented]
+    commands: list[CommandDoc]
     is_cluster: bool
     ahead_ms: float
 
@@ -31,8 +36,8 @@ def model_of(server: str) -> Any:
     return load("harness.models", "redis").of(server)
 
 
-async def ask_server(connection: RedisConnection, workload: str) -> Server:
-    """Return what a server says of itself. Raises `UsageError`, which names the workload."""
+async def query_server(connection: RedisConnection, workload: str) -> ServerInfo:
+    """Query a server's properties. Raises a `UsageError` that names `workload`."""
     version = await _version(connection)
     model = model_of(version)
     if model.is_too_old:
@@ -51,18 +56,18 @@ async def ask_server(connection: RedisConnection, workload: str) -> Server:
         docs = await connection.call("COMMAND", "DOCS")
     except rx.ResponseError:  # before Redis 7.0
         docs, own = model.documented()
-        info = with_own_subcommands(info, own)
+        info = fill_in_subcommands(info, own)
     every = read_docs(docs, info)
     if {c.writes for c in every} != {False, True}:
         raise UsageError(
             f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
             "and commands that write keys"
         )
-    return Server(model, every, is_cluster, ahead_ms)
+    return ServerInfo(model, every, is_cluster, ahead_ms)
 
 
 async def _version(connection: RedisConnection) -> str:
-    """Return the name and the version of a server; empty if it does not say."""
+    """Return a server's name and version, or an empty string if it does not report them."""
     try:
         info = str(await connection.call("INFO", "server"))
     except rx.ResponseError:
@@ -75,13 +80,16 @@ async def _version(connection: RedisConnection) -> str:
 
 
 async def _ahead_ms(connection: RedisConnection) -> float:
-    """Return by how much the server's clock is ahead of the event loop's, at least. An answer is as
-    old as its way back was long, so after a slow one it is asked again, and the freshest counts."""
+    """Return a lower bound on the offset of the server's clock from the event loop's.
+
+    A reply is stale by its return trip, so sample until a round trip is fast, and use the largest
+    offset.
+    """
     began, found = loop_ms(), []
     while True:
         sent = loop_ms()
         found.append(await _clock_ms(connection) - loop_ms())
-        if loop_ms() - sent <= QUICK_MS or loop_ms() - began > ASKING_MS:
+        if loop_ms() - sent <= FAST_ROUND_TRIP_MS or loop_ms() - began > CLOCK_SYNC_TIMEOUT_MS:
             return max(found)
 
 

@@ -1,8 +1,8 @@
-"""WATCH before EXEC, on keys of any type: a transaction happens unless its key was changed.
+"""WATCH transactions on keys of any type, for the workload `commands`.
 
-The client itself changes the key in between, or gives it another time to live, or lets it expire.
-So it is certain that EXEC must not happen, whatever other clients do. Where it only reads, EXEC may
-happen, and then on what was read.
+Between WATCH and EXEC the client itself modifies the key, changes its TTL or lets it expire. EXEC
+must then abort, whatever other clients do. If the client only reads the key, EXEC may succeed, but
+only on the value that was read.
 """
 
 from __future__ import annotations
@@ -21,27 +21,33 @@ from harness.redis.workloads.command_arguments import Word, pick
 WATCH: Final = "WATCH"
 # Errors of a node that did not execute the command; other errors are replies of the command.
 ROUTING: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT"}
-EXPIRES_MS: Final = 30
-PAUSE_S: Final = 0.06  # in which a key with that time to live expires
-# What happens to the key between WATCH and MULTI, beside a read of all of it.
+SHORT_TTL_MS: Final = 30
+EXPIRY_WAIT_S: Final = 0.06  # long enough for SHORT_TTL_MS to expire
+# Changes to the key between WATCH and MULTI.
 CHANGES: Final = (
     ("EXPIRE", "100000"), ("PERSIST",), ("PEXPIREAT", "4000000000000"), ("DEL",)
 )  # fmt: skip
 
 
-def draw_watched(
-    rng: random.Random, key: str, look: Sequence[Word], change: Sequence[Word],
-    write: Sequence[Word] | None, *, soon: bool,
+def generate_watched(
+    rng: random.Random, key: str, read: Sequence[Word], change: Sequence[Word],
+    write: Sequence[Word] | None, *, may_expire: bool,
 ) -> list[Any]:  # fmt: skip
-    """Return [WATCH, key, the first command, that of the transaction]. The first one comes after
-    WATCH, but for one that gives the key a short time to live. `look`: the command that reads all
-    of the key, `change`: one that changes it, `write`: another one that names it, if there is any.
-    `soon`: the key may expire."""
+    """Return [WATCH, key, first command, command inside the transaction].
+
+    The first command is sent after WATCH, unless it sets a short TTL.
+
+    Args:
+        read: The command that reads the whole key.
+        change: A command that changes the key.
+        write: Another write that names the key, if there is one.
+        may_expire: Whether the key may get a short TTL.
+    """
     share, (name, *more) = rng.random(), pick(rng, CHANGES)
     if share < 0.4:
-        first = list(look)
-    elif share < 0.7 and soon:
-        first = ["PEXPIRE", key, str(EXPIRES_MS)]
+        first = list(read)
+    elif share < 0.7 and may_expire:
+        first = ["PEXPIRE", key, str(SHORT_TTL_MS)]
     elif share < 0.8 and write is not None:
         first = list(write)
     else:
@@ -50,44 +56,47 @@ def draw_watched(
 
 
 async def send_watched(
-    connection: RedisConnection, asked: Sequence[Any], encode: Callable[[Word], bytes]
+    connection: RedisConnection, steps: Sequence[Any], encode: Callable[[Word], bytes]
 ) -> tuple[list[Any], str | None]:
-    """Send these commands; return [the reply to the first, that of EXEC], errors as exceptions, and
-    the role of the node. `encode`: returns the bytes of a word."""
-    _, key, first, inside = asked
+    """Send the result of `generate_watched`, and return the replies and the node's role.
+
+    The replies are those of the first command and of EXEC, with errors as exceptions. `encode`
+    converts an argument to bytes.
+    """
+    _, key, first, inside = steps
     expires = first[0] == "PEXPIRE"
-    ends: list[Any] = []
+    first_replies: list[Any] = []
     try:
         if expires:
-            await _send_first(connection, first, encode, ends)
+            await _send_first(connection, first, encode, first_replies)
         replies.ok(WATCH, await connection.call(WATCH, key))
         if not expires:
-            await _send_first(connection, first, encode, ends)
+            await _send_first(connection, first, encode, first_replies)
         else:
-            left = replies.integer("PTTL", await connection.call("PTTL", key))
-            if ends[0] != 1 or not 0 < left <= EXPIRES_MS:
-                # Before it was watched it expired, or somebody made it or gave it another time.
+            ttl_ms = replies.integer("PTTL", await connection.call("PTTL", key))
+            if first_replies[0] != 1 or not 0 < ttl_ms <= SHORT_TTL_MS:
+                # Before WATCH, the key expired, or another client created it or changed its TTL.
                 replies.ok("UNWATCH", await connection.call("UNWATCH"))
-                return [*ends, None], None
-            await asyncio.sleep(PAUSE_S)
+                return [*first_replies, None], None
+            await asyncio.sleep(EXPIRY_WAIT_S)
         sent = ("MULTI",), [*map(encode, inside)], ("EXEC",)
         (_, queued, done), role = await with_roles(connection, *sent)
         if isinstance(done, Exception):
             raise queued if isinstance(queued, Exception) else done
     except (rx.RedisError, OSError, EOFError) as e:
         await connection.close()  # it may still watch the key
-        if ends:  # what the first command did is no part of what failed
+        if first_replies:  # the first command was executed, so the outcome is not `fail`
             raise rx.ConnectionError(f"in a transaction: {reason(e)}") from e
         raise
-    return [*ends, None if done is None else replies.array("EXEC", done, length=1)], role
+    return [*first_replies, None if done is None else replies.array("EXEC", done, length=1)], role
 
 
 async def _send_first(
-    connection: RedisConnection, words: Sequence[Word], encode: Callable[[Word], bytes],
-    ends: list[Any],
+    connection: RedisConnection, command: Sequence[Word], encode: Callable[[Word], bytes],
+    first_replies: list[Any],
 ) -> None:  # fmt: skip
-    """Send a command and add its reply. Raises the error of a node that did not execute it."""
-    (reply,) = await connection.calls([*map(encode, words)])
+    """Send a command and append its reply. Raises an error that means "not executed"."""
+    (reply,) = await connection.calls([*map(encode, command)])
     if isinstance(reply, Exception) and error_code(reply) in ROUTING:
         raise reply
-    ends.append(reply)
+    first_replies.append(reply)

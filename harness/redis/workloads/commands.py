@@ -45,32 +45,39 @@ from harness.redis.client import (
     error_code,
     with_roles,
 )
-from harness.redis.workloads.command_arguments import HOMES, STRINGS, chance, pick
-from harness.redis.workloads.command_generator import LONG_TIMES, NO_COUNTS, SOON, Counts, Drawer
-from harness.redis.workloads.command_server import ask_server, loop_ms, model_of, plain_reply
-from harness.redis.workloads.command_watch import ROUTING, draw_watched, send_watched
-from harness.workloads.base import WorkloadOptions, try_again
+from harness.redis.workloads.command_arguments import KEYS_PER_KIND, STRINGS, chance, pick
+from harness.redis.workloads.command_generator import (
+    LONG_TIMES,
+    NO_COUNTS,
+    SHORT_TIMES,
+    CommandGenerator,
+    Counts,
+)
+from harness.redis.workloads.command_server import loop_ms, model_of, plain_reply, query_server
+from harness.redis.workloads.command_watch import ROUTING, generate_watched, send_watched
+from harness.workloads.base import WorkloadOptions, retry_until_ok
 from harness.workloads.keyed import KeyedWorkload
 
-GROUP = 4  # workers per group of keys
-OPERATIONS_A_GROUP = 400
-FIELD_OPERATIONS = 100  # of a group whose fields expire soon
-KEYS = sum(HOMES.values())
-OF_STRINGS = sum(HOMES[kind] for kind in STRINGS)  # the first keys
+WORKERS_PER_GROUP = 4
+OPERATIONS_PER_GROUP = 400
+FIELD_OPERATIONS = 100  # per group whose hash fields have short TTLs
+KEYS_PER_GROUP = sum(KEYS_PER_KIND.values())
+STRING_KEYS = sum(KEYS_PER_KIND[kind] for kind in STRINGS)  # the first keys of a group
 READS_PERCENT = 40
-EXPIRING_GROUPS = 2  # of so many groups the keys of one expire soon
-FIELD_GROUPS = 4  # of so many the fields of one, where fields can expire
-SPREAD_GROUPS = 3  # of so many the keys of one are of several slots, where the server allows it
-# Commands that give a deadline to another key, which the model does not follow there.
+EXPIRING_GROUPS = 2  # one in this many groups has short TTLs on its keys
+FIELD_GROUPS = 4  # one in this many has short TTLs on hash fields, if the server supports them
+SPREAD_GROUPS = 3  # one in this many spans several slots, unless the server is a cluster
+# Commands that carry an expiry time to another key, which the model does not support with short
+# TTLs.
 MOVING = frozenset({"COPY", "RENAME", "RENAMENX", "SORT", "GEORADIUS", "GEORADIUSBYMEMBER"})
-# It stores what it has counted, so that one of unknown outcome may have changed its key.
+# PFCOUNT caches its result in the key, so it counts as a write.
 CACHING = "PFCOUNT"
 SCRIPTS_PERCENT = 3
 WATCHED_PERCENT = 3
-VIEWS_PERCENT = 60  # of the operations look at what there was, after another node began to answer
-UNDER_WAY_PERCENT = 70  # of them look at a key of a write that has no answer yet, if there is one
-FINAL_GROUPS = 4  # the newest ones, all of whose keys are looked at in the end
-# Each reads a key that it does not declare: ARGV[1]. The second one copies what it has read.
+VIEWS_PERCENT = 60  # share of the operations after a failover that re-read the earlier state
+IN_FLIGHT_PERCENT = 70  # chance of reading a key with a write in flight, if there is one
+FINAL_GROUPS = 4  # the keys of this many newest groups are read in full at the end
+# Each script reads the undeclared key ARGV[1]. COPY also copies the value.
 NOTHING = "nothing"
 COPY = (
     "local v = redis.pcall('GET', ARGV[1]) if type(v) == 'string' then "
@@ -81,24 +88,28 @@ SCRIPTS = (
     COPY,
     "return redis.call('EXISTS', KEYS[1], ARGV[1])",
 )
-# What always changes something if it is not refused.
+# Commands that always change something unless they return an error.
 ALWAYS_WRITE = frozenset(
     {"APPEND", "DECR", "DECRBY", "GETSET", "HINCRBY", "HINCRBYFLOAT", "HMSET", "HSET", "INCR",
      "INCRBY", "INCRBYFLOAT", "LPUSH", "MSET", "PSETEX", "RPUSH", "SETEX"}
 )  # fmt: skip
 
 
-class Commands(msgspec.Struct, frozen=True):
-    """Random commands on the keys of one group after the other: `group`, then `group` + `stride`.
+class RandomCommands(msgspec.Struct, frozen=True):
+    """Generates random commands on one group of keys at a time: `group`, `group` + `stride`, ...
 
-    `left`: how many operations this group still gets. `known`: the state of its keys, as far as the
-    answers tell it. `looks`: by worker the index of the key that it reads next; None if it does so
-    now, as a look that is refused is not followed by another one. `counts`: what has happened so
-    far, in earlier groups, too; what is rare is drawn more. `node`: the last one that answered.
-    `views`: commands that show all that the keys held when another node began to answer.
-    `under_way`: by worker the keys of its write, until that ends: whatever the command, a read must
-    not show it before it is safe. An operation draws one number, whatever is known: it is the seed
-    of all that is chosen for it.
+    Each operation consumes exactly one random number, which seeds all its choices.
+
+    Attributes:
+        left: The number of operations that remain for this group.
+        known: The model's state of the group's keys, as inferred from replies.
+        looks: By worker, the index of the key to read back next. None while that read is in flight,
+            so that a failed read-back does not trigger another.
+        counts: The outcomes so far, in all groups. Rare ones are generated more often.
+        node: The node that replied last.
+        views: After a failover, the remaining commands that re-read the state of all keys.
+        under_way: By worker, the keys of its write in flight. Other workers prefer to read them,
+            because no read may expose a write before it is durable.
     """
 
     workload: CommandsWorkload
@@ -113,31 +124,31 @@ class Commands(msgspec.Struct, frozen=True):
     under_way: Mapping[int, Sequence[int]] = {}
 
     def next(self, ctx: Context, /) -> Step:
-        asked = self.looks.get(ctx.worker)
-        if self.left <= 0 and asked is None:
-            return self._of(self.group + self.stride).next(ctx)
+        key_to_read = self.looks.get(ctx.worker)
+        if self.left <= 0 and key_to_read is None:
+            return self._for_group(self.group + self.stride).next(ctx)
         rng = random.Random(ctx.rng.getrandbits(64))
-        if self.views and asked is None and chance(rng, VIEWS_PERCENT):
+        if self.views and key_to_read is None and chance(rng, VIEWS_PERCENT):
             at = int(rng.random() * len(self.views))
-            left = self.views[:at] + self.views[at + 1 :]
+            remaining = self.views[:at] + self.views[at + 1 :]
             op = self.workload.view(ctx, self.group, self.views[at])
-            return op, replace(self, left=self.left - 1, views=left)
+            return op, replace(self, left=self.left - 1, views=remaining)
         written = [key for keys in self.under_way.values() for key in keys]
-        if written and asked is None and chance(rng, UNDER_WAY_PERCENT):
-            asked = pick(rng, written)
-        f, words, look = self.workload.draw(
-            rng, self.group, self.known, look=asked, counts=self.counts
+        if written and key_to_read is None and chance(rng, IN_FLIGHT_PERCENT):
+            key_to_read = pick(rng, written)
+        f, words, read_back = self.workload.draw(
+            rng, self.group, self.known, key_to_read=key_to_read, counts=self.counts
         )
         looks = {w: k for w, k in self.looks.items() if w != ctx.worker}
-        if look is not None or asked is not None:
-            looks[ctx.worker] = look
+        if read_back is not None or key_to_read is not None:
+            looks[ctx.worker] = read_back
         op = invocation(ctx, f, [self.group, self.workload.asked(self.group, f, words)])
         under_way = self.under_way
         if f == "write":
             under_way = {**under_way, ctx.worker: self.workload.named(self.group, words)}
         return op, replace(self, left=self.left - 1, looks=looks, under_way=under_way)
 
-    def _of(self, group: int) -> Commands:
+    def _for_group(self, group: int) -> RandomCommands:
         left, known = self.workload.operations_of(group), self.workload.nothing
         return replace(self, group=group, left=left, known=known, looks={}, views=(), under_way={})
 
@@ -161,7 +172,7 @@ class Commands(msgspec.Struct, frozen=True):
 
 
 class View(msgspec.Struct, frozen=True):
-    """One command that shows a part of a group's keys, see `CommandsWorkload.views`."""
+    """Generates a single command from `CommandsWorkload.views`."""
 
     workload: CommandsWorkload
     group: int
@@ -190,20 +201,22 @@ class CommandsWorkload(KeyedWorkload):
         super().__init__(options)
         self._known: dict[int, Any] = {}  # the last state of each group
         self._model = model_of(options.server)
-        self._ahead_ms = 0.0  # of the server's clock, from the event loop's
+        self._ahead_ms = 0.0  # the server's clock minus the event loop's
         self._scripts_percent = SCRIPTS_PERCENT
         self._spreads = False
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
-        self._model, every, clustered, self._ahead_ms = await ask_server(connection, self.name)
-        # Where slots move, a cluster's scripts may not find keys that they don't declare.
+        self._model, every, clustered, self._ahead_ms = await query_server(connection, self.name)
+        # During slot migration, a script on a cluster may not find keys that it does not declare.
         if clustered and "fenced" not in self.options.promises:
             self._scripts_percent = 0
         self._spreads = not clustered
-        self._drawer = Drawer(self._model, every)
-        self._of_expiring = Drawer(self._model, [c for c in every if c.words[0] not in MOVING])
-        self._of_fields = Drawer(
+        self._generator = CommandGenerator(self._model, every)
+        self._expiring_generator = CommandGenerator(
+            self._model, [c for c in every if c.words[0] not in MOVING]
+        )
+        self._field_generator = CommandGenerator(
             self._model, [c for c in every if c.group == "hash"], of_fields=True
         )
 
@@ -212,30 +225,30 @@ class CommandsWorkload(KeyedWorkload):
         return unjudged
 
     def time_ms(self) -> int:
-        """Return the server's time, in Unix milliseconds, as far as it is known."""
+        """Return an estimate of the server's Unix time in milliseconds."""
         return int(self._ahead_ms + loop_ms())
 
-    # --- what `Commands` asks
+    # --- used by `RandomCommands`
 
     @property
     def nothing(self) -> Any:
-        """The state of a group of which nothing is known."""
+        """The initial state of a group."""
         return self._model.init()
 
     def followed(self, known: Any, op: Op) -> Any:
-        """Return the state of a group after a completed operation, as far as it is known."""
+        """Return the inferred state of a group after a completed operation."""
         state = self._known[op.value[0]] = self._model.followed(known, op.f, freeze(op.value[1]))
         return state
 
     def views(self, group: int, known: Any) -> list[list[Any]]:
-        """Return the commands that show all of a group's keys."""
-        if self.is_of_fields(group):
+        """Return the commands that show the full state of a group's keys."""
+        if self.has_field_ttls(group):
             return []
         time_ms = self.time_ms()
         return [
             words
             for name in self._names(group)
-            for words in self._drawer.views(known, name, time_ms)
+            for words in self._generator.views(known, name, time_ms)
         ]
 
     def named(self, group: int, words: Sequence[Any]) -> list[int]:
@@ -248,9 +261,11 @@ class CommandsWorkload(KeyedWorkload):
         return invocation(ctx, f, [group, self.asked(group, f, list(words))])
 
     def outcome_of(self, op: Op, before: Any, after: Any) -> tuple[str | None, int | None]:
-        """Return (the name by which the outcome of a completed operation is counted, if it is; the
-        index of the key that an error names, at which the client is to look). `before`, `after`:
-        the state of its group."""
+        """Return the name under which to count an outcome, and the index of a key to read back.
+
+        Either may be None. A key is read back after an error. `before` and `after` are the group's
+        states around the operation.
+        """
         if op.f not in ("read", "write"):
             return None, None
         words, seen = op.value[1][:2]
@@ -258,17 +273,19 @@ class CommandsWorkload(KeyedWorkload):
         if error_in(seen):
             named = self._model.keys_of(words)
             at = self._names(op.value[0]).index(named[0]) if named else None
-            return self._drawer.outcome(before, words, self.time_ms()), at
+            return self._generator.outcome(before, words, self.time_ms()), at
         changed = name == SILENT_COMMAND and before != after
         return name if changed or self._model.had_effect(words, seen) else None, None
 
     def operations_of(self, group: int) -> int:
-        return FIELD_OPERATIONS if self.is_of_fields(group) else OPERATIONS_A_GROUP
+        return FIELD_OPERATIONS if self.has_field_ttls(group) else OPERATIONS_PER_GROUP
 
-    def is_of_fields(self, group: Any) -> bool:
-        """Return whether the fields of a group's hashes expire soon. Between its end and its
-        deletion a server may show such a field or not, so these commands are not judged: what
-        they leave on the nodes is compared."""
+    def has_field_ttls(self, group: Any) -> bool:
+        """Return whether a group's hash fields get short TTLs.
+
+        A server may or may not return a field that has expired but is not yet deleted. So these
+        groups are not checked for linearizability, only for replica divergence.
+        """
         return group % FIELD_GROUPS == FIELD_GROUPS - 1 and bool(self._model.fields_expire)
 
     def draw(
@@ -276,81 +293,90 @@ class CommandsWorkload(KeyedWorkload):
         rng: random.Random,
         group: int,
         known: Any,
-        look: int | None,
+        key_to_read: int | None,
         counts: Counts = NO_COUNTS,
     ) -> tuple[str, list[Any], int | None]:
-        """Return (kind of operation, its words, the index of the key to look at afterwards, if it
-        is to be). `look`: that of the client's last operation."""
-        names, time_ms, soon = self._names(group), self.time_ms(), _expire(group)
-        if look is not None:
-            words = self._drawer.look(known, names[look], time_ms)
+        """Return (kind of operation, command, index of the key to read back afterwards or None).
+
+        `key_to_read` is the read-back that the client's previous operation requested.
+        """
+        names, time_ms, may_expire = self._names(group), self.time_ms(), _has_short_ttls(group)
+        if key_to_read is not None:
+            words = self._generator.read_back(known, names[key_to_read], time_ms)
             return kind_of(words, reads=True), words, None
         share, reads = rng.random() * 100, chance(rng, self.options.reads_or(READS_PERCENT))
-        if self.is_of_fields(group):
-            drawn = self._of_fields.draw(
-                rng, known, names, reads=reads, time_ms=time_ms, times=SOON, counts=counts
+        if self.has_field_ttls(group):
+            generated = self._field_generator.draw(
+                rng, known, names, reads=reads, time_ms=time_ms, times=SHORT_TIMES, counts=counts
             )
         elif share < self._scripts_percent:
-            script, strings = pick(rng, SCRIPTS), names[:OF_STRINGS]
+            script, strings = pick(rng, SCRIPTS), names[:STRING_KEYS]
             return "script", ["EVAL", script, "1", pick(rng, strings), pick(rng, strings)], None
         elif share < self._scripts_percent + WATCHED_PERCENT:
-            return "watched", self._watched(rng, known, names, time_ms, soon=soon), None
+            return "watched", self._watched(rng, known, names, time_ms, may_expire=may_expire), None
         else:
-            drawn = (self._of_expiring if soon else self._drawer).draw(
+            generated = (self._expiring_generator if may_expire else self._generator).draw(
                 rng, known, names, reads=reads, time_ms=time_ms,
-                times=SOON if soon else LONG_TIMES, counts=counts,
+                times=SHORT_TIMES if may_expire else LONG_TIMES, counts=counts,
             )  # fmt: skip
-        after = None if drawn.look is None else names.index(drawn.look)
-        return kind_of(drawn.words, reads=reads), drawn.words, after
+        after = None if generated.read_back is None else names.index(generated.read_back)
+        return kind_of(generated.words, reads=reads), generated.words, after
 
     def _watched(
-        self, rng: random.Random, known: Any, names: Sequence[str], time_ms: int, *, soon: bool
+        self,
+        rng: random.Random,
+        known: Any,
+        names: Sequence[str],
+        time_ms: int,
+        *,
+        may_expire: bool,
     ) -> list[Any]:
-        """Return a transaction on a key that is watched, mostly one that exists."""
+        """Return a WATCH transaction, preferably on a key that exists."""
         key = pick(rng, [k for k in names if self._model.contents(known, k, time_ms)] or names)
-        write = None if soon else self._drawer.write(rng, known, names, time_ms)
+        write = None if may_expire else self._generator.write(rng, known, names, time_ms)
         if write is not None:
             key = pick(rng, self._model.keys_of(write))
-        look = self._drawer.look(known, key, time_ms)
-        change = self._drawer.change(known, key, time_ms)
-        drawn = draw_watched(rng, key, look, change, write, soon=soon)
-        if len(set(self._model.keys_of(drawn[2]))) > 1:
-            # The model gives both commands one moment, but WATCH guards only one key: others may
-            # see the first command's effect on the other keys before EXEC. A read fits that moment.
-            drawn[3] = ["TYPE", key]
-        return drawn
+        read = self._generator.read_back(known, key, time_ms)
+        change = self._generator.change(known, key, time_ms)
+        steps = generate_watched(rng, key, read, change, write, may_expire=may_expire)
+        if len(set(self._model.keys_of(steps[2]))) > 1:
+            # The model treats both commands as one atomic step, but WATCH guards only one key.
+            # Other clients may see the first command's effect on other keys before EXEC, so the
+            # transaction must be a read.
+            steps[3] = ["TYPE", key]
+        return steps
 
     def asked(self, group: int, f: str, words: list[Any]) -> list[Any]:
-        """Return what an invocation asks: with the time, where it has an effect."""
-        timed = _expire(group) or f == "watched" or self._model.needs_time(words)
+        """Return the value of an invocation, with the current time if the command depends on it."""
+        timed = _has_short_ttls(group) or f == "watched" or self._model.needs_time(words)
         return [words, None, self.time_ms(), None] if timed else [words, None]
 
     def asked_now(self, f: str, value: list[Any], /) -> list[Any]:
-        """Return what an earlier invocation asked, with the time that it is now."""
+        """Return the value of an earlier invocation, updated to the current time."""
         group, (words, *_) = value
         return [group, self.asked(group, f, words)]
 
     # --- the workload
 
     def generator(self) -> Generator:
-        groups = max(1, self.options.concurrency // GROUP)
+        groups = max(1, self.options.concurrency // WORKERS_PER_GROUP)
         parts = []
         for first in range(groups):
             workers = sum(1 << w for w in range(first, self.options.concurrency, groups))
             left = self.operations_of(first)
-            parts.append(On(workers, Commands(self, first, groups, left, self.nothing)))
+            parts.append(On(workers, RandomCommands(self, first, groups, left, self.nothing)))
         return AnyOf(tuple(parts))
 
     def _names(self, group: int) -> tuple[str, ...]:
-        """Return the keys of a group: of one slot, or of several where the server allows it."""
+        """Return the keys of a group. They usually share a slot; see `SPREAD_GROUPS`."""
         several = self._spreads and group % SPREAD_GROUPS == SPREAD_GROUPS - 1
         tag = f"{group}:" if several else f"{{{group}}}"
-        return tuple(f"{self.options.prefix}{tag}{k}" for k in range(KEYS))
+        return tuple(f"{self.options.prefix}{tag}{k}" for k in range(KEYS_PER_GROUP))
 
     def final(self) -> Generator | None:
-        """Read the type of every key, and all of the keys of the newest groups."""
+        """Read the type of every key, and the full state of the newest groups."""
         tries = [
-            try_again(
+            retry_until_ok(
                 lambda group=group, name=name: Once(  # type: ignore[misc]
                     "read", [group, [["TYPE", name], None]]
                 )
@@ -360,7 +386,7 @@ class CommandsWorkload(KeyedWorkload):
         ]
         newest = [group for group in sorted(self.used)[-FINAL_GROUPS:] if group in self._known]
         tries += [
-            try_again(lambda group=group, words=words: View(self, group, words))  # type: ignore[misc]
+            retry_until_ok(lambda group=group, words=words: View(self, group, words))  # type: ignore[misc]
             for group in newest
             for words in self.views(group, self._known[group])
         ]
@@ -368,7 +394,7 @@ class CommandsWorkload(KeyedWorkload):
 
     def claims(self) -> dict[str, Checker]:
         self._model.by_arguments = SCRIPTS
-        linearizable = LinearizableCommands(self._model, self.is_of_fields)
+        linearizable = LinearizableCommands(self._model, self.has_field_ttls)
         return {
             "linearizable": linearizable,
             "unlike-the-model": UnexplainedReplies(linearizable),
@@ -390,7 +416,7 @@ class CommandsWorkload(KeyedWorkload):
                 if error_code(reply) in ROUTING:
                     raise reply
                 if "wrong number of arguments" in str(reply):
-                    role = None  # any node says so, before it asks whether it may execute it
+                    role = None  # every node checks the arity before its role
             wrote = op.f == "write" and words[0] != CACHING
             wrote = wrote or (op.f == "script" and words[1] == COPY and reply != NOTHING)
         try:
@@ -401,12 +427,11 @@ class CommandsWorkload(KeyedWorkload):
             ) from e
         if times:
             seen += [times[0], self.time_ms() + 1]
-        # What wrote was executed by a primary, whatever the node is by now.
+        # A write was executed by a primary, whatever role the node has now.
         return op.completed("ok", value=[group, seen], role=None if wrote else role)
 
     def had_effect(self, recorded: Recorded, /) -> Mapping[str, int]:
-        """Return how often each command returned something that absent keys would not give, or
-        changed something."""
+        """Count, for each command, the calls that changed data or returned existing data."""
         return effects_of(recorded, self._model)
 
     def wrote(self, op: Op) -> bool | None:
@@ -417,11 +442,11 @@ class CommandsWorkload(KeyedWorkload):
         return True if always and not isinstance(reply, list | tuple) else None
 
 
-def _expire(group: int) -> bool:
+def _has_short_ttls(group: int) -> bool:
     """Return whether the keys of a group may expire soon."""
     return group % EXPIRING_GROUPS == 1
 
 
 def kind_of(words: Sequence[Any], *, reads: bool) -> str:
-    """Return the kind of operation that a command is. `reads`: COMMAND says that it only reads."""
+    """Return the kind of operation for a command. `reads` is its read-only flag in COMMAND."""
     return "read" if reads and words[0] != CACHING else "write"

@@ -1,7 +1,8 @@
-"""Plays the steps of a dialogue on connections, and notes when each was sent and answered.
+"""Executes the steps of a dialogue, and records the time of each request and reply.
 
-It never judges, and never gives up because of a reply: a line that breaks is left out from there
-on, and one that is silent is waited for no longer. What the others then hear is worth most.
+The player checks nothing and continues after any reply. It skips a broken connection and stops
+waiting for a silent one, because the replies on the other connections are then the most
+informative.
 """
 
 from __future__ import annotations
@@ -28,23 +29,35 @@ from harness.history.dialogues import (
     Heard,
     Step,
 )
-from harness.redis.client import DEFINITE_CODES, ConnectFailed, Lender, RedisConnection, error_code
+from harness.redis.client import (
+    DEFINITE_CODES,
+    ConnectFailed,
+    ConnectionProvider,
+    RedisConnection,
+    error_code,
+)
 from harness.topology import Shard
 
 REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}
-# Other errors that say so: a script has named a key of another shard; a command was renamed.
-REFUSING: Final = ("non local key", "unknown command")
+# Other errors that mean "not executed": a script used a key of another shard, or a command was
+# renamed.
+REFUSAL_TEXTS: Final = ("non local key", "unknown command")
 DOWN: Final = "The cluster is down"
-PATIENCE_S: Final = 0.7  # for a reply
-LOOK_S: Final = 0.02  # between two looks at who the primary is
-LONGEST_S: Final = 3.0  # of a dialogue
-_BROKEN: Final = (rx.RedisError, OSError, EOFError)
+REPLY_TIMEOUT_S: Final = 0.7
+PRIMARY_POLL_S: Final = 0.02
+MAX_DIALOGUE_S: Final = 3.0
+_CONNECTION_ERRORS: Final = (rx.RedisError, OSError, EOFError)
 
 
 class Line:
-    """A connection of a dialogue. `waiting`: the steps that have no reply yet. `is_silent`: a reply
-    did not come in time. `is_spoilt`: it has broken, or something was refused on it.
-    `is_down`: for want of a primary."""
+    """A connection of a dialogue.
+
+    Attributes:
+        waiting: The indices of the steps in flight.
+        is_silent: A reply timed out.
+        is_tainted: The connection broke or a command was rejected, so it must not be reused.
+        is_down: The node replied that the cluster is down.
+    """
 
     def __init__(self, node: str, connection: RedisConnection, *, readonly: bool) -> None:
         self.node = node
@@ -52,25 +65,43 @@ class Line:
         self.readonly = readonly
         self.waiting: deque[int] = deque()
         self.reading: asyncio.Task[None] | None = None
-        self.is_silent = self.is_spoilt = self.is_broken = self.is_down = False
+        self.is_silent = self.is_tainted = self.is_broken = self.is_down = False
 
 
-class Player:
-    """Plays one dialogue. `heard`: for each step. `nodes`: by line. `error`: the last that a line
-    has met. `outlived`: see `Transcript`. `began`: by the clock of the event loop."""
+class DialoguePlayer:
+    """Executes one dialogue.
+
+    Attributes:
+        heard: The timing and reply of each step, or None if it was not sent.
+        nodes: The node of each line.
+        error: The last error on any line.
+        outlived: See `Transcript`.
+        began: The start time on the event loop's clock.
+    """
 
     def __init__(
-        self, lender: Lender, names: Mapping[str, str], encode: Callable[[Any], bytes], turn: int
+        self,
+        pool: ConnectionProvider,
+        names: Mapping[str, str],
+        encode: Callable[[Any], bytes],
+        turn: int,
     ) -> None:
-        """`names`: those of the keys on the server, first one of the slot. `encode`: returns the
-        bytes of a word. `turn`: which node a line to another one than the primary leads to."""
+        """Create a player.
+
+        Args:
+            names: Maps short key names to those on the server. The first selects the shard.
+            encode: Converts an argument to bytes.
+            turn: Selects the node for lines that do not go to the primary.
+        """
         self.heard: list[Heard | None] = []
         self.nodes: dict[str, str] = {}
         self.error = "nothing was answered"
         self.outlived: int | None = None
-        self._lender = lender
+        self._pool = pool
         self._names = names
-        self._short = {name.encode().decode("latin-1"): short for short, name in names.items()}
+        self._short_names = {
+            name.encode().decode("latin-1"): short for short, name in names.items()
+        }
         self._encode = encode
         self._turn = turn
         self._lines: dict[str, Line | None] = {}
@@ -79,76 +110,77 @@ class Player:
 
     @property
     def passed(self) -> float:
-        """The µs since it began."""
+        """The microseconds since the start of the dialogue."""
         return (self._time() - self.began) * 1e6
 
     async def play(self, steps: Sequence[Step]) -> None:
-        """Play steps, for `LONGEST_S` at most."""
+        """Execute the steps, for at most `MAX_DIALOGUE_S`."""
         self.heard = [None] * len(steps)
         completed = False
         try:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LONGEST_S):
+                async with asyncio.timeout(MAX_DIALOGUE_S):
                     await self._play(steps)
                 completed = True
         finally:
-            await self._hang_up(completed=completed)
+            await self._release_lines(completed=completed)
 
     async def _play(self, steps: Sequence[Step]) -> None:
-        first = 0  # of the steps that go in one piece
+        first = 0  # the first step of the current pipeline
         for at, step in enumerate(steps):
             if not step.then_ms and [s.line for s in steps[at + 1 : at + 2]] == [step.line]:
                 continue
             if step.line == MOVE:
                 await self._await_move(step.then_ms / 1000)
             elif step.line == PAUSE:
-                await self._rest(step.then_ms, list(self._lines.values()))
+                await self._wait(step.then_ms, list(self._lines.values()))
             elif step.name == HANG_UP:
-                await self._leave(step.line, at)
-                await self._rest(step.then_ms, [])
+                await self._close_line(step.line, at)
+                await self._wait(step.then_ms, [])
             else:
                 line = await self._line(step.line)
                 if line is not None:
                     await self._send(line, steps, range(first, at + 1))
-                await self._rest(step.then_ms, [line])
+                await self._wait(step.then_ms, [line])
             first = at + 1
-        await self._rest(ANSWER, list(self._lines.values()))
+        await self._wait(ANSWER, list(self._lines.values()))
 
-    # --- who is the primary
+    # --- topology
 
     def _shard(self) -> Shard | None:
-        return self._lender.topology().of_keys([next(iter(self._names.values()))])
+        return self._pool.topology().of_keys([next(iter(self._names.values()))])
 
     def _primary(self) -> str | None:
         shard = self._shard()
         return None if shard is None else shard.primary
 
-    async def _await_move(self, most_s: float) -> None:
-        before, until = self._primary(), self._time() + most_s
+    async def _await_move(self, timeout_s: float) -> None:
+        before, until = self._primary(), self._time() + timeout_s
         while self._primary() in (before, None) and self._time() < until:  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(PRIMARY_POLL_S)
 
     def _node_of(self, name: str) -> str | None:
-        """Return the node that a new line leads to."""
+        """Return the node that a new line connects to."""
         shard = self._shard()
         if shard is None or name not in (REPLICA, STRANGER):
             return None if shard is None else shard.primary
-        shards = [shard] if name == REPLICA else self._lender.topology().shards
-        others = [node for its in shards for node in its.nodes if node != shard.primary]
-        others += [its.primary for its in shards if its.primary in others]  # they execute scripts
+        shards = [shard] if name == REPLICA else self._pool.topology().shards
+        others = [node for each in shards for node in each.nodes if node != shard.primary]
+        # Double weight: only primaries execute scripts.
+        others += [each.primary for each in shards if each.primary in others]
         return others[self._turn % len(others)] if others else None
 
     # --- lines
 
     async def _line(self, name: str) -> Line | None:
-        """Return a line; None if it is broken, or there is none."""
+        """Return a line, connecting on first use; None if it is broken or cannot connect."""
         if name not in self._lines:
             self._lines[name] = None
             node, readonly = self._node_of(name), name == REPLICA
             try:
                 if node is None:
                     raise ConnectFailed("no node claims to be the primary")
-                connection = await self._lender.lend(node, readonly=readonly)
+                connection = await self._pool.lend(node, readonly=readonly)
             except ConnectFailed as e:
                 self.error = f"connect: {e}"
                 return None
@@ -156,8 +188,8 @@ class Player:
         line = self._lines[name]
         return None if line is None or line.is_broken else line
 
-    async def _leave(self, name: str, at: int) -> None:
-        """Close a line, whatever it waits for."""
+    async def _close_line(self, name: str, at: int) -> None:
+        """Close a line, even if it has commands in flight."""
         line, self._lines[name] = self._lines.get(name), None
         if line is not None:
             await _stop_reading(line)
@@ -170,25 +202,31 @@ class Player:
         line.waiting += which
         try:
             await line.connection.send(*(self._command(steps[at]) for at in which))
-        except _BROKEN as e:
-            self._broke(line, e)
+        except _CONNECTION_ERRORS as e:
+            self._mark_broken(line, e)
             return
         if line.reading is None or line.reading.done():
             line.reading = asyncio.create_task(self._read(line))
 
     def _command(self, step: Step) -> list[bytes | str]:
         commands: list[list[bytes | str]] = [
-            [self._encode(self._names.get(w, w) if isinstance(w, str) else w) for w in words]
-            for words in step.commands
+            [self._encode(self._names.get(w, w) if isinstance(w, str) else w) for w in command]
+            for command in step.commands
         ]
         if not step.script:
             return commands[0]
-        named = (word for words in step.commands for word in words if isinstance(word, str))
-        own = [word for word in dict.fromkeys(named) if word in self._names] or KEYS[:1]
-        # Never none: a server may take such a script for long work, and get a long lease for it.
+        named = (
+            argument
+            for command in step.commands
+            for argument in command
+            if isinstance(argument, str)
+        )
+        own = [argument for argument in dict.fromkeys(named) if argument in self._names] or KEYS[:1]
+        # Always declare a key: a server may assume that a keyless script runs long, and take a long
+        # lease.
         keys = [self._names[key] for key in ([ELSEWHERE] if step.script == "undeclared" else own)]
-        text = _script([len(words) for words in commands], loop=step.script == "loop")
-        return ["EVAL", text, str(len(keys)), *keys, *(w for words in commands for w in words)]
+        text = _script([len(command) for command in commands], loop=step.script == "loop")
+        return ["EVAL", text, str(len(keys)), *keys, *(w for command in commands for w in command)]
 
     async def _read(self, line: Line) -> None:
         while line.waiting:
@@ -196,8 +234,8 @@ class Player:
                 reply = await line.connection.receive()
             except rx.ResponseError as e:
                 reply = e
-            except _BROKEN as e:
-                self._broke(line, e)
+            except _CONNECTION_ERRORS as e:
+                self._mark_broken(line, e)
                 return
             at = line.waiting.popleft()
             sent = self.heard[at]
@@ -207,48 +245,51 @@ class Player:
             self.heard[at] = Heard(sent.sent, math.ceil(self.passed), self._plain(reply, line))
 
     def _plain(self, reply: Any, line: Line) -> Any:
-        """Return a reply with the short names of keys, and errors as the model has them."""
+        """Return a reply with short key names, and with errors in the model's representation."""
         if isinstance(reply, str):
-            return self._short.get(reply, reply)
+            return self._short_names.get(reply, reply)
         if isinstance(reply, list):
             return [self._plain(each, line) for each in reply]
         if not isinstance(reply, Exception):
             return reply
         code = error_code(reply)
-        if code in REFUSALS or any(text in str(reply) for text in REFUSING):
-            self.error, line.is_spoilt = f"{code} {reply}", True
+        if code in REFUSALS or any(text in str(reply) for text in REFUSAL_TEXTS):
+            self.error, line.is_tainted = f"{code} {reply}", True
             line.is_down |= DOWN in str(reply)
             return {"error": REFUSED}
         return {"error": code}
 
-    def _broke(self, line: Line, error: Exception) -> None:
+    def _mark_broken(self, line: Line, error: Exception) -> None:
         self.error = f"connection: {error}"
-        line.is_broken = line.is_spoilt = True
+        line.is_broken = line.is_tainted = True
 
-    async def _rest(self, ms: int, lines: Sequence[Line | None]) -> None:
-        """Wait for a time, or for the replies on some lines."""
+    async def _wait(self, ms: int, lines: Sequence[Line | None]) -> None:
+        """Wait for `ms`, or for the replies on some lines if `ms` is `ANSWER`."""
         if ms != ANSWER:
             if ms:
                 await asyncio.sleep(ms / 1000)
             return
-        until = self._time() + PATIENCE_S
+        until = self._time() + REPLY_TIMEOUT_S
         for line in lines:
             if line and line.reading and not line.reading.done() and not line.is_silent:
-                _, left = await asyncio.wait([line.reading], timeout=until - self._time())
-                line.is_silent = bool(left)
+                _, pending = await asyncio.wait([line.reading], timeout=until - self._time())
+                line.is_silent = bool(pending)
 
-    async def _hang_up(self, *, completed: bool) -> None:
-        """Give the lines back on which nothing is left, and close the others. A node whose line has
-        broken has probably ended those that are idle, too. An interrupted dialogue may have left
-        any connection inside MULTI or WATCH, so all are closed unless it `completed`."""
+    async def _release_lines(self, *, completed: bool) -> None:
+        """Return the clean connections to the pool, and close the others.
+
+        If a line broke, the idle connections to its node are probably dead too. An interrupted
+        dialogue may have left any connection inside MULTI or WATCH, so all are closed unless it
+        `completed`.
+        """
         for line in filter(None, self._lines.values()):
             await _stop_reading(line)
-            if line.waiting or line.is_spoilt or not completed:
+            if line.waiting or line.is_tainted or not completed:
                 await line.connection.close()
             else:
-                self._lender.take_back(line.node, line.connection, readonly=line.readonly)
+                self._pool.take_back(line.node, line.connection, readonly=line.readonly)
             if line.is_broken:
-                await self._lender.forget(line.node)
+                await self._pool.forget(line.node)
 
 
 async def _stop_reading(line: Line) -> None:
@@ -257,8 +298,7 @@ async def _stop_reading(line: Line) -> None:
 
 
 def _script(lengths: Sequence[int], *, loop: bool) -> str:
-    """Return a script that executes its arguments as commands of these lengths, and returns their
-    replies."""
+    """Return a script that runs ARGV as commands of the given lengths and returns their replies."""
     calls, first = [], 1
     for length in lengths:
         calls.append(f"redis.pcall({','.join(f'ARGV[{first + i}]' for i in range(length))})")

@@ -1,14 +1,13 @@
 """Run random command sequences that interleave several connections on a private set of keys.
 
-Many faults of a server need two clients that do just the right thing at just the right time: one
-watches a key that another one then renames; one reads what another one has written a millisecond
-ago; one stays with a primary that was replaced. Independent clients do so by chance, and seldom.
-Whoever has found such a fault shows it by a script. This workload draws such scripts
-(`dialogue_drawing`), plays them (`dialogue_playing`), and has each judged by itself.
+Many bugs need two clients to act at just the right time: one watches a key that another renames,
+reads what another wrote a millisecond earlier, or stays connected to a replaced primary.
+Independent clients rarely do so by chance. This workload generates such scenarios, called dialogues
+(`dialogue_generator`), executes them (`dialogue_player`), and checks each on its own.
 
-Two things disturb all dialogues, so only some in a row have them: FLUSHALL deletes what the audit
-at the end is to compare, and a script with a loop may get the primary a long lease, so that none
-is replaced for seconds.
+Two features disturb all concurrent dialogues, so each is limited to a window of consecutive
+dialogues. FLUSHALL deletes the data that the final audit compares. A script with a loop may give
+the primary a long lease, which prevents failovers for seconds.
 """
 
 from __future__ import annotations
@@ -45,20 +44,25 @@ from harness.redis.checkers.commands import error_in
 from harness.redis.checkers.dialogue_actions import FLUSHES
 from harness.redis.checkers.dialogues import LinearizableScenarios, UnexplainedScenarioReplies
 from harness.redis.client import RedisConnection, WrongReply
-from harness.redis.workloads.command_server import ask_server, model_of
-from harness.redis.workloads.dialogue_generator import Author, Drawers, Features, drawers_of
-from harness.redis.workloads.dialogue_player import LONGEST_S, Player
+from harness.redis.workloads.command_server import model_of, query_server
+from harness.redis.workloads.dialogue_generator import (
+    DialogueFeatures,
+    DialogueGenerator,
+    GroupGenerators,
+    generators_by_group,
+)
+from harness.redis.workloads.dialogue_player import MAX_DIALOGUE_S, DialoguePlayer
 from harness.topology import slot_of
 from harness.workloads.base import Workload, WorkloadOptions
 
-EVERY_NS: Final = NANOS // 40  # at most: a dialogue has some thirty commands
-# Of each so many dialogues, those that may have FLUSHALL, and loops.
+MIN_INTERVAL_NS: Final = NANOS // 40  # between dialogues, which have about thirty commands each
+# Within each PERIOD dialogues, the windows that may use FLUSHALL and loops.
 PERIOD, FLUSHING, LOOPING = 800, range(15, 40), range(68, 92)
 ROLE: Final = ["ROLE"]
 
 
-class Conversations(msgspec.Struct, frozen=True):
-    """Dialogues, each with a number of its own. `draw`: returns the steps of one, given that."""
+class DialogueOps(msgspec.Struct, frozen=True):
+    """Generates numbered dialogues. `draw(rng, number)` returns the steps of one."""
 
     draw: Callable[[random.Random, int], Sequence[Step]]
     count: int = 0
@@ -78,13 +82,13 @@ class Dialogues(Workload):
 
     name = "dialogues"
     minimum: Mapping[str, int] = {"dialogue": 10}
-    least_timeout_s = LONGEST_S + 0.5
+    least_timeout_s = MAX_DIALOGUE_S + 0.5
 
     def __init__(self, options: WorkloadOptions) -> None:
         if options.timeout_s is not None and options.timeout_s < self.least_timeout_s:
             raise UsageError(
                 f"--workload dialogues requires a --timeout of at least {self.least_timeout_s:g} "
-                f"s, because one command sequence can take {LONGEST_S:g} s"
+                f"s, because one command sequence can take {MAX_DIALOGUE_S:g} s"
             )
         if options.concern is not None:
             raise UsageError(
@@ -92,33 +96,33 @@ class Dialogues(Workload):
             )
         super().__init__(options)
         self._model = model_of(options.server)
-        self._drawers: Mapping[str, Drawers] = {}
-        self._ahead_ms = 0.0  # of the server's clock, from the event loop's
+        self._generators: Mapping[str, GroupGenerators] = {}
+        self._ahead_ms = 0.0  # the server's clock minus the event loop's
         self._is_fenced = "fenced" in options.promises
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
-        server = await ask_server(connection, self.name)
+        server = await query_server(connection, self.name)
         self._model, self._ahead_ms = server.model, server.ahead_ms
-        self._drawers = drawers_of(server.model, server.commands)
+        self._generators = generators_by_group(server.model, server.commands)
 
     def notes(self) -> Sequence[str]:
         unjudged: Sequence[str] = self._model.unjudged
         return unjudged
 
     def generator(self) -> Generator:
-        return Delay(Conversations(self._draw), EVERY_NS)
+        return Delay(DialogueOps(self._draw), MIN_INTERVAL_NS)
 
     def _draw(self, rng: random.Random, number: int) -> list[Step]:
-        """Return a dialogue. Where replicas need not refuse, each line ends with ROLE."""
-        features = Features(
+        """Generate a dialogue. Unless the target is fenced, each line ends with ROLE."""
+        features = DialogueFeatures(
             strangers=self._is_fenced,
             replicas="replica-prefixes" in self.options.promises,
             flushes=number % PERIOD in FLUSHING and self.options.owned and self._is_fenced,
             loops=number % PERIOD in LOOPING,
             moving=self.options.moving,
         )
-        steps = Author(rng, self._model, self._drawers, features).draw()
+        steps = DialogueGenerator(rng, self._model, self._generators, features).draw()
         lines = dict.fromkeys(step.line for step in steps if step.line not in (PAUSE, MOVE))
         return steps if self._is_fenced else [*steps, *(Step(line, [ROLE]) for line in lines)]
 
@@ -140,46 +144,51 @@ class Dialogues(Workload):
         return self.options.prefix + key.replace("}", f"{op.value[0]}}}")
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        lender, number, steps = connection.lender, op.value[0], steps_of(op.value)
-        assert lender is not None, "a client of the harness has opened it"
+        pool, number, steps = connection.lender, op.value[0], steps_of(op.value)
+        assert pool is not None, "a client of the harness has opened it"
         names = {key: self._name(key, op) for key in (*KEYS, ELSEWHERE)}
-        several = len(lender.topology().shards) > 1
-        player = Player(lender, names, self._model.bytes_of, number)
+        several = len(pool.topology().shards) > 1
+        player = DialoguePlayer(pool, names, self._model.bytes_of, number)
         began_ms = int(self._ahead_ms + player.began * 1000)  # a second reading may be much later
         await player.play(steps)
         answered = [
-            (step, its.reply)
-            for step, its in zip(steps, player.heard, strict=True)
-            if its is not None and its.answered is not None
+            (step, exchange.reply)
+            for step, exchange in zip(steps, player.heard, strict=True)
+            if exchange is not None and exchange.answered is not None
         ]
         if self._is_fenced and slot_of(names[KEYS[0]]) != slot_of(names[ELSEWHERE]):
             _check_slots(answered)
-        sent = [step for step, its in zip(steps, player.heard, strict=True) if its is not None]
-        flushes = any(step.name in FLUSHES for step in sent)  # others must know where it went
+        sent = [
+            step for step, exchange in zip(steps, player.heard, strict=True) if exchange is not None
+        ]
+        # The checker needs it for other dialogues too.
+        flushes = any(step.name in FLUSHES for step in sent)
         if not (flushes or any(_is_data(step, reply) for step, reply in answered)):
-            is_open = any(its is not None and its.answered is None for its in player.heard)
-            return op.completed("info" if is_open else "fail", error=player.error[:160])
+            in_flight = any(
+                exchange is not None and exchange.answered is None for exchange in player.heard
+            )
+            return op.completed("info" if in_flight else "fail", error=player.error[:160])
         roles = [reply for step, reply in answered if step.name == "ROLE"]
         transcript = Transcript(
-            heard=list(self._as_the_model_has(steps, player.heard)), nodes=player.nodes,
+            heard=list(self._normalized(steps, player.heard)), nodes=player.nodes,
             began_ms=began_ms, took=round(player.passed),
-            several=several or len(lender.topology().shards) > 1,
+            several=several or len(pool.topology().shards) > 1,
             demoted=any(isinstance(role, list) and role[0] != "master" for role in roles),
             outlived=player.outlived,
         )  # fmt: skip
-        told = msgspec.json.decode(msgspec.json.encode(transcript))
-        return op.completed("ok", value=[number, told])
+        value = msgspec.json.decode(msgspec.json.encode(transcript))
+        return op.completed("ok", value=[number, value])
 
-    def _as_the_model_has(
+    def _normalized(
         self, steps: Sequence[Step], heard: Sequence[Heard | None]
     ) -> Iterable[Heard | None]:
-        """Yield what was heard, with each reply in the form of its command. Raises `WrongReply`."""
+        """Yield the exchanges with their replies in the model's form. Raises `WrongReply`."""
         queued: dict[str, list[Words]] = {}  # by line
-        for step, its in zip(steps, heard, strict=True):
-            if its is None or its.answered is None:
-                yield its
+        for step, exchange in zip(steps, heard, strict=True):
+            if exchange is None or exchange.answered is None:
+                yield exchange
                 continue
-            reply, inner = its.reply, step.commands if step.script else None
+            reply, inner = exchange.reply, step.commands if step.script else None
             if step.name in ("EXEC", "DISCARD"):
                 inner = queued.pop(step.line, [])
             elif reply == "QUEUED":
@@ -188,19 +197,23 @@ class Dialogues(Workload):
                 if inner is None or not isinstance(reply, list):
                     reply = self._model.reply_of([step.name] if inner else step.commands[0], reply)
                 else:
-                    reply = [self._model.reply_of(*both) for both in zip(inner, reply, strict=True)]
+                    reply = [self._model.reply_of(*pair) for pair in zip(inner, reply, strict=True)]
             except (ValueError, TypeError, LookupError) as e:
                 raise WrongReply(
-                    step.name, its.reply, "a reply of the type that this command returns"
+                    step.name, exchange.reply, "a reply of the type that this command returns"
                 ) from e
-            # In an array of its own, as the reply of one command may look like an error.
-            wrapped = {"of": reply} if inner is not None and isinstance(its.reply, list) else reply
-            yield replace(its, reply=None if step.name == "ROLE" else wrapped)
+            # Wrap the array, because a list of replies may look like an error.
+            wrapped = (
+                {"of": reply} if inner is not None and isinstance(exchange.reply, list) else reply
+            )
+            yield replace(exchange, reply=None if step.name == "ROLE" else wrapped)
 
     @staticmethod
     def primary_part(pair: Pair) -> Pair | None:
-        """Return a dialogue as a success at the time of the primary's last reply with data, or as a
-        failure if there was none. A dialogue is `ok` even if only a replica has replied."""
+        """Return a dialogue as a success at the primary's last reply with data, or as a failure.
+
+        This differs from the operation's outcome, which is `ok` even if only a replica replied.
+        """
         steps, others = steps_of(pair.invoke.value), (REPLICA, STRANGER, PAUSE, MOVE)
         if all(step.line in others for step in steps):
             return None
@@ -208,10 +221,10 @@ class Dialogues(Workload):
             return pair
         transcript = transcript_of(pair.done.value)
         times_us = [
-            its.answered
-            for step, its in zip(steps, transcript.heard, strict=True)
-            if its is not None and its.answered is not None
-            if step.line not in others and _is_data(step, its.reply)
+            exchange.answered
+            for step, exchange in zip(steps, transcript.heard, strict=True)
+            if exchange is not None and exchange.answered is not None
+            if step.line not in others and _is_data(step, exchange.reply)
         ]
         if transcript.demoted or not times_us:
             return Pair(pair.invoke, pair.done.completed("fail"))
@@ -227,7 +240,7 @@ class Dialogues(Workload):
 
 
 def _check_slots(answered: Iterable[tuple[Step, Any]]) -> None:
-    """Raise `WrongReply` if a command on keys of two slots was not refused."""
+    """Raise `WrongReply` if a command on keys in two slots was not rejected."""
     for step, reply in answered:
         crosses = not step.script and ELSEWHERE in step.commands[0] and KEYS[0] in step.commands[0]
         if crosses and not isinstance(reply, dict):
@@ -237,8 +250,10 @@ def _check_slots(answered: Iterable[tuple[Step, Any]]) -> None:
 
 
 def _is_data(step: Step, reply: Any) -> bool:
-    """Return whether a reply says that a command on keys was executed. The reply may be as the
-    player received it, or as the transcript stores it."""
+    """Return whether a reply shows that a command on keys was executed.
+
+    The reply may be in the player's form or in the transcript's.
+    """
     error = reply.get("error") if isinstance(reply, dict) else error_in(reply)
     refused = reply == "QUEUED" or error in (REFUSED, "EXECABORT")
     return not refused and step.name not in ("MULTI", "DISCARD", "UNWATCH", "ROLE")

@@ -1,7 +1,7 @@
 """Create and delete keys, and check the results of KEYS, SCAN, DBSIZE and RANDOMKEY.
 
-KEYS, SCAN, DBSIZE and RANDOMKEY name no key. A server that holds replies back for the keys that a
-command names may show by these what is not committed, and be found right by all other workloads.
+These commands name no key. A server that delays replies only for the keys that a command names may
+expose uncommitted writes through them, and still pass every other workload.
 """
 
 from __future__ import annotations
@@ -23,36 +23,37 @@ from harness.history.sentences import counted
 from harness.models.set import Set
 from harness.redis.bindings import log_claims
 from harness.redis.client import RedisConnection, WrongReply, replies, with_role, with_roles
-from harness.workloads.base import Workload, WorkloadOptions, effects_by_way, final_reads
+from harness.workloads.base import Workload, WorkloadOptions, final_reads, results_by_variant
 
 READS_PERCENT = 60
-KEYS = 24  # that exist at a time, about
-ASKED = 40  # how many of the newest keys are asked for alone
-COUNT = 100_000  # for SCAN: more than there are keys, so that one call returns all
-ALL = 0  # the number of the set: every key of a node is in it
+LIVE_KEYS = 24  # about this many exist at a time
+CONTAINS_WINDOW = 40  # `contains` queries one of this many newest keys
+SCAN_COUNT = 100_000  # more than there are keys, so that one call returns all
+ALL = 0  # the history models the keyspace as one set, with this id
 LISTING = ("KEYS", "SCAN")
-QUESTIONS = ("contains", "contains", "size", "any", "read", "read")
+READ_KINDS = ("contains", "contains", "size", "any", "read", "read")
 
 
-class KeysComeAndGo(msgspec.Struct, frozen=True):
-    """Creations of keys, each once, deletions of those that were acknowledged, each once, and
-    questions."""
+class KeyspaceOps(msgspec.Struct, frozen=True):
+    """Generates reads, creations of new keys, and one deletion for each acknowledged key."""
 
     reads_percent: int
     count: int = 0
     live: tuple[int, ...] = ()
 
     def next(self, ctx: Context, /) -> Step:
-        draw = ctx.rng.randrange
-        if draw(100) < self.reads_percent:
-            f = QUESTIONS[draw(len(QUESTIONS))]
-            asked = max(0, self.count - 1 - draw(ASKED)) if f == "contains" else None
-            how = LISTING[draw(len(LISTING))] if f == "read" else None
-            return invocation(ctx, f, [ALL, asked], how=how), self
-        place = draw(2 * KEYS)
-        if place < len(self.live):
-            left = self.live[:place] + self.live[place + 1 :]
-            return invocation(ctx, "remove", [ALL, self.live[place]]), replace(self, live=left)
+        randrange = ctx.rng.randrange
+        if randrange(100) < self.reads_percent:
+            f = READ_KINDS[randrange(len(READ_KINDS))]
+            element = (
+                max(0, self.count - 1 - randrange(CONTAINS_WINDOW)) if f == "contains" else None
+            )
+            how = LISTING[randrange(len(LISTING))] if f == "read" else None
+            return invocation(ctx, f, [ALL, element], how=how), self
+        index = randrange(2 * LIVE_KEYS)
+        if index < len(self.live):
+            remaining = self.live[:index] + self.live[index + 1 :]
+            return invocation(ctx, "remove", [ALL, self.live[index]]), replace(self, live=remaining)
         return invocation(ctx, "add", [ALL, self.count]), replace(self, count=self.count + 1)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
@@ -66,7 +67,7 @@ class Keyspace(Workload):
     RANDOMKEY, are linearizable. It needs servers that have no other keys."""
 
     name = "keyspace"
-    reads = frozenset(QUESTIONS)
+    reads = frozenset(READ_KINDS)
     blind: frozenset[str] = frozenset({"remove", "contains", "read", "size", "any"})
     protected: frozenset[str] = frozenset()
     minimum: Mapping[str, int] = {"add": 10, "remove": 10, "read": 10}
@@ -76,7 +77,7 @@ class Keyspace(Workload):
         self._prefix = f"{options.prefix}{{k}}"
 
     def generator(self) -> Generator:
-        return KeysComeAndGo(self.options.reads_or(READS_PERCENT))
+        return KeyspaceOps(self.options.reads_or(READS_PERCENT))
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Refuse servers that have other keys: KEYS would block them, and DBSIZE counts them."""
@@ -94,8 +95,8 @@ class Keyspace(Workload):
         return {"linearizable": Linearizable(Set()), **log_claims(self, self.options)}
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
-        """Return how often KEYS and SCAN returned keys."""
-        return effects_by_way(recorded, "read")
+        """Count how often KEYS and SCAN returned keys."""
+        return results_by_variant(recorded, "read")
 
     def wrote(self, op: Op) -> bool:
         return bool(self.effects(op))
@@ -120,8 +121,7 @@ class Keyspace(Workload):
         return f"{self._prefix}{element}"
 
     def keys_of(self, op: Op) -> list[str]:
-        """Return the key of an element, and for all but questions about one the prefix, for which
-        the whole keyspace stands."""
+        """Return an operation's keys. The bare prefix stands for the whole keyspace."""
         if op.f == "contains":
             asked = op.value[1]
             return [self._name(asked[0] if isinstance(asked, list) else asked)]
@@ -140,35 +140,42 @@ class Keyspace(Workload):
             reply = await connection.call("DEL", self._name(element))
             removed = replies.integer("DEL", reply, least=0, most=1)
             return op.completed("ok", value=[ALL, [element, bool(removed)]])
-        seen, role = await self._ask(connection, op)
+        seen, role = await self._read(connection, op)
         return op.completed("ok", value=[ALL, seen], role=role)
 
-    async def _ask(self, connection: RedisConnection, op: Op) -> tuple[Any, str | None]:
-        """Return the answer to a question, and the role of the node."""
+    async def _read(self, connection: RedisConnection, op: Op) -> tuple[Any, str | None]:
+        """Perform a read; return its result and the node's role."""
         f, element = op.f, op.value[1]
         if f == "contains":
             reply, role = await with_role(connection, "EXISTS", self._name(element))
             return [element, bool(replies.integer("EXISTS", reply, least=0, most=1))], role
         if f == "size":
-            reply, role = await self._of_all(connection, "DBSIZE")
+            reply, role = await self._keyless_read(connection, "DBSIZE")
             return replies.integer("DBSIZE", reply, least=0), role
         if f == "any":
-            reply, role = await self._of_all(connection, "RANDOMKEY")
+            reply, role = await self._keyless_read(connection, "RANDOMKEY")
             return None if reply is None else self._element("RANDOMKEY", reply), role
         pattern = f"{self._prefix}*"
         if op.how != "SCAN":
-            reply, role = await self._of_all(connection, "KEYS", pattern)
+            reply, role = await self._keyless_read(connection, "KEYS", pattern)
             return self._elements("KEYS", reply), role
-        reply, role = await self._of_all(connection, "SCAN", 0, "MATCH", pattern, "COUNT", COUNT)
+        reply, role = await self._keyless_read(
+            connection, "SCAN", 0, "MATCH", pattern, "COUNT", SCAN_COUNT
+        )
         cursor, names = replies.array("SCAN", reply, length=2)
         if cursor != "0":
             raise WrongReply("SCAN", cursor, "cursor 0, because COUNT exceeded the number of keys")
         return self._elements("SCAN", names), role
 
-    async def _of_all(self, connection: RedisConnection, *command: Any) -> tuple[Any, str | None]:
-        """Send a command that names no key. In a cluster any node answers it, so one that names a
-        key goes before, which a node that does not have them redirects. While their slot moves, ASK
-        leads to a node that has only some of them."""
+    async def _keyless_read(
+        self, connection: RedisConnection, *command: Any
+    ) -> tuple[Any, str | None]:
+        """Send a command that names no key.
+
+        Any cluster node would execute it, so an EXISTS precedes it, which other nodes redirect.
+        During a slot migration, ASK leads to a node that has only some of the keys, so the read
+        fails.
+        """
         if connection.asking:
             raise rx.ResponseError(
                 "TRYAGAIN the keys are split between two nodes while their slot is migrating"

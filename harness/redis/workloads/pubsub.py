@@ -20,7 +20,7 @@ from harness.generators import (
     Step,
     invocation,
     mix,
-    shares,
+    split_workers,
 )
 from harness.history.operations import Op
 from harness.redis.bindings import log_claims
@@ -31,10 +31,10 @@ from harness.redis.client import (
     WrongReply,
     replies,
     transaction,
-    whole_transaction,
+    unwatched_transaction,
     with_role,
 )
-from harness.redis.workloads.subscriber import SLACK_S, Listener
+from harness.redis.workloads.subscriber import SLACK_S, Subscriber
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.keyed import KeyedWorkload
 
@@ -43,8 +43,8 @@ LIVE_KEYS: Final = 2
 PUBLISH_EVERY_NS: Final = NANOS // 100
 LISTENERS_PERCENT: Final = 50
 LISTEN_MS: Final = (60, 250, 1000)
-WAYS: Final = ("publish", "publish", "publish-exec", "publish-script", ABORTED_PUBLISH)
-_TOGETHER: Final = """
+PUBLISH_KINDS: Final = ("publish", "publish", "publish-exec", "publish-script", ABORTED_PUBLISH)
+_PUSH_AND_PUBLISH: Final = """
 redis.call('RPUSH', KEYS[1], ARGV[1])
 local heard = redis.call('PUBLISH', KEYS[2], ARGV[1])
 if ARGV[2] == '1' then redis.call('SPUBLISH', KEYS[2], ARGV[1]) end
@@ -53,18 +53,18 @@ return heard
 
 
 def live_key(ctx: Context) -> int:
-    """Return one of the keys that are in use now."""
+    """Choose one of the keys that are currently in use."""
     return ctx.time // KEY_LIFE_NS * LIVE_KEYS + ctx.rng.randrange(LIVE_KEYS)
 
 
-class Publishes(msgspec.Struct, frozen=True):
-    """Messages, each with a number of its own. `commands`: PUBLISH, and SPUBLISH if there is it."""
+class PublishOps(msgspec.Struct, frozen=True):
+    """Generates numbered messages. `commands` is PUBLISH, and SPUBLISH if the server has it."""
 
     commands: tuple[str, ...]
     count: int = 0
 
     def next(self, ctx: Context, /) -> Step:
-        f = ctx.rng.choice(WAYS)
+        f = ctx.rng.choice(PUBLISH_KINDS)
         how = ctx.rng.choice(self.commands) if f == "publish" else " ".join(self.commands)
         op = invocation(ctx, f, [live_key(ctx), self.count], how=how)
         return op, replace(self, count=self.count + 1)
@@ -73,8 +73,8 @@ class Publishes(msgspec.Struct, frozen=True):
         return self
 
 
-class Listens(msgspec.Struct, frozen=True):
-    """Subscriptions at any node."""
+class ListenOps(msgspec.Struct, frozen=True):
+    """Generates subscriptions on random nodes, each lasting at most `most_ms`."""
 
     nodes: tuple[str, ...]
     most_ms: int
@@ -105,26 +105,27 @@ class MessagesOfChannels(KeyedWorkload):
         super().__init__(options)
         self._values = options.values
         self._commands = ["SUBSCRIBE", "PSUBSCRIBE"]
-        # A user who may not begin a transaction would publish what is to be given up.
+        # If MULTI is forbidden for this user, the message of an aborted transaction would be
+        # published.
         self._has_multi = options.owned
 
     async def prepare(self, connection: RedisConnection) -> None:
-        """Ask whether there are channels of shards, as since Redis 7.0."""
+        """Detect sharded Pub/Sub, which exists since Redis 7.0."""
         try:
             known = await connection.call("COMMAND", "INFO", "SSUBSCRIBE")
-        except rx.ResponseError:  # the user may not ask
+        except rx.ResponseError:  # COMMAND is not permitted
             return
         if any(known or ()):
             self._commands.append("SSUBSCRIBE")
 
     def generator(self) -> Generator:
         n = self.options.concurrency
-        publishers = sum(1 << worker for worker in shares(n, 100 - LISTENERS_PERCENT))
+        publishers = sum(1 << worker for worker in split_workers(n, 100 - LISTENERS_PERCENT))
         commands = tuple(dict.fromkeys(PUBLISHES[each] for each in self._commands))
-        publishes = Delay(Publishes(commands), PUBLISH_EVERY_NS)
+        publishes = Delay(PublishOps(commands), PUBLISH_EVERY_NS)
         timeout_s = self.options.timeout_s or self.least_timeout_s
         most_ms = round(max(0.0, timeout_s - 2 * SLACK_S) * 1000) or LISTEN_MS[0]
-        listens = Listens(self.options.nodes, most_ms)
+        listens = ListenOps(self.options.nodes, most_ms)
         if n == 1:
             return mix(publishes, listens)
         return AnyOf((On(publishers, publishes), On((1 << n) - 1 & ~publishers, listens)))
@@ -152,20 +153,20 @@ class MessagesOfChannels(KeyedWorkload):
         key, value = op.value
         (name,) = self.keys_of(op)
         if op.f == "listen":
-            listener = Listener(connection, self._name(key), self._commands, self._values.number)
+            listener = Subscriber(connection, self._name(key), self._commands, self._values.number)
             heard = await listener.listen(value / 1000)
             return op.completed("ok", value=[key, msgspec.to_builtins(heard)])
         if op.f == "read":
             reply, role = await with_role(connection, "LRANGE", name, 0, -1)
             seen = self._values.numbers("LRANGE", reply)
             return op.completed("ok", value=[key, seen], role=role)
-        channel, text = f"{self._name(key)}{channel_of(value)}", self._values.stored(value)
-        publishes = [(command, channel, text) for command in (op.how or "PUBLISH").split()]
+        channel, message = f"{self._name(key)}{channel_of(value)}", self._values.stored(value)
+        publishes = [(command, channel, message) for command in (op.how or "PUBLISH").split()]
         if op.f == ABORTED_PUBLISH:
             if not self._has_multi:
                 return op.completed("fail", error="not sent before a transaction has succeeded")
             try:
-                await self._in_vain(connection, op, publishes)
+                await self._publish_aborted(connection, op, publishes)
             except rx.RedisError:
                 await connection.close()  # it may still watch a key, or queue commands
                 raise
@@ -174,20 +175,22 @@ class MessagesOfChannels(KeyedWorkload):
             heard = await connection.call(*publishes[0])
         elif op.f == "publish-script":
             both = int(len(publishes) > 1)
-            heard = await connection.call("EVAL", _TOGETHER, 2, name, channel, text, both)
+            heard = await connection.call(
+                "EVAL", _PUSH_AND_PUBLISH, 2, name, channel, message, both
+            )
         else:
-            (length, heard, *_), _ = await whole_transaction(
-                connection, ("RPUSH", name, text), *publishes
+            (length, heard, *_), _ = await unwatched_transaction(
+                connection, ("RPUSH", name, message), *publishes
             )
             replies.integer("RPUSH", length, least=1)
             self._has_multi = True
         replies.integer("PUBLISH", heard, least=0)
         return op.completed("ok")
 
-    async def _in_vain(
+    async def _publish_aborted(
         self, connection: RedisConnection, op: Op, publishes: Sequence[Sequence[Any]]
     ) -> None:
-        """Publish in a transaction that is discarded, or refused, or aborted by a WATCH."""
+        """Publish in a transaction that DISCARD, an invalid command or WATCH aborts."""
         key, number = op.value
         if number % 3 == 0:
             replied = await connection.calls(("MULTI",), *publishes, ("DISCARD",))
@@ -197,16 +200,16 @@ class MessagesOfChannels(KeyedWorkload):
         elif number % 3 == 1:
             wrong = await connection.calls(("MULTI",), *publishes, ("GET",), ("EXEC",))
             if not isinstance(wrong[-1], rx.ExecAbortError):
-                raise wrong[-1] if isinstance(wrong[-1], Exception) else _executed(wrong[-1])
+                raise wrong[-1] if isinstance(wrong[-1], Exception) else _not_aborted(wrong[-1])
         else:
             replies.ok("WATCH", await connection.call("WATCH", self._watched(key)))
             replies.ok("SET", await connection.call("SET", self._watched(key), number))
             result, _ = await transaction(connection, *publishes)
             if result is not None:
-                raise _executed(result)
+                raise _not_aborted(result)
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return what stands in the log of a message."""
+        """Return the log entries of a published message."""
         if not op.f.startswith("publish") or op.f == ABORTED_PUBLISH:
             return []
         key, number = op.value
@@ -226,10 +229,10 @@ class MessagesOfChannels(KeyedWorkload):
             return []
         return [
             (PUBLISHES[name.split()[0]], f"{self._name(key)}{channel_of(number)}", str(number))
-            for name, its in seen.items()
-            for number in its.get("heard", ())
+            for name, subscription in seen.items()
+            for number in subscription.get("heard", ())
         ]
 
 
-def _executed(reply: Any) -> WrongReply:
+def _not_aborted(reply: Any) -> WrongReply:
     return WrongReply("EXEC", reply, "an error or nil, because the transaction had to abort")

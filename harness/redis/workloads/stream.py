@@ -1,7 +1,7 @@
 """Use streams as queues: add entries, and deliver them to the members of a consumer group.
 
-What became of an entry is seen only by those who ask. So some are claimed by other consumers, and
-acknowledged later, one after the other, and at any time somebody asks for whom one is pending.
+The state of a delivered entry is visible only through further commands. So some entries are claimed
+by other consumers and acknowledged later, one step at a time, while XPENDING polls their owners.
 """
 
 from __future__ import annotations
@@ -24,30 +24,35 @@ from harness.redis.bindings.queue import (
     POP_TIMEOUT_S,
     RedisQueue,
     has_command,
-    one_of_several,
+    keys_to_block_on,
 )
 from harness.redis.checkers.stream_deliveries import PendingEntries
 from harness.redis.client import RedisConnection, WrongReply, error_code, replies, with_role
-from harness.workloads.base import WorkloadOptions, effects_by_way
+from harness.workloads.base import WorkloadOptions, results_by_variant
 
 GROUP = "g"
 FIELD = "v"
-PENDING_MAX = 100_000  # more than a stream has entries
-CONSUMERS = ("c0", "c1", "c2", "c3", "c4", "c5")  # which clients share
-WITHOUT_ACKNOWLEDGING = CONSUMERS[1::2]
-ACKNOWLEDGING = CONSUMERS[2::2]  # by XACK; what the first one got is claimed by these
+MAX_PENDING_ENTRIES = 100_000  # more than a stream has entries
+CONSUMERS = ("c0", "c1", "c2", "c3", "c4", "c5")  # shared by all clients
+NOACK_CONSUMERS = CONSUMERS[1::2]
+ACKNOWLEDGING = CONSUMERS[2::2]  # these send XACK, and claim the entries of the first consumer
 PUSHES = ("XADD", "EXEC", "XADD", "EVAL", "XADD", "XADD", "EVAL", "EXEC", "XADD", "XADD", ABORTED)
 CLAIMS = ("XCLAIM", "XAUTOCLAIM")
-KEEPS_EVERY = 8  # of its entries, nobody claims one
-LOOKS_PERCENT = 5  # of the operations ask for whom an entry is pending
-NEXT_PERCENT = 8  # of them wait for the next entry, outside of the group
-ASKED = 100  # about how many of those that were delivered last
+UNCLAIMED_EVERY = 8  # one in this many entries of the first consumer is never claimed
+XPENDING_PERCENT = 5  # share of the operations that query the owner of a pending entry
+NEXT_PERCENT = 8  # share of the operations that wait for the next entry with XREAD
+RECENT_DELIVERIES = 100  # XPENDING queries one of this many entries
 
 
-class WithWhatFollows(msgspec.Struct, frozen=True):
-    """The operations of another generator, after some of them another one on the same entry, which
-    `follow` returns, and questions about entries. `waiting`: operations that follow; `delivered`:
-    the last entries, each with its key. `next_percent`: the share of reads of the next entry."""
+class WithFollowUps(msgspec.Struct, frozen=True):
+    """Adds follow-up operations and queries on delivered entries to another generator.
+
+    Attributes:
+        follow: Returns the operation that follows a completed one on the same entry, if any.
+        next_percent: The share of blocking reads of the next entry.
+        waiting: The follow-up operations that have not been invoked yet.
+        delivered: The recently delivered entries, as (key, entry).
+    """
 
     inner: Generator
     follow: Callable[[Op], Op | None]
@@ -57,9 +62,11 @@ class WithWhatFollows(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         if self.waiting:
-            op, *left = self.waiting
-            return invocation(ctx, op.f, op.value, how=op.how), replace(self, waiting=tuple(left))
-        if self.delivered and ctx.rng.randrange(100) < LOOKS_PERCENT:
+            op, *remaining = self.waiting
+            return invocation(ctx, op.f, op.value, how=op.how), replace(
+                self, waiting=tuple(remaining)
+            )
+        if self.delivered and ctx.rng.randrange(100) < XPENDING_PERCENT:
             key, entry = self.delivered[ctx.rng.randrange(len(self.delivered))]
             return invocation(ctx, "look", [key, [entry, None, None]]), self
         if self.delivered and ctx.rng.randrange(100) < self.next_percent:
@@ -69,23 +76,32 @@ class WithWhatFollows(msgspec.Struct, frozen=True):
         return step and (step[0], replace(self, inner=step[1]))
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
-        made = replace(self, inner=self.inner.update(ctx, op))
+        updated = replace(self, inner=self.inner.update(ctx, op))
         if op.type != "ok":
-            return made
+            return updated
         if op.f == "pop" and op.value[1] is not None:
-            made = replace(made, delivered=(*self.delivered[1 - ASKED :], tuple(op.value)))
-        then = self.follow(op)
-        return made if then is None else replace(made, waiting=(*self.waiting, then))
+            updated = replace(
+                updated, delivered=(*self.delivered[1 - RECENT_DELIVERIES :], tuple(op.value))
+            )
+        follow_up_op = self.follow(op)
+        return (
+            updated
+            if follow_up_op is None
+            else replace(updated, waiting=(*self.waiting, follow_up_op))
+        )
 
 
-def what_follows(op: Op, claims: tuple[str, ...] = CLAIMS) -> Op | None:
-    """Return the operation after another one on an entry, if there is one. What the first consumer
-    got is claimed, some of it once more, and some of what was claimed is acknowledged."""
+def follow_up(op: Op, claims: tuple[str, ...] = CLAIMS) -> Op | None:
+    """Return the next operation on an entry, if any.
+
+    Most entries of the first consumer are claimed. A third of those are then acknowledged, and a
+    third are claimed again.
+    """
     if op.f == "pop" and op.value[1] is not None:
         key, entry = op.value
         if op.how in ACKNOWLEDGING:
             return Op(-1, 0, "invoke", 0, "ack", [key, entry])
-        if op.how == CONSUMERS[0] and entry % KEEPS_EVERY:
+        if op.how == CONSUMERS[0] and entry % UNCLAIMED_EVERY:
             return _claim(key, entry, claims[entry % len(claims)], ACKNOWLEDGING[0])
     if op.f == "claim":
         key, (entry, consumer, _) = op.value
@@ -113,31 +129,30 @@ class Stream(RedisQueue):
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._ids: dict[int, str] = {}  # of delivered entries
-        self._pending_ones: set[int] = set()  # of them, those that nobody acknowledged
+        self._unacknowledged: set[int] = set()  # delivered entries that are still pending
         self._claims: tuple[str, ...] = CLAIMS
 
     async def prepare(self, connection: RedisConnection) -> None:
-        """Ask whether there is XAUTOCLAIM, since Redis 6.2, and whether the server tells who
-        waits."""
+        """Detect XAUTOCLAIM (since Redis 6.2) and CLIENT LIST."""
         if not await has_command(connection, "XAUTOCLAIM"):
             self._claims = CLAIMS[:1]
         if self.options.concern is None:
-            await self._prepare_looks(connection)
+            await self._probe_client_list(connection)
 
     def generator(self) -> Generator:
         if self.options.exposes:
             return self._pushes_and_pops(PUSHES)
-        follow = partial(what_follows, claims=self._claims)
-        share = NEXT_PERCENT if self._looks else 0
-        return WithWhatFollows(self._pushes_and_pops(PUSHES), follow, share)
+        follow = partial(follow_up, claims=self._claims)
+        share = NEXT_PERCENT if self._can_list_clients else 0
+        return WithFollowUps(self._pushes_and_pops(PUSHES), follow, share)
 
     def ways(self) -> tuple[str, ...]:
-        """Return the consumers, as one of which an entry is read."""
+        """Return the consumers: each is one variant of a pop."""
         return CONSUMERS
 
     def holder(self, way: str) -> str | None:
         """Return the consumer for which an entry is pending."""
-        return way if way in CONSUMERS and way not in WITHOUT_ACKNOWLEDGING else None
+        return way if way in CONSUMERS and way not in NOACK_CONSUMERS else None
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), "deliveries": PendingEntries(self.holder)}
@@ -152,7 +167,7 @@ class Stream(RedisQueue):
         key, value = op.value
         (name,) = self.keys_of(op)
         if op.f == "waiting":
-            return op.completed("ok", value=[key, await self._who_waits(connection)])
+            return op.completed("ok", value=[key, await self._blocked_operations(connection)])
         if op.f == "push":
             added = "XADD", name, "*", FIELD, self._values.stored(value)
             id = await self._add(connection, op, added)
@@ -165,7 +180,7 @@ class Stream(RedisQueue):
             return op.completed("fail", error="not sent, as no client has that entry")
         if op.f == "ack":
             reply = await connection.call("XACK", name, GROUP, self._ids[value])
-            self._pending_ones.discard(value)
+            self._unacknowledged.discard(value)
             acknowledged = replies.integer("XACK", reply, least=0, most=1)
             if not acknowledged:
                 sometimes("an entry was acknowledged that was not pending")
@@ -176,7 +191,7 @@ class Stream(RedisQueue):
             found = await self._claim(connection, op, name)
             return op.completed("ok", value=[key, [*value[:2], found]])
         if op.f == "look":
-            holder, role = await self._holder_now(connection, name, value[0])
+            holder, role = await self._pending_state(connection, name, value[0])
             return op.completed("ok", value=[key, [value[0], *holder]], role=role)
         if op.f == "kept":
             pending, role = await self._pending(connection, name)
@@ -185,20 +200,22 @@ class Stream(RedisQueue):
         return op.completed("ok", value=[key, left], role=role)
 
     def _may_follow(self, op: Op) -> bool:
-        """Return whether this run has the entry of an operation. One that repeats the operations of
-        another run may deliver it to another consumer, or not at all."""
+        """Return whether the entry of a follow-up operation is available in this run.
+
+        A replay of another run's operations may deliver it to another consumer, or not at all.
+        """
         entry = op.value[1] if op.f == "ack" else op.value[1][0]
-        return entry in (self._ids if op.f == "look" else self._pending_ones)
+        return entry in (self._ids if op.f == "look" else self._unacknowledged)
 
     async def _deliver(self, connection: RedisConnection, op: Op, name: str) -> int | None:
-        """Return the next entry for the group, None if there is none for a while."""
+        """Read the group's next entry, or return None on a timeout."""
         consumer = op.how or CONSUMERS[0]
-        names = [name] if self.options.concern else one_of_several(op, name)
+        names = [name] if self.options.concern else keys_to_block_on(op, name)
         command = [
             "XREADGROUP", "GROUP", GROUP, consumer, "COUNT", 1,
             # See `RedisQueue.prepare` for why it does not wait under a write concern.
             *([] if self.options.concern else ["BLOCK", round(POP_TIMEOUT_S * 1000)]),
-            *(["NOACK"] if consumer in WITHOUT_ACKNOWLEDGING else []),
+            *(["NOACK"] if consumer in NOACK_CONSUMERS else []),
             "STREAMS", *names, *[">"] * len(names),
         ]  # fmt: skip
         try:
@@ -207,7 +224,7 @@ class Stream(RedisQueue):
             if error_code(e) != "NOGROUP":
                 raise
             for each in names:
-                self._others[each] = None
+                self._other_keys[each] = None
                 await _create_group(connection, each)  # nothing was delivered yet
             reply = await self._wait(connection, op, *command)
         entries = self._entries("XREADGROUP", reply)
@@ -218,13 +235,13 @@ class Stream(RedisQueue):
         for id, element in entries:
             self._ids[element] = id
             if self.holder(consumer) is not None:
-                self._pending_ones.add(element)
+                self._unacknowledged.add(element)
             return element
         return None
 
     async def _next(self, connection: RedisConnection, op: Op, name: str) -> list[int]:
-        """Return what is added next, without a group; nothing if that takes a while."""
-        names = one_of_several(op, name)
+        """Wait for new entries with XREAD, outside the group; empty on a timeout."""
+        names = keys_to_block_on(op, name)
         block = "BLOCK", round(POP_TIMEOUT_S * 1000)
         reply = await self._wait(
             connection, op, "XREAD", *block, "STREAMS", *names, *"$" * len(names)
@@ -238,18 +255,17 @@ class Stream(RedisQueue):
         entry, consumer, _ = op.value[1]
         id = self._ids[entry]
         if op.how == "XAUTOCLAIM":
-            asked = op.how, name, GROUP, consumer, 0, id, "COUNT", 1
-            reply = replies.array(op.how, await connection.call(*asked))[1]
+            command = op.how, name, GROUP, consumer, 0, id, "COUNT", 1
+            reply = replies.array(op.how, await connection.call(*command))[1]
         else:
             reply = await connection.call("XCLAIM", name, GROUP, consumer, 0, id)
-        claimed = self._listed(op.how or "XCLAIM", reply)
+        claimed = self._parse_entries(op.how or "XCLAIM", reply)
         return claimed == [(id, entry)]
 
-    async def _holder_now(
+    async def _pending_state(
         self, connection: RedisConnection, name: str, entry: int
     ) -> tuple[tuple[str | None, int | None], str | None]:
-        """Return for whom an entry is pending, and how often it was delivered, and the role of the
-        node."""
+        """Return a pending entry's owner and delivery count, and the node's role."""
         id = self._ids[entry]
         reply, role = await with_role(connection, "XPENDING", name, GROUP, id, id, 1)
         for each in replies.array("XPENDING", reply):
@@ -264,7 +280,7 @@ class Stream(RedisQueue):
     ) -> tuple[list[Any], str | None]:
         """Return the pending entries of each consumer, in order, and the role of the node."""
         try:
-            reply = await connection.call("XPENDING", name, GROUP, "-", "+", PENDING_MAX)
+            reply = await connection.call("XPENDING", name, GROUP, "-", "+", MAX_PENDING_ENTRIES)
         except rx.ResponseError as e:
             if error_code(e) != "NOGROUP":
                 raise
@@ -272,7 +288,7 @@ class Stream(RedisQueue):
         pending = [replies.array("XPENDING", each, length=4)[:2]
                    for each in replies.array("XPENDING", reply)]  # fmt: skip
         entries, role = await with_role(connection, "XRANGE", name, "-", "+")
-        elements = dict(self._listed("XRANGE", entries))
+        elements = dict(self._parse_entries("XRANGE", entries))
         found: dict[str, list[Any]] = {}
         for id, consumer in pending:
             if id not in elements:
@@ -283,7 +299,7 @@ class Stream(RedisQueue):
     async def _undelivered(
         self, connection: RedisConnection, name: str
     ) -> tuple[list[int], str | None]:
-        """Return the entries that the group has not got, and the role of the node."""
+        """Return the entries not yet delivered to the group, and the node's role."""
         try:
             groups = replies.array("XINFO", await connection.call("XINFO", "GROUPS", name))
         except rx.ResponseError as e:
@@ -303,9 +319,9 @@ class Stream(RedisQueue):
         if reply is None:
             return []
         (of_stream,) = replies.array(command, reply, length=1)
-        return self._listed(command, replies.array(command, of_stream, length=2)[1])
+        return self._parse_entries(command, replies.array(command, of_stream, length=2)[1])
 
-    def _listed(self, command: str, entries: Any) -> list[tuple[str, int]]:
+    def _parse_entries(self, command: str, entries: Any) -> list[tuple[str, int]]:
         found = []
         for each in replies.array(command, entries):
             id, fields = replies.array(command, each, length=2)
@@ -317,10 +333,12 @@ class Stream(RedisQueue):
         return found
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
-        """Return how often entries were read with NOACK, and without it, acknowledged, and claimed.
-        Runs of earlier releases do not do all of these."""
-        found = effects_by_way(
-            recorded, "pop", lambda how: "NOACK" if how in WITHOUT_ACKNOWLEDGING else "pending"
+        """Count the successful reads with and without NOACK, acknowledgements and claims.
+
+        Histories of earlier releases lack some of these.
+        """
+        found = results_by_variant(
+            recorded, "pop", lambda how: "NOACK" if how in NOACK_CONSUMERS else "pending"
         )
         acks = [p for p in recorded.pairs if p.invoke.f == "ack"]
         if acks:
@@ -331,7 +349,7 @@ class Stream(RedisQueue):
         return found
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return nothing: entries are told apart by ids, which the server chooses."""
+        """Return nothing, because entries are identified by ids that the server chooses."""
         return []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
@@ -339,7 +357,7 @@ class Stream(RedisQueue):
 
 
 async def _create_group(connection: RedisConnection, name: str) -> None:
-    """Create the group, which is to get all entries, unless another client does."""
+    """Create the consumer group at the start of the stream, unless it already exists."""
     try:
         created = await connection.call("XGROUP", "CREATE", name, GROUP, 0, "MKSTREAM")
     except rx.ResponseError as e:

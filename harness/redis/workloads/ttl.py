@@ -1,11 +1,11 @@
 """Set keys with a TTL, and check that each key exists before its expiry time and not after.
 
-Near a deadline no answer is wrong, as the clocks of servers and harness differ. So keys are read
-long enough to be certainly gone, and the newest acknowledged ones once more in the end: an expired
-key may come back with a primary whose clock is behind.
+Near the expiry time either reply is correct, because the clocks of the servers and the harness
+differ. So keys are read until they must have expired. The newest acknowledged keys are read again
+at the end, because an expired key may reappear on a primary whose clock is behind.
 
-A write that changes a value keeps its time to live. So some keys are written in between, by scripts
-that leave the value as it was, and that write nothing to a key that has expired.
+Modifying a value must preserve its TTL. So scripts *touch* some keys: they write without changing
+the value, and do nothing if the key has expired.
 """
 
 from __future__ import annotations
@@ -23,19 +23,25 @@ from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.ttl import ExpiryTimes, LinearizableExpiry
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
-from harness.workloads.base import Workload, WorkloadOptions, beside, effects_by_way, final_reads
+from harness.workloads.base import (
+    Workload,
+    WorkloadOptions,
+    companion_key,
+    final_reads,
+    results_by_variant,
+)
 
 READS_PERCENT = 80
-LEFT_PERCENT = 15  # of the reads ask how long a key lives yet
-TOUCH_PERCENT = 10  # of them write what is there
-LIVE_KEYS = 150  # how many of the newest keys reads use at least
-LATE_MS = 500  # so long after the latest deadline keys are still read
+PTTL_PERCENT = 15  # share of the reads that query the remaining TTL
+TOUCH_PERCENT = 10  # share of the reads that touch the key instead
+LIVE_KEYS = 150  # reads cover at least this many of the newest keys
+LATE_MS = 500  # keys are still read this long after their latest expiry time
 TTL_MS = (50, 1000)
-LONG_PERCENT = 10  # of the keys: they outlive the run
+LONG_PERCENT = 10  # share of the keys that outlive the run
 LONG_TTL_MS = (1_000_000, 2_000_000)
 FINAL_KEYS = 60
-# Writes to a key that has the value `v`, which keep both the value and the time to live. Each has
-# one command, so that it does not stop halfway for a user who may not send another one.
+# Writes that preserve a key's value `v` and its TTL. Each uses only one command name, so that an
+# ACL cannot stop it halfway.
 TOUCHES = {
     "APPEND": "redis.call('APPEND', KEYS[1], '')",
     "SETRANGE": "redis.call('SETRANGE', KEYS[1], 0, string.sub(v, 1, 1))",
@@ -47,9 +53,12 @@ _TOUCH = "local v = redis.call('GET', KEYS[1]) if v then {} end return v"
 
 
 class SetsAndReads(msgspec.Struct, frozen=True):
-    """Sets, each of a new key with a random time to live, and reads of the newest keys, or of the
-    time that is left to them, or writes of what they have. `reach_ms`: how old keys must get until
-    they are sure to be gone. `touches`: the ways of these writes."""
+    """Generates sets of new keys with random TTLs, and reads and touches of the newest keys.
+
+    Attributes:
+        touches: The variants of touches.
+        reach_ms: The age at which a key with a short TTL has certainly expired.
+    """
 
     reads_percent: int
     touches: tuple[str, ...] = ()
@@ -58,13 +67,13 @@ class SetsAndReads(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         if ctx.rng.randrange(100) < self.reads_percent:
-            of_age = self.count * self.reach_ms * 1_000_000 // max(1, ctx.time)
-            key = max(0, self.count - 1 - ctx.rng.randrange(max(LIVE_KEYS, of_age)))
-            drawn = ctx.rng.randrange(100)
-            if self.touches and drawn >= 100 - TOUCH_PERCENT:
-                how = self.touches[drawn % len(self.touches)]
+            recent_keys = self.count * self.reach_ms * 1_000_000 // max(1, ctx.time)
+            key = max(0, self.count - 1 - ctx.rng.randrange(max(LIVE_KEYS, recent_keys)))
+            roll = ctx.rng.randrange(100)
+            if self.touches and roll >= 100 - TOUCH_PERCENT:
+                how = self.touches[roll % len(self.touches)]
                 return invocation(ctx, "touch", [key, None], how=how), self
-            f = "left" if drawn < LEFT_PERCENT else "read"
+            f = "left" if roll < PTTL_PERCENT else "read"
             return invocation(ctx, f, [key, None]), self
         long = ctx.rng.randrange(100) < LONG_PERCENT
         value = [self.count, ctx.rng.randint(*(LONG_TTL_MS if long else TTL_MS))]
@@ -93,13 +102,13 @@ class Ttl(Workload):
         self._acknowledged: list[int] = []
 
     def generator(self) -> Generator:
-        # A deadline is certain within twice what the clocks may err.
+        # The expiry time is known to within twice the clock error.
         reach_ms = TTL_MS[1] + 2 * self.options.clock_error_ms + LATE_MS
         touches = () if self.options.exposes else tuple(TOUCHES)
         return SetsAndReads(self.options.reads_or(READS_PERCENT), touches, reach_ms=reach_ms)
 
     def final(self) -> Generator | None:
-        """Read the newest keys whose set was acknowledged: for those absence is conclusive."""
+        """Read the newest keys whose SET was acknowledged, because their absence is conclusive."""
         return final_reads(sorted(self._acknowledged)[-FINAL_KEYS:])
 
     def claims(self) -> dict[str, Checker]:
@@ -114,7 +123,7 @@ class Ttl(Workload):
 
     def keys_of(self, op: Op) -> list[str]:
         name = self._name(op.value[0])
-        return [name, beside(name)] if op.f == "touch" else [name]
+        return [name, companion_key(name)] if op.f == "touch" else [name]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
@@ -126,7 +135,7 @@ class Ttl(Workload):
             return op.completed("ok")
         if op.f == "touch":
             script = _TOUCH.format(TOUCHES[op.how or "APPEND"])
-            # A replica executes it, too, if it finds nothing to write.
+            # A replica also executes the script if it finds nothing to write.
             reply, role = await with_role(connection, "EVAL", script, 2, *self.keys_of(op))
             return op.completed("ok", value=[key, self._values.number("EVAL", reply)], role=role)
         if op.f == "left":
@@ -141,8 +150,8 @@ class Ttl(Workload):
         return op.completed("ok", value=[key, self._values.number("GET", reply)], role=role)
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
-        """Return how often each way to write found a key that had not expired."""
-        return effects_by_way(recorded, "touch")
+        """Count, for each variant of touch, how often it found a live key."""
+        return results_by_variant(recorded, "touch")
 
     def wrote(self, op: Op) -> bool:
         return op.f == "set"

@@ -1,8 +1,8 @@
 """Write with SET and WAIT, read with GET, and check that values already read survive a failover.
 
-Writers SET a unique value and WAIT for one replica, or for all; readers GET at the primary. Redis
-answers reads with a value before any replica has it, so a failover can lose a value that was
-already read. It can't lose one that every replica has in its memory.
+Writers SET a unique value and WAIT for one replica or for all. Readers GET from the primary. Redis
+exposes a value before any replica has it, so a failover can lose a value that was already read. It
+cannot lose a value that every replica has in memory.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ from msgspec.structs import replace
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
-from harness.generators import NANOS, AnyOf, Context, Generator, On, Step, invocation, shares
+from harness.generators import NANOS, AnyOf, Context, Generator, On, Step, invocation, split_workers
 from harness.history.operations import Op
 from harness.models.register import Register as RegisterModel
 from harness.points import sometimes
 from harness.redis.bindings import log_claims, write_variants
-from harness.redis.bindings.write_variants import write_by
+from harness.redis.bindings.write_variants import send_write
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
-from harness.redis.client.write_concern import LEAST_TIMEOUT_S, WAIT_MS
+from harness.redis.client.write_concern import MIN_TIMEOUT_S, WAIT_MS
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.keyed import KeyedWorkload
 
 LIVE_KEYS = 3
 KEY_LIFE_NS = 6 * NANOS
-# One WAIT of so many has little time, so that it ends by its time-out where a replica is slow.
-IMPATIENT, IMPATIENT_MS = 8, 20
-GREEDY = 2 * IMPATIENT  # and one of so many asks for more replicas than there are
+# One WAIT in this many has a short timeout, so that it times out if a replica is slow.
+SHORT_WAIT_EVERY, SHORT_WAIT_MS = 8, 20
+GREEDY = 2 * SHORT_WAIT_EVERY  # one WAIT in this many requests an extra replica
 WITH_WAIT, BEFORE_READ = "in one piece with WAIT", "before a read"
-WAYS = (*write_variants.WAYS, WITH_WAIT, WITH_WAIT, BEFORE_READ, BEFORE_READ)
+VARIANTS = (*write_variants.WRITE_VARIANTS, WITH_WAIT, WITH_WAIT, BEFORE_READ, BEFORE_READ)
 
 
 def live_key(slot: int, time: int) -> int:
@@ -44,24 +44,28 @@ def live_key(slot: int, time: int) -> int:
 
 
 class Writes(msgspec.Struct, frozen=True):
-    """Writes of unique values to the live keys. What every replica has, as WAIT said, the client
-    reads next, at another node. `written`: by worker the key of which that was said just now, and
-    the primary."""
+    """Generates writes of unique values to the live keys.
+
+    After WAIT has confirmed a write on every replica, the worker reads the key on another node.
+
+    Attributes:
+        written: By worker, the key and the primary of such a write.
+    """
 
     nodes: tuple[str, ...]
     count: int = 0
     written: Mapping[int, tuple[int, str | None]] = {}
 
     def next(self, ctx: Context, /) -> Step:
-        # Every turn draws the same, whatever was answered: the read takes the place of a write.
+        # Always consume the same random numbers, so that replies do not shift the stream.
         key = live_key(ctx.rng.randrange(LIVE_KEYS), ctx.time)
-        how = ctx.rng.choice(WAYS)
+        how = ctx.rng.choice(VARIANTS)
         if ctx.worker in self.written:
             key, primary = self.written[ctx.worker]
             others = [node for node in self.nodes if node != primary]
             op = invocation(ctx, "read", [key, None], node=others[self.count // 2 % len(others)])
-            left = {worker: at for worker, at in self.written.items() if worker != ctx.worker}
-            return op, replace(self, written=left)
+            remaining = {worker: at for worker, at in self.written.items() if worker != ctx.worker}
+            return op, replace(self, written=remaining)
         after = replace(self, count=self.count + 1)
         return invocation(ctx, "write", [key, after.count], how=how), after
 
@@ -90,7 +94,7 @@ class Wait(KeyedWorkload):
     reads = frozenset({"read"})
     forms: Mapping[str, Form] = write_variants.FORMS
     minimum: Mapping[str, int] = {"read": 20, "write": 10}
-    least_timeout_s = LEAST_TIMEOUT_S
+    least_timeout_s = MIN_TIMEOUT_S
 
     def __init__(self, options: WorkloadOptions) -> None:
         if options.concurrency < 2:
@@ -108,7 +112,7 @@ class Wait(KeyedWorkload):
 
     def generator(self) -> Generator:
         n = self.options.concurrency
-        writers = shares(n, 100 - self.options.reads_or(50))
+        writers = split_workers(n, 100 - self.options.reads_or(50))
         bits = sum(1 << worker for worker in writers)
         return AnyOf((On(bits, Writes(self.options.nodes)), On((1 << n) - 1 & ~bits, Reads())))
 
@@ -141,18 +145,18 @@ class Wait(KeyedWorkload):
             reply, role = await with_role(connection, "GET", name)
             return op.completed("ok", value=[key, self._values.number("GET", reply)], role=role)
         wanted = max(1, self.options.replicas([name])) if value % 2 else 1
-        most_ms = IMPATIENT_MS if value % IMPATIENT == IMPATIENT - 1 else WAIT_MS
+        timeout_ms = SHORT_WAIT_MS if value % SHORT_WAIT_EVERY == SHORT_WAIT_EVERY - 1 else WAIT_MS
         write = "SET", name, self._values.stored(value)
         commands: list[Sequence[Any]] = [
             *([("ROLE",), write] if op.how == WITH_WAIT else []),
             *([("EXISTS", name)] if op.how == BEFORE_READ else []),
-            ("WAIT", wanted + (value % GREEDY == GREEDY - 1), most_ms),
+            ("WAIT", wanted + (value % GREEDY == GREEDY - 1), timeout_ms),
             ("ROLE",),
         ]
-        reply = None if op.how == WITH_WAIT else await write_by(connection, op.how, *write)
+        reply = None if op.how == WITH_WAIT else await send_write(connection, op.how, *write)
         if reply is not None:
             replies.ok("SET", reply)
-        self._most_replicas(connection)
+        self._max_replicas(connection)
         try:
             *before, reached, role = await connection.calls(*commands)
         except rx.RedisError as e:  # whatever the error, SET may have been executed
@@ -164,24 +168,26 @@ class Wait(KeyedWorkload):
             replies.ok("SET", before[1])
         if isinstance(reached, Exception):
             return op.completed("info", error=f"WAIT: {reached}"[:160])
-        most = self._most_replicas(connection)
-        if most is not None and op.how == WITH_WAIT:
-            _check_positions(replies.integer("WAIT", reached), before[0], role)
-        if most is not None and replies.integer("WAIT", reached) > most:
+        limit = self._max_replicas(connection)
+        if limit is not None and op.how == WITH_WAIT:
+            _check_offsets(replies.integer("WAIT", reached), before[0], role)
+        if limit is not None and replies.integer("WAIT", reached) > limit:
             raise WrongReply(
-                "WAIT", reached, f"at most {most}, the largest number of replicas in any shard"
+                "WAIT", reached, f"at most {limit}, the largest number of replicas in any shard"
             )
         if replies.integer("WAIT", reached, least=0) < wanted:
             sometimes("a write did not reach all replicas in time")
-            alone = not reached and not replies.replicas(role)
+            has_no_replica = not reached and not replies.replicas(role)
             short = f"WAIT reached {reached} of {wanted} replicas"
-            why = "WAIT needs a replica, and there is none" if alone else short
+            why = "WAIT needs a replica, and there is none" if has_no_replica else short
             return op.completed("info", error=why)
         return op.completed("ok", everywhere=self.options.is_everywhere(reached, role, [name]))
 
-    def _most_replicas(self, connection: RedisConnection) -> int | None:
-        """Return how many replicas WAIT may count; None if that is not known. Redis counts a
-        replica twice that has connected anew, so only a target with a log is held to it."""
+    def _max_replicas(self, connection: RedisConnection) -> int | None:
+        """Return the most replicas that WAIT may count, or None if there is no known bound.
+
+        Redis counts a reconnected replica twice, so the bound applies only to targets with a log.
+        """
         options = self.options
         if not options.owned or "log" not in options.promises or connection.lender is None:
             return None
@@ -190,28 +196,34 @@ class Wait(KeyedWorkload):
         return max(map(len, self._members.values())) - 1
 
 
-def _positions(role: Any) -> dict[tuple[str, str], int]:
-    """Return how far the replicas are in a primary's reply to ROLE. Raises `WrongReply`."""
+def _replica_offsets(role: Any) -> dict[tuple[str, str], int]:
+    """Return the replicas' offsets from a primary's reply to ROLE. Raises `WrongReply`."""
     try:
         return {(str(host), str(port)): int(n) for host, port, n in role[2]}
     except (LookupError, TypeError, ValueError):
         raise WrongReply("ROLE", role, "host, port and offset of each replica") from None
 
 
-def _check_positions(reached: int, before: Any, after: Any) -> None:
-    """Raise `WrongReply` if WAIT has counted replicas that ROLE shows to lack a write. `before`:
-    the reply to ROLE before the write, `after`: after WAIT. A replica that has gone back since may
-    have had the write, and started again."""
+def _check_offsets(reached: int, before: Any, after: Any) -> None:
+    """Raise `WrongReply` if WAIT counted replicas that lack the write according to ROLE.
+
+    `before` and `after` are the replies to ROLE before the write and after WAIT. A replica whose
+    offset has decreased counts, because it may have had the write and then restarted.
+    """
     if (
         isinstance(before, list)
         and before[0] == "master"
         and replies.replicas(after) >= reached > 0
     ):
-        were = _positions(before)
-        beyond = sum(not were.get(at, 0) <= n <= before[1] for at, n in _positions(after).items())
-        if beyond < reached:
+        earlier = _replica_offsets(before)
+        caught_up = sum(
+            not earlier.get(replica, 0) <= n <= before[1]
+            for replica, n in _replica_offsets(after).items()
+        )
+        if caught_up < reached:
             raise WrongReply(
                 "WAIT",
                 reached,
-                f"at most {beyond}, the number of replicas that have the write according to ROLE",
+                f"at most {caught_up}, the number of replicas that have the write according to "
+                "ROLE",
             )

@@ -27,7 +27,7 @@ from harness.host import Address
 from harness.inputs.addresses import shown
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import Credentials, RedisConnection
-from harness.topology import Shard, Topology, parted
+from harness.topology import Shard, Topology, split_slots
 from targets.control import POLL_S, fields, suppress_unless_refused
 from targets.replicated.cluster.membership import READY_TIMEOUT_S, Membership
 from targets.replicated.cluster.moves import KINDS, Moves
@@ -120,7 +120,7 @@ class Cluster(Vanilla):
                 nodes=self.env.nodes[i :: self._count],
                 primary=None,
             )
-            for i, slots in enumerate(parted(self._count))
+            for i, slots in enumerate(split_slots(self._count))
         )
 
     @property

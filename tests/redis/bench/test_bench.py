@@ -19,7 +19,7 @@ from selenium.webdriver import Chrome
 from harness.cli import run_command
 from harness.native import _core
 from harness.redis.bench import measure
-from harness.redis.bench.measure import Away, Latency, Plan, Point, Results, Spike
+from harness.redis.bench.measure import Latency, Plan, Point, RemoteLogPoint, Results, Spike
 from harness.redis.bench.page import render
 from harness.redis.bench.shapes import shapes
 from tests.cli.test_command_line import heed_ctrl_c
@@ -142,8 +142,8 @@ def point(server: str, mix: str, rate: float, p50: float) -> Point:
                  writes=writes)  # fmt: skip
 
 
-def away(round_trip_ms: float, write: float, clean: float, hot: float) -> Away:
-    return Away(round_trip_ms=round_trip_ms, rate=10_000 / write, writes=latency(write),
+def away(round_trip_ms: float, write: float, clean: float, hot: float) -> RemoteLogPoint:
+    return RemoteLogPoint(round_trip_ms=round_trip_ms, rate=10_000 / write, writes=latency(write),
                 reads=latency(clean), hot=latency(hot))  # fmt: skip
 
 
@@ -213,7 +213,11 @@ def test_a_small_benchmark(
     tmp_path: Path, nothing_left: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server("redis-7.0")
-    for what, seconds in (("WARM_S", 0.1), ("AWAY_S", 1.0), ("SPIKE_AROUND_S", 1.0)):
+    for what, seconds in (
+        ("WARM_UP_S", 0.1),
+        ("REMOTE_LOG_DURATION_S", 1.0),
+        ("SNAPSHOT_MARGIN_S", 1.0),
+    ):
         monkeypatch.setattr(measure, what, seconds)
     code = run_command(
         ["bench", "--servers", "memorydb,redis", "--clients", "4", "--sizes", "100", "--keys",

@@ -151,7 +151,7 @@ NEITHER = {"ROLE": ["slave", "a", 1, "connected", 0]}
     ids=["they go on changing", "and one answer stays wrong", "they change once"],
 )
 def test_wrong_answers_prove_nothing_only_while_the_primaries_change(said_at, valid, monkeypatch):
-    monkeypatch.setattr("harness.redis.probes.routes.LOOK_EVERY_S", 0)
+    monkeypatch.setattr("harness.redis.probes.routes.POLL_INTERVAL_S", 0)
     opened = itertools.count()
 
     def open_to(name):

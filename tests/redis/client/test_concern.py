@@ -10,7 +10,7 @@ import redis.exceptions as rx
 
 from harness.errors import UsageError
 from harness.history import Op
-from harness.redis.client import concerned, parse_concern
+from harness.redis.client import parse_concern, with_write_concern
 
 
 class Connection:
@@ -37,7 +37,7 @@ def outcome(concern: str, reply: Any, f: str = "add") -> tuple[Op, Connection]:
 
     connection, parsed = Connection(reply), parse_concern(concern)
     assert parsed is not None
-    asked = concerned(apply, parsed, frozenset({"read"}))
+    asked = with_write_concern(apply, parsed, frozenset({"read"}))
     return asyncio.run(asked(connection, Op(0, 0, "invoke", 1, f, [0, 7]))), connection  # type: ignore[arg-type]
 
 

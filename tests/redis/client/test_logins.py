@@ -175,12 +175,12 @@ def test_a_certificate_that_one_side_misses_is_asked_for(
 
 
 def test_a_port_that_nobody_serves_is_no_question_of_tls() -> None:
-    from harness.redis.client.tls import mismatch
+    from harness.redis.client.tls import diagnose_tls
 
     with socket.socket() as bound:  # it does not listen
         bound.bind((LOOPBACK, 0))
-        assert mismatch(bound.getsockname(), Credentials(tls=True)) is None
-        assert mismatch(bound.getsockname(), Credentials()) is None
+        assert diagnose_tls(bound.getsockname(), Credentials(tls=True)) is None
+        assert diagnose_tls(bound.getsockname(), Credentials()) is None
 
 
 def test_servers_that_the_harness_starts_take_any_password(

@@ -20,7 +20,7 @@ from harness.host import Address
 from harness.redis import discovery as docker
 from harness.redis.client import Credentials, RedisConnection, connection, parsers
 from harness.redis.probes import routes
-from harness.redis.redirections import Names
+from harness.redis.redirections import AddressRewriter
 from harness.redis.resp import error_text
 from harness.topology import SLOTS
 from targets.replicated.discovery import asker
@@ -167,7 +167,7 @@ def test_discovery_reports_the_error() -> None:
 
 
 def test_the_proxy_and_the_recorder_accept_any_error() -> None:
-    names = Names()
+    names = AddressRewriter()
     names.add("n1", ["n1"], 1, ("public", 2))
     for error in error_replies(4, 500):
         assert names.renamed("n1", error).startswith(error.split(b" ")[0])

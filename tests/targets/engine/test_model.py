@@ -15,9 +15,9 @@ from harness.history.columns import freeze
 from harness.models.base import INCONSISTENT
 from harness.pipeline import execute as execute_run
 from harness.redis.resp import to_resp2
-from harness.redis.workloads.command_arguments import HOMES
-from harness.redis.workloads.command_docs import Documented, read_docs
-from harness.redis.workloads.command_generator import LONG_TIMES, Drawer
+from harness.redis.workloads.command_arguments import KEYS_PER_KIND
+from harness.redis.workloads.command_docs import CommandDoc, read_docs
+from harness.redis.workloads.command_generator import LONG_TIMES, CommandGenerator
 from harness.results import plan_run
 from harness.spec import Spec
 from targets.engine.commands import COMMANDS as TABLE
@@ -29,7 +29,7 @@ from targets.memorydb_py.node.commands import command as command_table
 from tests.support.engine import execute
 from tests.support.exploration import seeds
 
-NAMES = [f"k{i}" for i in range(sum(HOMES.values()))]
+NAMES = [f"k{i}" for i in range(sum(KEYS_PER_KIND.values()))]
 
 
 def text(reply: Any) -> Any:
@@ -39,7 +39,7 @@ def text(reply: Any) -> Any:
     return [text(each) for each in reply] if isinstance(reply, list) else reply
 
 
-def documented() -> list[Documented]:
+def documented() -> list[CommandDoc]:
     names = [name for name in TABLE if b"|" not in name]
     docs = text(to_resp2(command_table.documentation(TABLE, names)))
     info = text(to_resp2(command_table.information(TABLE, names)))
@@ -63,7 +63,7 @@ def test_every_command_on_keys_is_read_from_the_documentation() -> None:
     assert {"BLPOP", "BLMOVE", "BLMPOP", "BZPOPMIN"} <= read
 
 
-def drawn(drawer: Drawer, rng: random.Random, known: Any) -> list[Any]:
+def drawn(drawer: CommandGenerator, rng: random.Random, known: Any) -> list[Any]:
     reads = rng.random() < 0.4
     return drawer.draw(rng, known, NAMES, reads=reads, time_ms=TIME_MS, times=LONG_TIMES).words
 
@@ -73,7 +73,7 @@ def test_the_model_agrees_with_the_engine(seed: int) -> None:
     """The model accepts the engine's reply to each command and no other."""
     model, rng = CommandModel(), random.Random(seed)
     state, current = State(sharded=True), model.init()
-    drawer, errors = Drawer(model, COMMANDS), 0
+    drawer, errors = CommandGenerator(model, COMMANDS), 0
     for _ in range(1500):
         words = freeze(drawn(drawer, rng, current))
         command = tuple(map(model.bytes_of, words))

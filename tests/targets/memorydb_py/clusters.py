@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from harness.topology import parted
+from harness.topology import split_slots
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
@@ -87,7 +87,7 @@ class Cluster(Shards):
 
     def start_node(self, name: str, **options: str) -> None:
         shard = self.shard_of(name)
-        first, last = parted(len(self.names_of_logs))[self.names_of_logs.index(shard)]
+        first, last = split_slots(len(self.names_of_logs))[self.names_of_logs.index(shard)]
         near = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:

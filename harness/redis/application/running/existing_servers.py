@@ -14,7 +14,7 @@ from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import Recording
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
-from harness.redis.probes.bypass import Others
+from harness.redis.probes.bypass import BypassProbe
 from harness.redis.probes.existing_keys import Existing, add_existing
 from harness.redis.redirections import REDIRECTIONS
 from harness.running.assembly import TRAFFIC
@@ -26,7 +26,7 @@ ASK_S: Final = 2.0  # the longest that a server may take to answer
 class Beside:
     """`others`: is watching them. `existing`: the keys that there were, None if nobody knows."""
 
-    def __init__(self, run: RunContext, others: Others, existing: Existing | None) -> None:
+    def __init__(self, run: RunContext, others: BypassProbe, existing: Existing | None) -> None:
         self._run, self._others, self._existing = run, others, existing
 
     @property
@@ -87,7 +87,7 @@ async def beside(run: RunContext, env: ServesApplications) -> Beside | None:
     def open_to(node: str) -> RedisConnection:
         return RedisConnection(env.control_address(node), credentials_of(run.target), ASK_S)
 
-    others = Others(env.nodes, open_to, env.origins)
+    others = BypassProbe(env.nodes, open_to, env.origins)
     await run.undo.enter_async_context(others.watched())
     existing: Existing | None = {}
     for primary in run.target.topology().primaries:
