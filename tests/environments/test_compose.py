@@ -14,7 +14,7 @@ import pytest
 
 from harness.environments.dependencies import server_files
 from harness.environments.docker import image
-from harness.environments.docker.containers import COMPOSE_PROJECT, labelled
+from harness.environments.docker.containers import COMPOSE_PROJECT, containers_with_labels
 from harness.environments.docker.engine import RUN_ON_ENGINE_HOST, has_local_gateway
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
@@ -154,7 +154,11 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
     monkeypatch.setattr(discovery, "STARTUP_TIMEOUT_S", 0)
     monkeypatch.setattr(discovery, "PROBE_TIMEOUT_S", 0.3)
     with pytest.raises(UsageError, match="run the harness there from its Docker image") as refused:
-        discovery.find(labelled(engine.client(), [f"{COMPOSE_PROJECT}=alone"]), None, Credentials())
+        discovery.find(
+            containers_with_labels(engine.client(), [f"{COMPOSE_PROJECT}=alone"]),
+            None,
+            Credentials(),
+        )
     assert str(refused.value).endswith(f"{RUN_ON_ENGINE_HOST} run …")
     options = ("--compose-project", "alone", "--time-limit", "3", "--nemesis", "partition-client")
     ran = beside(engine, tmp_path, made, *SHORT, *options)
