@@ -62,7 +62,7 @@ def accesses(f: str, value: Any) -> Iterator[Access]:
 
 
 def element_of(value: Any) -> Any:
-    """Return the element of an insertion or a removal, whose result may be recorded beside it."""
+    """Return the element of an insertion or a removal, whose value may include a result."""
     return value[0] if isinstance(value, list) and value else value
 
 

@@ -1,4 +1,4 @@
-"""The budget of a check."""
+"""The time and memory limits of a check."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def use_up(seconds: float) -> None:
             time.sleep(0.03)
 
 
-def test_an_interruption_that_a_finalizer_swallows_comes_again_and_is_not_told() -> None:
+def test_an_interrupt_that_a_finalizer_swallows_is_silently_repeated() -> None:
     """pytest fails the test if it is told."""
     for hundredths in range(4, 7):
         with pytest.raises(BudgetExceeded, match="time"):
@@ -95,7 +95,7 @@ def test_a_limit_ends_with_its_context_wherever_it_interrupts() -> None:
 
 
 @pytest.mark.usefixtures("by_hand")
-def test_an_interrupted_judge_says_the_same_when_it_is_asked_again() -> None:
+def test_an_interrupted_checker_gives_the_same_verdict_when_run_again() -> None:
     """`--model all` asks one judge for every level, each within its part of the time."""
     steps = [["w", "x", 1], ["w", "y", 1]], [["r", "x", 1], ["r", "y", None]], [["r", "y", 1]]
     events = [

@@ -1,4 +1,4 @@
-"""Violations in words."""
+"""The messages and tables of findings."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from harness.history.recorded import Recorded
         (1, "took effect twice", "1 call took effect twice"),
     ],
 )  # fmt: skip
-def test_a_single_violation_is_told_as_one(count: int, kind: str, told: str) -> None:
+def test_a_single_violation_is_reported_in_the_singular(count: int, kind: str, told: str) -> None:
     assert counted(count, kind) == told
 
 
-def test_only_a_node_that_was_replaced_is_told_beside_the_primary() -> None:
+def test_the_primary_is_named_only_in_rows_of_a_replaced_node() -> None:
     """The first answers of a new primary come before it is seen as one."""
     second = 10**9
     seen = [("n1", 0, "primary"), ("n2", 0, "replica"), ("n2", 5, "primary")]

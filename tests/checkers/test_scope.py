@@ -1,4 +1,4 @@
-"""What a run has tested, and what its user named that it did not."""
+"""The scope of a run: what it tested, and what the user requested that it did not test."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def failovers(*rows: Row, changes: Sequence[tuple[int, str | None]]) -> list[int
     return [each.at_risk for each in found(noted(overlapping(rows), seen)).failovers or []]
 
 
-def test_a_node_is_told_by_the_most_that_was_seen_of_it() -> None:
+def test_a_node_is_classified_by_the_strongest_test_of_it() -> None:
     roles = RolesSeen(changes=[NodeRole(since=0, node=n, role="replica") for n in ("n2", "n3")])
     run = one_by_one(("write", "ok", ["k", 1], ["k", 1]))
     assert found(run).nodes == Looked(answered=["n1"], unseen=["n2", "n3"])
@@ -96,7 +96,7 @@ def test_a_node_is_told_by_the_most_that_was_seen_of_it() -> None:
         assert "n2" in found(noted(run, roles, without)).nodes.asked
 
 
-def test_links_that_held_something_back_count_once_by_kind() -> None:
+def test_links_that_blocked_traffic_count_once_by_kind() -> None:
     run = noted(
         one_by_one(("write", "ok", ["k", 1], ["k", 1])),
         *cut("partition", ["n1>n2", "n2>n1", "c1>n1"]),
@@ -109,7 +109,7 @@ def test_links_that_held_something_back_count_once_by_kind() -> None:
     )
 
 
-def test_what_an_earlier_history_does_not_tell_is_absent_and_not_zero() -> None:
+def test_figures_that_an_old_history_lacks_are_absent_and_not_zero() -> None:
     run = one_by_one(("write", "ok", ["k", 1], ["k", 1]))
     assert found(run).failovers is None
     assert found(run).effects is None
@@ -132,7 +132,7 @@ def test_what_an_earlier_history_does_not_tell_is_absent_and_not_zero() -> None:
         ("slow", [FaultBegan(fault="slow"), FaultEnded(fault="slow", effective=True)], "slow"),
     ],
 )  # fmt: skip
-def test_a_fault_that_reached_clients_only_is_told_so(
+def test_a_fault_that_affected_only_clients_is_reported_as_such(
     fault: str, events: list[What], told: str
 ) -> None:
     run = noted(one_by_one(("write", "ok", ["k", 1], ["k", 1])), *events)
@@ -187,7 +187,7 @@ def test_what_a_replaced_primary_still_acknowledges_is_at_risk() -> None:
 # --- what was named
 
 
-def test_a_node_that_the_user_names_and_nobody_looks_at_makes_the_run_unknown() -> None:
+def test_an_untested_node_that_the_user_listed_makes_the_run_unknown() -> None:
     run = noted(OF_A_SET, Ended())
     at = {"n1": "10.0.0.1:6379", "n2": "10.0.0.2:6379"}
     given = record(addresses=",".join(at.values()))
@@ -265,7 +265,7 @@ def test_what_the_model_does_not_know_of_a_server_is_in_the_verdict(
     assert judge(noted(overlapping([]), Ended()), other).warnings == []
 
 
-def test_a_rate_that_was_never_reached_is_told() -> None:
+def test_a_rate_that_was_never_reached_is_reported() -> None:
     """Where the clients were held up for a while only, it was."""
     sent = [write("a", at, at + 1) for at in range(0, 3000, 10)]  # 100 a second
     run = noted(overlapping(sent), Ended())
@@ -278,7 +278,7 @@ def test_a_rate_that_was_never_reached_is_told() -> None:
     assert judge(noted(overlapping(held_up), Ended()), given[90]).warnings == []
 
 
-def test_the_operations_are_told_in_a_line() -> None:
+def test_the_operations_are_summarized_in_a_line() -> None:
     some = Scope(operations={"read": 2, "write": 1}, nodes=Looked(), faults={})
     assert lines(some)[0].startswith("successful operations: 2 read, 1 write")
     assert lines(replace(some, operations={}))[0].startswith("no operation succeeded")

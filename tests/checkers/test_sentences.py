@@ -1,4 +1,4 @@
-"""What is said of small violations: each word must be true of the history."""
+"""The explanations of small violations must be true of the history in every detail."""
 
 from __future__ import annotations
 
@@ -89,7 +89,9 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
          "future",
          "never-written", "follows", "process", "name-process", "name-realtime"],
 )  # fmt: skip
-def test_what_is_said(model: str, operations: list[tuple[Any, ...]], why: str) -> None:
+def test_the_explanation_of_a_small_violation(
+    model: str, operations: list[tuple[Any, ...]], why: str
+) -> None:
     verdict = judged(model, *operations)
     assert verdict.valid is False, verdict.why
     assert re.search(why, verdict.why), verdict.why

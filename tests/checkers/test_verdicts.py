@@ -163,7 +163,7 @@ def test_a_run_that_did_not_try_enough_says_so_once() -> None:
     assert why.count("no more operations were attempted") == 1
 
 
-def test_what_was_measured_instead_of_an_effect_is_told() -> None:
+def test_the_measurements_of_an_ineffective_fault_are_reported() -> None:
     probe = FaultEnded(fault="away", effect={"probe": "`ping` took more than 9 s"})
     began = operations(FaultBegan(fault="away"), None, 0, 0)
     ops = [(o.type, o.process, o.f, o.value) for o in (*began, *operations(probe, None, 0, 0))]
@@ -176,7 +176,7 @@ def test_one_effective_fault_of_a_kind_is_enough() -> None:
     assert coverage(*ops, faults=["kill"]).valid is True
 
 
-def test_a_kind_that_was_drawn_and_always_skipped_does_not_matter() -> None:
+def test_a_random_fault_kind_that_was_always_skipped_does_not_matter() -> None:
     skipped = fault("kill", False, 1, skipped="no node is running")
     pause, kinds = fault("pause", True, 2), ["kill", "pause"]
     assert coverage(*skipped, *pause, faults=kinds, random_faults=True).valid is True
@@ -292,7 +292,7 @@ def test_junit_failures_carry_the_witness(tmp_path: Path) -> None:
     assert text.splitlines()[-3:] == ["gone", "w 1", "r 1"]
 
 
-def test_a_verdict_does_not_ask_what_the_targets_code_says_now(
+def test_a_verdict_does_not_depend_on_the_current_code_of_the_target(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "passing.py").write_text(

@@ -1,4 +1,4 @@
-"""Witnesses of all checkers have one form, and come back from evidence as they were."""
+"""The witnesses of all checkers share one format, and survive a round trip through evidence."""
 
 from __future__ import annotations
 

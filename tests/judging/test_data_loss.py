@@ -1,4 +1,4 @@
-"""What a run with data loss says: its size, one counterexample, and whether it was expected."""
+"""The result of a run with data loss: its size, one counterexample, and whether it was expected."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Explanations that once were wrong: stale or lost, duplicates, causes, and vocabulary."""
+"""Regression tests for explanations: stale or lost, duplicates, causes, and vocabulary."""
 
 from __future__ import annotations
 

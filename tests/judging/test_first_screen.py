@@ -1,4 +1,4 @@
-"""What headline, time line and extent say of each kind of violation is so in the history."""
+"""The headline, timeline and impact summary of each type of violation agree with the history."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def test_a_low_sum_names_the_promotion_since_another_node_counted() -> None:
     assert "Lost increments on key 0 after n2 was promoted" in (results.headline or "")
 
 
-def test_nobody_is_said_to_have_missed_a_value_where_two_answers_contradict() -> None:
+def test_contradictory_replies_are_not_reported_as_a_missed_value() -> None:
     rows = [row("write", 1, 1, 2), row("cas", [1, 2], 10, 50), row("cas", [1, 3], 30, 31, "n2")]
     recorded = history(rows, PROMOTED)
     results = judged(recorded, {"linearizable": Linearizable(CasRegister()).check(recorded)})
@@ -160,7 +160,7 @@ def test_a_promotion_is_drawn_between_operations_that_overlap() -> None:
     assert mark.label == "n2 became the primary"
 
 
-def test_a_state_that_has_no_words_is_not_shown() -> None:
+def test_a_state_without_a_description_is_not_shown() -> None:
     recorded = history([row("write", 1, 1, 2), row("read", None, 30, 31)])
     verdict = Linearizable(CasRegister()).check(recorded)
     (witness,) = witnesses(verdict.evidence)
@@ -173,7 +173,7 @@ def test_the_times_of_a_command_are_no_values_that_it_read() -> None:
     assert not [*accesses("read", [["GET", "a"], "1", 1000, 1001])]
 
 
-def test_copies_that_differ_are_told_without_what_they_hold() -> None:
+def test_divergent_replicas_are_reported_without_their_values() -> None:
     long = f"set {list(range(99))}"
     differs = Difference(key="s0", node="n2", primary="n1", at_node=long, at_primary="nothing")
     recorded = history([], (1, Compared(differences=[differs], count=1)))
@@ -204,13 +204,13 @@ def much(**claims: dict[str, Any]) -> list[str]:
     return summarize_impact(Results(valid=False, why="", expect="valid", claims=made))
 
 
-def test_how_much_begins_with_what_is_lost() -> None:
+def test_the_impact_summary_begins_with_data_loss() -> None:
     heard = {"violations": {messages.MISSED: 13, messages.AGAIN: 2}}
     told = much(messages=heard, audit={"violations": {log_audit.UNLOGGED: 1}})
     assert told[0] == "1 acknowledged write is missing from the transaction log"
 
 
-def test_how_much_says_what_is_not_counted() -> None:
+def test_the_impact_summary_says_what_is_not_counted() -> None:
     away = {"windows": [{"from": 0, "to": 700 * MS}]}
     assert much(availability=away) == [
         "The longest outage, in which no operation succeeded, lasted 0.7 s"

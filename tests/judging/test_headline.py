@@ -1,4 +1,4 @@
-"""The headline of a run: it names the anomaly, the key and what came in between, if anything."""
+"""A run's headline names the anomaly, the key, and any fault or promotion in between."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_a_fault_is_named_only_if_it_came_in_between(at_ms: int, named: bool) ->
     assert ("after n1, the primary, was killed" in (found.headline or "")) is named
 
 
-def test_a_promotion_after_the_answer_is_not_named() -> None:
+def test_a_promotion_after_the_reply_is_not_named() -> None:
     primaries = Primaries(changes=[(0, "s1", "n1"), (35 * MS, "s1", "n3")])
     assert "promoted" not in (judged(with_events(two(), (40, primaries))).headline or "promoted")
 
@@ -104,7 +104,7 @@ def test_names_and_values_of_any_length_fit() -> None:
     assert len(headline) < MAX_HEADLINE_CHARS
 
 
-def test_a_claim_without_operations_is_told_by_its_reason() -> None:
+def test_a_violation_without_operations_uses_the_reason_of_its_check() -> None:
     late = Verdict(valid=False, why="not recovered 60 s after healing: n2 is silent")
     mine = Verdict(valid=False, why="3 orders were sold twice")
     found = judged(one_by_one(), {"recovers": late, "sold-once": mine})
@@ -139,7 +139,7 @@ def test_valid_and_unknown_runs_have_a_headline() -> None:
     assert judged(recorded, few).headline == "Inconclusive: no kill fault had an effect"
 
 
-def test_how_much_is_told_once() -> None:
+def test_the_size_of_a_loss_is_reported_once() -> None:
     loss = Verdict(valid=False, judged=False, why="2 of 9 acknowledged writes are lost")
     kept = Verdict(valid=False, why="", evidence={"lost": 2, "acknowledged": 9})
     results = Results(valid=False, why="", expect="valid", claims={"set": kept, "loss": loss})
@@ -181,7 +181,7 @@ def test_a_headline_names_what_the_first_proof_names() -> None:
     ("seen", "told"),
     [(None, "after 2 failovers or restarts of the primary"), (4000, "after n3 was promoted")],
 )
-def test_of_several_failovers_that_is_named_after_which_the_value_was_gone(seen, told) -> None:
+def test_the_failover_that_lost_the_value_is_named(seen, told) -> None:
     rows = [WRITTEN, Row("read", "ok", ["x", None], ["x", None], 9000, 9001, node="n3")]
     if seen is not None:
         rows.insert(1, Row("read", "ok", ["x", None], ["x", 1], seen, seen + 1, node="n2"))

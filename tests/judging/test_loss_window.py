@@ -1,4 +1,4 @@
-"""When a lost element of a queue was gone, by what others got out of it."""
+"""The loss window of a queue element, inferred from the replies to other operations."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def recorded(*rows: tuple[int, str, Any]) -> Recorded:
     [(("pop", None), 31), (("pop", 2), 31), (("pop", 0), 91), (("read", [2]), 31),
      (("read", [1, 2]), 91)],
 )  # fmt: skip
-def test_an_answer_tells_whether_an_element_was_still_in_its_queue(
+def test_a_reply_shows_whether_an_element_was_still_in_its_queue(
     answer: tuple[str, Any], gone: int
 ) -> None:
     """0 was pushed before 1, which is lost, and 2 after it."""

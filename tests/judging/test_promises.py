@@ -1,4 +1,4 @@
-"""What a target does under a fault for which it promises nothing is measured, not judged."""
+"""Anomalies under a fault for which the target guarantees nothing are only measured."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
     return pipeline.judge(Run(folder / "run")).results
 
 
-def test_a_loss_is_judged_and_the_promise_is_told(tmp_path: Path) -> None:
+def test_a_loss_is_a_violation_and_the_guarantee_is_quoted(tmp_path: Path) -> None:
     results = lost_by_power(tmp_path, "pause")
     assert results.valid is False
     assert results.claims["loss"].why.endswith("last lost write; n1 lost them when it restarted")
@@ -42,7 +42,9 @@ def test_a_loss_is_judged_and_the_promise_is_told(tmp_path: Path) -> None:
     )
 
 
-def test_without_a_promise_it_is_measured_and_the_run_is_unknown(tmp_path, monkeypatch) -> None:
+def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
+    tmp_path, monkeypatch
+) -> None:
     monkeypatch.setitem(promises.BY_FAULT, "pause", Promise("it says so", binds=False))
     results = lost_by_power(tmp_path, "pause")
     assert results.valid == "unknown"
@@ -54,7 +56,7 @@ def test_without_a_promise_it_is_measured_and_the_run_is_unknown(tmp_path, monke
     assert pipeline.judge(Run(tmp_path / "run")).results.valid == "unknown", "it is recorded"
 
 
-def test_what_was_wrong_before_is_judged(tmp_path: Path, monkeypatch) -> None:
+def test_a_violation_before_the_fault_still_counts(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setitem(promises.BY_FAULT, "pause", Promise("it says so", binds=False))
     assert lost_by_power(tmp_path, "pause", at_s=3.4).valid is False
 
@@ -66,13 +68,13 @@ def test_a_fault_without_an_effect_excuses_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("target", names("harness.targets"))
-def test_each_target_says_something_of_each_fault(target: str) -> None:
+def test_each_target_declares_a_guarantee_for_each_fault(target: str) -> None:
     under = load("harness.targets", target).promise_under
     assert all(under(fault.name, fault.traits.disturbs).says for fault in catalogue.every())
 
 
 @pytest.mark.parametrize("workload", ["ttl", "lock"])
-def test_what_a_wrong_clock_costs_is_measured(tmp_path: Path, workload: str) -> None:
+def test_the_effect_of_a_clock_fault_is_measured(tmp_path: Path, workload: str) -> None:
     spec = Spec(target="redis-model", environment="simulated", workload=workload, time_limit_s=5)
     jump = {"victim": "primary", "ms": 1500}
     faults = (PlannedFault(at_s=2, fault="clock-jump", arguments=jump, until_s=3),)

@@ -1,4 +1,4 @@
-"""All violations of a run in one order, with what each operation did."""
+"""The violations of a run are sorted by severity, with a description of each operation."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def results(recorded: Recorded, **checkers) -> Results:
     return Results(valid=False, why="", expect="valid", claims=claims)
 
 
-def test_what_is_lost_comes_before_a_stale_read_of_fewer_operations() -> None:
+def test_data_loss_ranks_before_a_stale_read_of_fewer_operations() -> None:
     recorded = one_by_one(write(0, 1), write(0, 2), read(0, None), write(1, 1), write(1, 2),
                           final=[(0, 2), (1, 1)])  # fmt: skip
     found = violations(results(recorded, linearizable=Linearizable(Register())), recorded)

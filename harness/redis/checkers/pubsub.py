@@ -291,11 +291,11 @@ def _check_lists(
             for m in together
             if subscription.matches(m) and shards.reaches(m, subscription.node)
         }
-        heard = [number for number in subscription.what.heard if number in matching]
-        for number in heard:
+        received = [number for number in subscription.what.heard if number in matching]
+        for number in received:
             if number not in order:
                 subscription.report(findings, NEVER, matching[number], refused=False)
-        known = [number for number in heard if number in order]
+        known = [number for number in received if number in order]
         last = -1
         for number in known:
             if order[number] < last:
@@ -303,7 +303,7 @@ def _check_lists(
             last = max(last, order[number])
         first = min((order[number] for number in known), default=0)
         for number, message in matching.items():
-            if first < order.get(number, -1) < last and number not in heard:
+            if first < order.get(number, -1) < last and number not in received:
                 subscription.report(findings, MISSED, message, window=None)
 
 
@@ -343,9 +343,9 @@ class _DeliveryTimes:
         late: tuple[_Message, _Subscription] | None = None  # the miss that delayed the delivery
         for message in sequence:
             matching = [each for each in subscriptions if each.matches(message)]
-            heard = [each for each in matching if message.number in each.what.heard]
-            begin = max([message.pair.invoke.time, *(each.pair.invoke.time for each in heard)])
-            end = min((each.ended for each in heard), default=None)
+            receivers = [each for each in matching if message.number in each.what.heard]
+            begin = max([message.pair.invoke.time, *(each.pair.invoke.time for each in receivers)])
+            end = min((each.ended for each in receivers), default=None)
             done = message.pair.done
             if message.node == node and done is not None and done.type == "ok":
                 end = done.time if end is None else min(end, done.time)
@@ -353,25 +353,25 @@ class _DeliveryTimes:
             if moment == begin:
                 late = None
             for each in sorted(matching, key=lambda each: each.since):
-                if each not in heard and each.since < moment < each.until:
+                if each not in receivers and each.since < moment < each.until:
                     moment, late = each.until, (message, each)
             if end is None or moment <= end:
                 earliest = moment
                 continue
-            self._report(node, message, heard, late, begin, end)
+            self._report(node, message, receivers, late, begin, end)
             earliest, late = 0, None
 
     def _report(
         self,
         node: str,
         message: _Message,
-        heard: Sequence[_Subscription],
+        receivers: Sequence[_Subscription],
         late: tuple[_Message, _Subscription] | None,
         begin: int,
         end: int,
     ) -> None:
         """Report a message that has no possible delivery time."""
-        rows = [message.row, *(each.row for each in heard[:2])]
+        rows = [message.row, *(each.row for each in receivers[:2])]
         fields: dict[str, Any] = {"nodes": [node], "time": end, "value": message.number}
         if begin > end:
             self._findings.report(AGAIN, rows, subscribed=begin, **fields)

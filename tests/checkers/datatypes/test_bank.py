@@ -1,4 +1,4 @@
-"""The list of transfers that a bank keeps: what must and what must not be in it."""
+"""A bank's list of applied transfers: the transfers that it must and must not contain."""
 
 from __future__ import annotations
 
@@ -63,7 +63,9 @@ def whole(first: int, second: int, *numbers: int) -> tuple:
         ([moved(0, 0, [8, 11]), whole(8, 12, 0)], bank.BALANCES),
     ],
 )  # fmt: skip
-def test_the_list_tells_the_order_and_the_balances(rows: list[tuple], kind: str | None) -> None:
+def test_the_list_determines_the_order_and_the_balances(
+    rows: list[tuple], kind: str | None
+) -> None:
     last = (0, rows[-1][3][1])
     claim = bank.ListedTransfers({0: 10, 1: 10})
     verdict = claim.check(one_by_one(*rows, final=[last]))

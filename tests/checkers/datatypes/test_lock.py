@@ -1,4 +1,4 @@
-"""Locks: their tokens, and that one owner holds them at a time."""
+"""Locks: fencing tokens and mutual exclusion."""
 
 from __future__ import annotations
 
@@ -110,6 +110,6 @@ def test_the_clock_error_that_the_target_declares_shortens_the_certain_lease() -
         ([got(1, 1, 0, 10), got(2, None, 20, None, "info"), got(3, 3, 300, 310)], 3, True),
     ],
 )
-def test_every_answer_about_a_lease_is_judged(rows: Any, last: int, valid: bool) -> None:
+def test_every_reply_about_a_lease_is_checked(rows: Any, last: int, valid: bool) -> None:
     recorded = overlapping(rows, final=[(0, last)])
     assert LinearizableLeases(LEASE_MS).check(recorded).valid is valid

@@ -1,9 +1,9 @@
-"""The claims of each workload against a definition of it, by trying every order.
+"""Compares each workload's checkers with a brute-force oracle that tries every order.
 
-An oracle knows nothing of models or checkers: it has a server in a few lines for each workload, and
-searches an order of the operations, and instants of the expiries, in which that server gives every
-answer of the history. A run is invalid if there is none. `python -m pytest -m soak` on this file
-judges 100,000 histories of each workload instead of a sample.
+The oracle shares no code with the models or the checkers. It has a server of a few lines for each
+workload, and searches for an order of the operations, and instants of the expiries, in which that
+server returns every reply of the history. A history is invalid if there is none. `python -m pytest
+-m soak` on this file checks 100,000 histories of each workload instead of a sample.
 """
 
 from __future__ import annotations
@@ -458,7 +458,7 @@ def test_many_histories_are_judged_as_defined(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_the_claims_notice_when_a_checker_is_broken(name: str) -> None:
+def test_the_comparison_detects_a_broken_checker(name: str) -> None:
     """The comparison itself can fail: with no claims at all, violations are missed."""
     blind = replace(WORKLOADS[name], claims=[])
     rng = random.Random(3)

@@ -48,7 +48,7 @@ def test_a_set_without_losses_is_valid() -> None:
         ([added(1), added(2, "info"), seen(1, 2), seen(1)], [1, 2], claim.GONE),
     ],
 )
-def test_each_violation_of_a_set_is_found_and_told(rows: Any, final: Any, kind: str) -> None:
+def test_each_violation_of_a_set_is_found_and_explained(rows: Any, final: Any, kind: str) -> None:
     verdict = judge(*rows, final=[(0, final)])
     assert verdict.valid is False
     assert verdict.evidence["violations"][kind] == 1
@@ -58,7 +58,7 @@ def test_each_violation_of_a_set_is_found_and_told(rows: Any, final: Any, kind: 
     assert told["rows"]
 
 
-def test_a_loss_is_told_with_the_add_the_read_that_saw_it_and_the_one_that_lacks_it() -> None:
+def test_a_loss_cites_the_add_the_read_that_saw_it_and_the_read_that_lacks_it() -> None:
     verdict = judge(added(1), added(2), seen(1, 2), final=[(0, [1])])
     (told,) = verdict.evidence["findings"]
     assert told["sentence"] == (
@@ -127,7 +127,7 @@ def test_an_element_that_is_said_to_be_absent_is_missing() -> None:
     assert gone.evidence["violations"] == {claim.LOST: 1}
 
 
-def test_what_one_claim_leaves_out_another_one_has() -> None:
+def test_a_violation_that_one_check_ignores_is_reported_by_another() -> None:
     """Element 2 was read, but its add was not acknowledged, and it is lost."""
     rows = [added(1), added(2, "info"), seen(1, 2)]
     recorded = one_by_one(*rows, final=[(0, [1])])

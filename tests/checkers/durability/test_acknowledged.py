@@ -1,4 +1,4 @@
-"""What a write concern protects is judged without reads of what nobody acknowledged."""
+"""With a write concern, checks ignore the reads of unacknowledged writes."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_reads_of_what_was_not_acknowledged_are_left_out(case: str) -> None:
+def test_reads_of_unacknowledged_writes_are_ignored(case: str) -> None:
     rows, last, valid, exposed = CASES[case]
     register = RedisRegister(WorkloadOptions(nodes=("n1", "n2"), concurrency=5))
     claim = AcknowledgedOnly(Linearizable(CasRegister()), register)
@@ -53,7 +53,7 @@ def test_reads_of_what_was_not_acknowledged_are_left_out(case: str) -> None:
 
 
 @pytest.mark.parametrize(("concern", "judged"), [("none", True), ("wait=1", False)])
-def test_linearizability_is_measured_beside_it(concern: str, judged: bool) -> None:
+def test_full_linearizability_is_still_measured(concern: str, judged: bool) -> None:
     lost = one_by_one(write(1), write(2, "info"), read(2), final=[(0, 1)])
     of = record(workload="register", write_concern=concern)
     claims = judge(lost, of).claims
@@ -173,7 +173,7 @@ OF_WORKLOADS = {
 
 
 @pytest.mark.parametrize("workload", OF_WORKLOADS)
-def test_what_each_workload_judges(workload: str) -> None:
+def test_the_decisive_checks_of_each_workload(workload: str) -> None:
     seen, last, lost, claims = OF_WORKLOADS[workload]
     of = record(workload=workload, write_concern="wait=2")
     final = None if last is ... else [(0, last)]

@@ -1,4 +1,4 @@
-"""How much was lost, in seconds, from histories written by hand."""
+"""The measurement of data loss in seconds, on fixed histories."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_a_node_that_restarts_is_its_own_successor() -> None:
         ([(1, "n1", 100), (2, "n1", 200), (3, "n1", 2300)], [], 1.5, False),
     ],
 )
-def test_a_bound_is_judged(
+def test_max_loss_is_enforced(
     writes: list[Written], final: list[int] | None, most_s: float | None, valid: Valid
 ) -> None:
     verdict = judge(writes, final, most_s)

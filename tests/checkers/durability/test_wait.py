@@ -1,4 +1,4 @@
-"""What every replica has, as WAIT said, is in every later read."""
+"""A write that WAIT confirmed on every replica appears in every later read."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_a_read_that_began_before_may_show_the_older_value() -> None:
     assert judge(*rows, sure={2}).valid is True
 
 
-def test_nothing_is_claimed_while_slots_move() -> None:
+def test_nothing_is_checked_across_a_slot_migration() -> None:
     began = FaultBegan(fault="move-slots", did={"first": 0})
     ended = FaultEnded(fault="move-slots", effective=True)
 

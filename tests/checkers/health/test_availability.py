@@ -1,4 +1,4 @@
-"""For how long writes fail."""
+"""The measurement of write outages, and the limit `--max-unavailable`."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_a_bound_is_judged_from_the_first_attempt_to_the_next_success(
     assert not Availability().check(overlapping(rows)).judged
 
 
-def test_an_application_that_rests_is_not_kept_waiting() -> None:
+def test_an_idle_application_has_no_outage() -> None:
     rows = [write(0, 1), write(100, 300, "fail"), write(5000, 5001)]
     kept = Availability(1.0).check(overlapping(rows))
     rested = Availability(1.0, steady=False).check(overlapping(rows))
@@ -83,7 +83,7 @@ def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
 
 
 @pytest.mark.parametrize("end", ["", "4", "4000-", "4000-4001=s"])
-def test_a_list_of_owners_that_was_cut_proves_no_bound(end: str) -> None:
+def test_a_truncated_list_of_slot_owners_proves_no_bound(end: str) -> None:
     rows = [Row("write", "ok", [key, 1], [key, 1], at, at + 1) for key, at in (("a", 0), ("b", 2))]
     history = overlapping(rows).history
     owned = SlotsSeen(owners={"n1": f"0-3999=s1 {end}… (900 ranges, sha256 0a1b)"})
@@ -95,8 +95,7 @@ def test_a_list_of_owners_that_was_cut_proves_no_bound(end: str) -> None:
 
 
 def test_a_shard_to_which_nobody_writes_is_not_unavailable() -> None:
-    """A shard was accused of 17 s, in which no client had written to it: memorydb with three shards
-    and `kill`, seed 10 on 2026-12-21."""
+    """A period in which no client wrote to a shard is not an outage of that shard."""
     rows = [Row("write", type, [key, i], [key, i], at, at + 1) for i, (key, type, at) in enumerate([
         ("a", "fail", 0), ("a", "fail", 300), ("b", "ok", 310), ("b", "ok", 5000),
         ("a", "ok", 5001),
@@ -148,7 +147,7 @@ def test_failures_without_a_success_between_them_are_one_outage(
         ([write(0, 1), write(2, 10_000, "info")], "100%"),
     ],
 )
-def test_a_primary_that_is_missing_most_of_the_time_is_told(
+def test_a_primary_that_is_missing_most_of_the_time_causes_a_warning(
     rows: list[Row], missing: str | None
 ) -> None:
     told = low_availability_warning(Availability().check(overlapping(rows)))

@@ -1,4 +1,4 @@
-"""The claim that a database serves again in time after the last fault."""
+"""The check that a database recovers in time after the last fault."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def verdict(settled: Settled | None, error: str | None = None):
         (None, None, UNKNOWN),
     ],
 )
-def test_only_a_database_that_had_the_time_and_did_not_recover_is_accused(
+def test_only_a_failure_to_recover_within_the_full_limit_is_a_violation(
     settled: Settled | None, error: str | None, valid: object
 ) -> None:
     found = verdict(settled, error)

@@ -1,4 +1,4 @@
-"""What is claimed of copies where the primary holds no key of the run."""
+"""The replica comparison when the primary has none of the run's keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Claims on replicas: growing prefixes, convergence, staleness, and values read and then lost."""
+"""Replica reads: growing prefixes, convergence, staleness, and values read and then lost."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_overlapping_reads_may_come_in_either_order_but_must_be_prefixes() -> No
     assert prefixes(read("n2", [1, 2], 0, 10), read("n2", [1, 3], 5, 20)).valid is False
 
 
-def test_a_claim_that_is_not_promised_is_only_measured() -> None:
+def test_a_property_that_is_not_guaranteed_is_only_measured() -> None:
     verdict = prefixes(read("n2", [1, 2], 0), read("n2", [1], 5), judged=False)
     assert (verdict.valid, verdict.judged) == (False, False)
 

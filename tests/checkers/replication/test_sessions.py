@@ -34,7 +34,7 @@ GUARANTEES = ["read-your-writes", "monotonic-reads", "monotonic-writes", "writes
 APPENDS = (0, "append", None, 1), (0, "append", None, 2), (9, "read", None, [1, 2])
 
 
-def test_a_replica_that_lags_breaks_what_a_client_knows_of_its_own_writes() -> None:
+def test_a_lagging_replica_violates_read_your_writes() -> None:
     found = ladder(*APPENDS, (0, "read", "n2", [1]), (1, "read", "n2", [1, 2]))
     assert found["primary"] == (["linearizable"], [])
     held, broke = found["n2"]
@@ -52,7 +52,7 @@ def test_a_client_that_goes_from_one_replica_to_another_reads_backwards() -> Non
     assert "monotonic-reads" in found["any node"][1]
 
 
-def test_what_a_node_showed_one_client_it_shows_all_others() -> None:
+def test_a_value_returned_to_one_client_is_returned_to_all_later_readers() -> None:
     reads = (1, "read", "n2", [1, 2]), (2, "read", "n2", [1])
     promised = ModelsByNode(prefixes=True).check(recorded(*APPENDS, *reads))
     assert promised.valid is False
@@ -67,7 +67,7 @@ def test_after_wait_a_client_finds_its_writes_at_any_node() -> None:
     assert "read-your-writes" not in waited["any node, after WAIT"][1]
 
 
-def test_what_the_target_promises_is_judged() -> None:
+def test_guaranteed_models_decide_the_verdict() -> None:
     backwards = (*APPENDS, (1, "read", "n2", [1, 2]), (1, "read", "n2", [1]))
     for prefixes in (True, False):
         verdict = ModelsByNode(prefixes=prefixes).check(recorded(*backwards))
@@ -77,7 +77,7 @@ def test_what_the_target_promises_is_judged() -> None:
         prefixes=True).check(recorded(*backwards)).why  # fmt: skip
 
 
-def test_a_promise_that_was_not_decided_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_undecided_guarantee_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.checkers.consistency.sessions.APPENDS_MAX", 1)
     rows = (*APPENDS, (2, "read", "n2", [1]), (0, "read", "n2", [1]))
     assert ModelsByNode(prefixes=True).check(recorded(*rows)).valid == "unknown"

@@ -1,4 +1,4 @@
-"""One owner of every slot."""
+"""Every hash slot has exactly one owner."""
 
 from __future__ import annotations
 

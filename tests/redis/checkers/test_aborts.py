@@ -44,7 +44,7 @@ def test_only_a_write_of_a_watched_key_is_a_reason(
 
 
 @pytest.mark.parametrize(("replaced_at", "valid"), [(5, "unknown"), (20, False)])
-def test_nothing_is_judged_after_a_failover_that_was_no_fault(
+def test_aborts_after_a_spontaneous_failover_are_not_checked(
     replaced_at: int, valid: object
 ) -> None:
     watched = [7, [["r", 0, None], ["w", 1, 5]]]

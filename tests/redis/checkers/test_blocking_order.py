@@ -1,4 +1,4 @@
-"""Who is served first: each kind of violation, next to histories that differ from it a little."""
+"""The order of blocked clients: each type of violation, next to similar valid histories."""
 
 from __future__ import annotations
 
@@ -53,13 +53,13 @@ FIRST, SECOND = pop(1, 0, 61), pop(2, 20, 81)
 PUSHES = push(1, 60, 62), push(2, 80, 82)
 
 
-def test_who_came_first_is_served_first() -> None:
+def test_the_first_blocked_client_is_served_first() -> None:
     verdict = judge(FIRST, SECOND, *PUSHES, looks={10: [0]})
     assert (verdict.valid, verdict.evidence["compared"]) == (True, 1)
 
 
 @pytest.mark.parametrize("second", [20, 5])
-def test_who_came_later_is_not_served_first(second: int) -> None:
+def test_a_later_client_must_not_be_served_first(second: int) -> None:
     """The later one was called after the look, or is named only by the next one."""
     rows = pop(2, 0, 81), pop(1, second, 61), *PUSHES
     verdict = judge(*rows, looks={10: [0], 30: [0, 1]})
@@ -77,7 +77,7 @@ def test_who_came_later_is_not_served_first(second: int) -> None:
     ],
     ids=["nobody asked", "they came at a time", "at another node", "one got no answer"],
 )
-def test_nobody_is_accused_if_the_order_is_not_certain(rows: Any, looks: Any, node: str) -> None:
+def test_an_uncertain_order_is_not_a_violation(rows: Any, looks: Any, node: str) -> None:
     verdict = judge(*rows, *PUSHES, looks=looks, node=node)
     assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
 
@@ -90,7 +90,7 @@ def test_two_elements_that_were_pushed_at_a_time_may_go_to_either() -> None:
 
 
 @pytest.mark.parametrize(("ret", "found"), [(100, {claim.OVERTAKEN: 1}), (230, {})])
-def test_who_got_nothing_was_passed_over_if_its_time_was_not_up(ret: int, found: Any) -> None:
+def test_an_empty_pop_was_overtaken_if_it_had_not_timed_out(ret: int, found: Any) -> None:
     rows = pop(None, 0, 240), pop(1, 20, ret), push(1, ret - 10, ret + 1)
     assert kinds(judge(*rows, looks={10: [0]})) == found
 
@@ -104,12 +104,12 @@ def test_who_got_nothing_was_passed_over_if_its_time_was_not_up(ret: int, found:
     ],
     ids=["in time", "too late", "at another primary"],
 )
-def test_nobody_waits_in_vain(row: Row, node: str, found: Any) -> None:
+def test_a_blocked_pop_must_receive_an_available_element(row: Row, node: str, found: Any) -> None:
     later = pop(1, 250, 260, node=node)
     assert kinds(judge(pop(None, 0, 220), row, later, looks={10: [0]})) == found
 
 
-def test_a_server_that_lets_nobody_wait_is_not_accused_of_that() -> None:
+def test_a_server_that_never_blocks_is_not_a_violation() -> None:
     """Not even if its answer came late, and an element before that."""
     for ret in (1, 70):
         rows = pop(None, 0, ret), push(1, 50, 60), pop(1, 250, 260)
@@ -135,11 +135,11 @@ def read_next(elements: list[int], call: int, ret: int) -> Row:
     ],
     ids=["the next one", "a later one", "none", "an old one"],
 )
-def test_who_waits_for_the_next_element_gets_that_one(read: Row, found: Any) -> None:
+def test_a_blocked_read_gets_the_next_element(read: Row, found: Any) -> None:
     assert kinds(judge(read, *PUSHES, looks={10: [0]})) == found
 
 
-def test_nobody_missed_what_came_before_it_certainly_waited() -> None:
+def test_an_element_is_missed_only_if_the_read_was_certainly_blocked() -> None:
     assert not kinds(judge(read_next([2], 0, 82), *PUSHES, looks={}))
 
 
@@ -151,7 +151,7 @@ def test_a_replica_may_get_an_element_after_a_client_began_to_wait_there() -> No
     assert kinds(BlockedClientOrder(WAITS_MS).check(fenced)) == {claim.OLD: 1}
 
 
-def test_a_pop_that_was_answered_waits_no_more_whatever_its_client_is_called() -> None:
+def test_a_completed_pop_is_not_blocked_whatever_its_client_name() -> None:
     """The client has its name still when a server holds back its next command."""
     rows = pop(2, 0, 81), pop(1, 1, 8), push(1, 3, 4), push(2, 80, 82)
     assert not kinds(judge(*rows, looks={10: [0], 30: [0, 1]}))
@@ -165,7 +165,7 @@ def test_a_pop_is_over_when_a_node_names_it_no_more() -> None:
 
 
 @pytest.mark.parametrize("fault", ["client-pause", "server-failover"])
-def test_what_a_server_names_while_it_holds_commands_back_does_not_count(fault: str) -> None:
+def test_clients_listed_during_a_write_pause_do_not_count(fault: str) -> None:
     run = recorded(pop(2, 0, 81), pop(1, 20, 61), *PUSHES, looks={10: [0]})
     began = operations(FaultBegan(fault=fault), None, 0, 0)
     ops = [replace(op, index=i) for i, op in enumerate([*began, *run.history])]

@@ -1,4 +1,4 @@
-"""Dialogues that are written by hand: what one server can say, and what it can't."""
+"""Fixed multi-connection scenarios: the replies that a single server can and cannot return."""
 
 from __future__ import annotations
 
@@ -237,14 +237,16 @@ def test_watch_may_take_a_key_for_expired_before_that_is_durable() -> None:
     ],
     ids=["its slot moves", "at a replica"],
 )
-def test_who_waits_is_woken_where_news_travel_fast(text: str, fault: FaultBegan | None) -> None:
+def test_a_blocked_client_must_be_woken_if_delays_are_bounded(
+    text: str, fault: FaultBegan | None
+) -> None:
     assert kinds(judged(text.format(200), fault=fault, simulated=True)) == [WRONG]
     assert judged(text.format(380), fault=fault, simulated=True).valid is True
     assert judged(text.format(200), fault=CUT, simulated=True).valid is True
     assert judged(text.format(200), fault=fault).valid is True
 
 
-def test_who_has_left_takes_nothing() -> None:
+def test_a_disconnected_client_pops_nothing() -> None:
     text = "q 0- BLPOP k 0.4\nq 3- hang up\na {0}-{0} RPUSH k w => :1\na 90-91 LLEN k => :{1}"
     assert kinds(judged(text.format(40, 0), simulated=True)) == [WRONG]
     assert judged(text.format(40, 1), simulated=True).valid is True
@@ -253,7 +255,7 @@ def test_who_has_left_takes_nothing() -> None:
     assert judged(text.format(40, 0)).valid is True
 
 
-def test_nothing_follows_clusterdown_where_that_is_promised() -> None:
+def test_no_reply_follows_clusterdown_if_the_target_guarantees_that() -> None:
     text = f"a 0-1 SET k 1 => OK\nb 2-3 GET k => !{REFUSED}\nb 2-3 MULTI => OK"
     assert kinds(judged(text, outlived=2, closes=True)) == [OUTLIVED]
     assert judged(text, outlived=2).valid is True
@@ -299,7 +301,7 @@ def test_without_a_write_nothing_is_proven() -> None:
         "a 0-1 SET k 1 => OK\na 2-3 GET k => :7",  # which `unlike-the-model` tells
     ],
 )
-def test_what_other_servers_than_the_model_may_answer(text: str) -> None:
+def test_replies_that_a_real_server_may_return_unlike_the_model(text: str) -> None:
     assert judged(text, server="redis 6.2").valid is True
     assert judged(text).valid is False
 
@@ -308,7 +310,7 @@ def test_a_node_that_was_demoted_need_not_know() -> None:
     assert judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => nil", demoted=True).valid == UNKNOWN
 
 
-def test_the_first_wrong_reply_is_told_with_what_was_said_until_then() -> None:
+def test_the_first_wrong_reply_is_reported_with_the_preceding_steps() -> None:
     verdict = judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => 7\nb 4-5 GET k => 8")
     (finding,) = verdict.evidence["findings"]
     assert finding["sentence"] == (

@@ -1,4 +1,4 @@
-"""What is claimed of a driver: each call is done once at most, and its caller told what was."""
+"""Driver checks: each call takes effect at most once, and returns the server's actual reply."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def judged(history: Recorded, workload: str = "counter") -> Verdict:
         ([], call(ADD, 1), INVENTED),
     ],
 )
-def test_a_call_is_done_once_and_told_as_it_was(
+def test_a_call_takes_effect_once_and_returns_its_actual_reply(
     sent: list[tuple[list[str], Any]], made: DriverCall, expected: Any
 ) -> None:
     verdict = judged(recorded(sent, made))
@@ -123,7 +123,7 @@ def test_a_call_is_done_once_and_told_as_it_was(
         assert verdict.evidence["violations"] == {expected: 1}
 
 
-def test_a_job_that_was_taken_for_nobody_is_one_done_twice() -> None:
+def test_a_job_popped_but_never_returned_shows_a_duplicated_call() -> None:
     pushes = [(["RPUSH", "k", n], i) for i, n in enumerate(("1", "2"), 1)]
     left = (["LRANGE", "k", "0", "-1"], [])
     made = [call(words, reply) for words, reply in pushes]
@@ -134,7 +134,7 @@ def test_a_job_that_was_taken_for_nobody_is_one_done_twice() -> None:
     assert judged(recorded(kept, *made, call(TAKES, "1"))).valid is True
 
 
-def test_where_writes_were_lost_nobody_knows_what_was_done_twice() -> None:
+def test_duplicates_cannot_be_proven_after_lost_writes() -> None:
     other = ["INCRBY", "k", "5"]
     sent = [(other, 5), (COUNT, NONE), (COUNT, 7), (["GET", "k"], "7")]
     verdict = judged(recorded(sent, call(other, 5), call(COUNT, 7)))
@@ -149,7 +149,7 @@ def test_where_writes_were_lost_nobody_knows_what_was_done_twice() -> None:
     assert judged(recorded(before, call(COUNT, 7))).valid == UNKNOWN
 
 
-def test_what_was_not_recorded_is_not_held_against_a_driver() -> None:
+def test_unrecorded_traffic_is_not_a_violation_of_the_driver() -> None:
     assert judged(recorded([], call(ADD, 1), whole=False)).valid == UNKNOWN
     assert judged(recorded([])).valid == UNKNOWN
 

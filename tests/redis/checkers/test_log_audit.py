@@ -132,7 +132,7 @@ def test_a_key_that_differs_is_named(number: int, said: str) -> None:
     assert verdict.evidence["different_keys"] == ["n2, k: it has string 1, but the log has nothing"]
 
 
-def test_a_node_that_hid_its_keys_is_told_with_the_reason() -> None:
+def test_a_node_that_hid_its_keys_is_reported_with_the_reason() -> None:
     wrong = {"nodes": {"n1": "other"}, "hidden": {"n1": "does not show its keys: LOADING"}}
     assert audit([("set", "ok", 1)], ["1"], SAME | wrong).why == (
         "n1 has digest other, but a replay of the log has d, and does not show its keys: LOADING"

@@ -1,4 +1,4 @@
-"""What a server keeps for whoever took it: each kind of violation, next to valid histories."""
+"""Elements held for consumers: each type of violation, next to valid histories."""
 
 from __future__ import annotations
 
@@ -72,7 +72,9 @@ MOVED = [push(1), push(2), pop("move", 1), pop("move", 2)]
         ([*MOVED, push(3), pop("move", None, "info"), ack(3, "info")], [1, 2], []),
     ],
 )
-def test_what_was_taken_to_be_kept_is_there(rows: Any, kept: list[int], left: list[int]) -> None:
+def test_popped_elements_are_held_for_their_consumers(
+    rows: Any, kept: list[int], left: list[int]
+) -> None:
     verdict = judge(*rows, kept={"list": kept}, left=left)
     assert verdict.valid is True, verdict.why
 
@@ -98,13 +100,13 @@ def test_each_violation_is_found(rows: Any, kept: dict[str, list[int]], kind: st
     assert verdict.evidence["violations"] == {kind: 1}
 
 
-def test_what_another_consumer_claimed_is_judged_elsewhere() -> None:
+def test_claimed_elements_are_left_to_another_check() -> None:
     claimed = "claim", "ok", [0, [1, "else", None]], [0, [1, "else", True]]
     for first in (pop("move", 1), pop("move", None, "info")):
         assert judge(push(1), first, claimed, kept={"else": [1]}).valid is True
 
 
-def test_runs_that_did_not_ask_what_is_kept_keep_their_verdicts() -> None:
+def test_runs_that_did_not_read_held_elements_keep_their_verdicts() -> None:
     verdict = judge(*MOVED, kept=None)
     assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
 

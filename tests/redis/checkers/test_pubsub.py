@@ -1,4 +1,4 @@
-"""What subscribers heard: each kind of violation, next to valid histories."""
+"""Pub/Sub delivery: each type of violation, next to valid histories."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def judge(*rows: Row, final: list[int], logged: bool = True) -> Verdict:
     return MessageDelivery(logged=logged).check(Recorded(recorded.history, of_shard))
 
 
-def test_who_is_subscribed_hears_everything_once_and_in_order() -> None:
+def test_a_subscriber_receives_every_message_once_and_in_order() -> None:
     verdict = judge(published(0, 10), published(2, 20), published(4, 30),
                     listened(0, 50, heard=[0, 2, 4]), listened(15, 50, heard=[2, 4]),
                     listened(0, 25, by="SUBSCRIBE a", heard=[0, 2]),
@@ -51,7 +51,7 @@ def test_who_is_subscribed_hears_everything_once_and_in_order() -> None:
     assert verdict.evidence == {"subscriptions": 4, "heard": 7}
 
 
-def test_what_is_published_while_a_subscription_begins_or_ends_may_be_heard_or_not() -> None:
+def test_a_message_concurrent_with_subscribing_or_unsubscribing_is_optional() -> None:
     for heard in ([], [0], [2], [0, 2]):
         rows = published(0, 10), published(2, 29), published(4, 60)
         verdict = judge(*rows, listened(10, 30, heard=heard), listened(50, 70, heard=[4]),
@@ -103,7 +103,7 @@ def test_a_gap_between_two_messages_is_found_without_any_time() -> None:
     assert judge(*rows, cut, final=[0, 2, 4]).valid is True
 
 
-def test_what_is_not_promised_is_measured() -> None:
+def test_properties_that_are_not_guaranteed_are_measured() -> None:
     verdict = judge(published(0, 10), published(2, 20), listened(0, 50, heard=[2]),
                     final=[0], logged=False)  # fmt: skip
     assert verdict.valid is True

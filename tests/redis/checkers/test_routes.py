@@ -1,4 +1,4 @@
-"""What nodes tell clients of the cluster: a right target is valid, and one that lies is not."""
+"""The topology that nodes report: a correct target is valid, and a faulty one is not."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def nothing_elsewhere(right: Callable[..., Any], self: Admission, session: Any, 
         (Cluster, "moved", to_a_replica, "redirects slot"),
     ],
 )
-def test_lies_are_found(
+def test_incorrect_topologies_are_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, name: str, lie: Any, why: str
 ) -> None:
     monkeypatch.setattr("harness.redis.probes.routes.AGREE_S", 1)
@@ -84,7 +84,7 @@ def test_lies_are_found(
     assert any(why in each for each in verdict.evidence["wrong"]), verdict.why
 
 
-def test_nothing_is_claimed_of_servers_that_are_no_cluster(tmp_path: Path) -> None:
+def test_servers_outside_a_cluster_are_not_checked(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", seed=1, rate=100, time_limit_s=1)
     run = plan_run(tmp_path, spec.directory_name)
     pipeline.execute(spec, run)
@@ -176,7 +176,7 @@ ONLINE = ["id", "n1", "role", "master", "health", "online"]
     ],
     ids=lambda said: "-".join(said) or "all",
 )
-def test_a_right_cluster_is_not_accused(said: dict[str, Any]) -> None:
+def test_a_correct_cluster_causes_no_false_positive(said: dict[str, Any]) -> None:
     """Not for what a user may not ask, a slot that is left moving, or a primary that has failed."""
     seen = asked(said)
     assert seen is not None
@@ -196,5 +196,5 @@ def test_a_slot_that_all_nodes_refuse_is_served_by_none() -> None:
     assert seen.wrong == ["slot 7629 is served by no node"]
 
 
-def test_nothing_is_claimed_where_the_user_may_not_ask_for_roles() -> None:
+def test_nothing_is_checked_if_the_user_may_not_query_roles() -> None:
     assert asked({"ROLE": REFUSED}) is None

@@ -1,4 +1,4 @@
-"""The claim `deliveries`: each kind of violation, next to a right history."""
+"""The check `deliveries`: each type of violation, next to a valid history."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_each_violation_is_found(rows: Any, kind: str) -> None:
     assert len(re.findall("(although|after) client", verdict.why)) == 1
 
 
-def test_a_question_at_the_time_of_a_claim_may_get_either_answer() -> None:
+def test_a_query_concurrent_with_a_claim_may_return_either_owner() -> None:
     rows = [
         Row("pop c0", "ok", [0, None], [0, 7], 0, 1),
         Row("claim", "ok", [0, [7, "c2", None]], [0, [7, "c2", True]], 10, 20),

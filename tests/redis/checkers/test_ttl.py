@@ -164,7 +164,7 @@ def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
 
 
 @pytest.mark.parametrize(("ahead", "valid"), [((0, 30), False), ((0, 300), True), (None, True)])
-def test_clocks_that_were_watched_err_as_little_as_was_seen(ahead: Any, valid: bool) -> None:
+def test_monitored_clocks_use_their_measured_error(ahead: Any, valid: bool) -> None:
     """Keys live 75 ms too long. `ahead`: of the node's clock, in ms."""
     rows = [put(), read(True, 20), read(True, 180), read(False, 2500), read(False, 2600)]
     made = history(*rows, clock_error_ms=1000)
@@ -182,7 +182,7 @@ def test_clocks_that_were_watched_err_as_little_as_was_seen(ahead: Any, valid: b
     ("version", "nodes", "known"),
     [("Redis 6.2.5", 2, True), ("Redis 7.0.15", 2, False), ("Redis 6.2.5", 1, False)],
 )
-def test_what_is_known_of_redis_6_is_told_of_keys_that_live_on(
+def test_late_expiries_on_redis_6_get_a_note_on_relative_ttls(
     version: str, nodes: int, known: bool
 ) -> None:
     made = history(put(), read(True, 20), read(True, 150), read(False, 300))
@@ -195,7 +195,7 @@ def test_what_is_known_of_redis_6_is_told_of_keys_that_live_on(
 
 
 @pytest.mark.parametrize(("later", "valid"), [(75, True), (30, False)])
-def test_all_answers_lead_to_one_deadline(later: int, valid: bool) -> None:
+def test_all_remaining_ttls_imply_one_expiry_time(later: int, valid: bool) -> None:
     """A set that takes 80 ms may have either deadline, but not both."""
     asked = [Row("set", "ok", [0, 100], [0, 100], 0, 80),
              Row("left", "ok", [0, None], [0, 95], 81, 82),
