@@ -20,7 +20,6 @@ import pytest
 from harness.cli import run_command
 from harness.cli.output import text
 from harness.redis.binaries import find_server
-from targets.replicated import operator
 from tests.conftest import processes_of
 from tests.support.conditions import PROGRESS, closed_port, recorded, wait_until
 from tests.support.exploration import soak
@@ -279,7 +278,7 @@ def test_a_system_that_can_not_be_reached_or_started_exits_253(
     mute.write_text('#!/bin/sh\n[ "$1" = --version ] && echo "Redis server v=7.0.15" && exit\n'
                     "exec sleep 100\n")  # fmt: skip
     mute.chmod(0o755)
-    monkeypatch.setattr(operator, "START_TIMEOUT_S", 1.0)
+    monkeypatch.setattr("targets.replicated.base.START_TIMEOUT_S", 1.0)
     code, _, err = harness(*SHORT, "--binary", str(mute))
     assert code == 253
     assert "n1 is not running in its expected replication role after 1 s" in err

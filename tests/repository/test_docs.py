@@ -234,7 +234,8 @@ def test_importing_the_library_loads_nothing_else() -> None:
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == str(
-        ["harness", "harness.compat", "harness.compat.imports", "harness.compat.old_names"]
+        ["harness", "harness.compat"]
+        + [f"harness.compat.{hook}" for hook in ("imports", "members", "old_names")]
     )
 
 
