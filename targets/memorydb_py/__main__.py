@@ -1,8 +1,8 @@
 """`python -m targets.memorydb_py`: a node, an AZ of the log, a snapshotter, or an object store.
 
-A machine that can't take the process, as a folder is read-only, its disk full, or the port in use,
-ends it at once with a line that names the option. What comes later is the matter of its parts: they
-wait for a disk or a store that may come back.
+Startup problems, such as a read-only directory, a full disk or a port in use, exit immediately with
+one line that names the option. Later failures are handled by the components, which wait for the
+disk or the object store to recover.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from targets.memorydb_py.snapshots.objects import (
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
 
 PROBE_BYTES = 4096
-YOUNG_OBJECTS = 20_000  # between two collections: those of a batch die with its commit
-BACKLOG = 511  # as Redis has it
+YOUNG_OBJECTS = 20_000  # GC threshold; high, so that a batch's objects are freed first
+BACKLOG = 511  # Redis's default tcp-backlog
 
 
 def usage() -> Usage:
@@ -46,15 +46,14 @@ def usage() -> Usage:
     used = resource.getrusage(resource.RUSAGE_SELF)
     peak = used.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
     memory = peak
-    with contextlib.suppress(OSError):  # not everywhere
+    with contextlib.suppress(OSError):  # /proc is not available everywhere
         pages = int(Path("/proc/self/statm").read_text().split()[1])
         memory = pages * resource.getpagesize()
     return Usage(os.getpid(), memory, max(peak, memory), used.ru_utime, used.ru_stime)
 
 
 class ThisMachine(RealHost):
-    """This machine, which ends a process that can't listen at its address with a line. `tls`: of
-    the connections that it accepts."""
+    """The real host, with optional TLS. Exits with a one-line message if it cannot listen."""
 
     tls: ssl.SSLContext | None = None
 
@@ -69,7 +68,7 @@ class ThisMachine(RealHost):
 
 
 def use(option: str, folder: Path, *, writes: bool) -> None:
-    """Create a folder if it is missing; end the process with a line if it can't be used."""
+    """Create a directory if it is missing; exit with a one-line message if it is unusable."""
     try:
         folder.mkdir(parents=True, exist_ok=True)
         if writes:
@@ -86,24 +85,24 @@ def use(option: str, folder: Path, *, writes: bool) -> None:
 
 
 def main(parts: Parts | None = None) -> None:
-    """Run a process. `parts`: makes what it consists of."""
+    """Run a process, with components created by `parts`."""
     given = parsed()
     parts = parts or Parts()
     parts.secret = given.secret.encode(errors="surrogateescape")
-    use("--dir", given.dir, writes=given.role == "az")  # the others have nothing there
+    use("--dir", given.dir, writes=given.role == "az")  # only an AZ writes there
     if given.snapshots is not None:
         use("--snapshots", given.snapshots, writes=given.role != "node")
     host = ThisMachine(given.name, given.listen, given.azs, given.dir)
     host.tls = given.tls
     if given.bug is not None:
         plant(BUGS[given.bug], Logged(given.bug, host.log))
-    gc.freeze()  # what was imported
+    gc.freeze()  # exclude imported objects from garbage collection
     gc.set_threshold(YOUNG_OBJECTS)
     run(process(given, parts, host), given.dial_from)
 
 
 def process(given: argparse.Namespace, parts: Parts, host: Host) -> Coroutine[Any, Any, None]:
-    """Return what a process does, by its role."""
+    """Return the main coroutine for the process's role."""
     azs, version = list(given.azs), given.settings.engine_version
     if given.role == "az":
         folder = str(given.dir.resolve())
@@ -139,8 +138,7 @@ async def node(
 
 
 def run(main: Coroutine[Any, Any, None], dials: tuple[int, int] | None) -> None:
-    """Run a server like `run_real`. When any of its tasks ends the process, the reason is a line,
-    without the traceback that asyncio adds."""
+    """Run a server like `run_real`, without asyncio's traceback when a task exits the process."""
 
     def tell(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if not isinstance(context.get("exception"), SystemExit):

@@ -1,4 +1,4 @@
-"""The command line of a process: what it takes, and what would not be safe."""
+"""Parses and validates the command line of a server process."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def parsed(argv: Sequence[str] | None = None) -> argparse.Namespace:
 
 
 def tls_of(given: argparse.Namespace) -> ssl.SSLContext | None:
-    """Return how a node's clients connect; raises ValueError or OSError."""
+    """Return the TLS context for a node's clients, or None. Raises ValueError or OSError."""
     files = {"--tls-cert": given.tls_cert, "--tls-key": given.tls_key, "--tls-ca": given.tls_ca}
     named = [f"{option} {file}" for option, file in files.items() if file is not None]
     if not named:
@@ -168,8 +168,10 @@ def _users(given: argparse.Namespace) -> Users:
 
 
 def check(given: argparse.Namespace) -> None:
-    """Add addresses by name (`azs`, `nodes`), `secret`, `password`, `users`, `tls` and `settings`
-    to the arguments. Raises ValueError for what can't be, or would not be safe."""
+    """Validate the arguments; raise ValueError for an invalid or insecure configuration.
+
+    Adds the derived attributes `azs`, `nodes`, `secret`, `password`, `users`, `tls` and `settings`.
+    """
     try:
         given.azs, given.nodes = named(given.az), named(given.node)
         given.secret = secret_of(given.secret_file, SECRET)

@@ -1,4 +1,4 @@
-"""What a run asks of the reference by `--option`: its nodes' settings, snapshots, and shards."""
+"""The `--option` values of the reference: node settings, snapshots and shards."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from targets.memorydb_py.node.settings import MARGIN_MS, Settings
 from targets.servers.options import described
 
 SNAPSHOTS = 1000  # entries from one snapshot to the next
-SHORT_LEASE_MS = 100  # half of it is the shortest
+SHORT_LEASE_MS = 100  # shorter leases cannot be halved, because the minimum is 50 ms
 
 DESCRIBED: Mapping[str, str] = {
     **{name: text for name, text in described(Settings).items() if name != "requirepass"},
@@ -24,8 +24,14 @@ DESCRIBED: Mapping[str, str] = {
 
 
 class Configuration(NamedTuple):
-    """`snapshots`: entries between two, 0 for none. `shards`: how many. `settings`: of the nodes,
-    `given`: those that differ from their defaults, as text."""
+    """The parsed options of a run.
+
+    Attributes:
+        snapshots: The number of entries between snapshots; 0 disables them.
+        shards: The number of shards.
+        settings: The settings of the nodes.
+        given: The node options that were set explicitly, as text.
+    """
 
     snapshots: int
     shards: int
@@ -34,8 +40,7 @@ class Configuration(NamedTuple):
 
 
 def configured(options: TargetOptions, *, nodes: int, snapshots: int = SNAPSHOTS) -> Configuration:
-    """Return the values for a number of nodes. `snapshots`: if the user does not say. Raises
-    `UsageError`."""
+    """Parse the options; `snapshots` is the default interval. Raises `UsageError`."""
     given = dict(options.options)
     if "requirepass" in given:
         raise UsageError(
@@ -53,7 +58,7 @@ def configured(options: TargetOptions, *, nodes: int, snapshots: int = SNAPSHOTS
 
 
 def sooner(settings: Settings) -> str:
-    """Return how to have a primary replaced in half the time; nothing if the lease is too short."""
+    """Suggest options that halve the failover time; "" if the lease is already too short."""
     if settings.lease_ms < SHORT_LEASE_MS:
         return ""
     return Suggestion(

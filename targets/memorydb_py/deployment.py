@@ -46,10 +46,12 @@ OBJECTS = "objects"
 
 
 class Specs:
-    """Describes processes as they are to be started now.
+    """Builds the `ProcessSpec` of each process from the current configuration.
 
-    `settings`: those of nodes. `logs`: the names of all logs that there have been. `simulated`: the
-    nodes that were started last, if they are simulated."""
+    Attributes:
+        settings: The settings of the nodes.
+        simulated: In a simulation, the latest `Node` object of each node.
+    """
 
     def __init__(
         self,
@@ -63,8 +65,7 @@ class Specs:
         logs: Collection[str],
         bug: Sequence[str],
     ) -> None:
-        """`module`: what runs as a real process. `bug`: the arguments that put a deliberate bug
-        into it."""
+        """`module` runs as a real process, and `bug` has the arguments that enable a bug in it."""
         self.settings = configuration.settings
         self._env = env
         self._parts = parts
@@ -123,9 +124,11 @@ class Specs:
         return ProcessSpec(name=OBJECTS, node=node, argv=argv, main=main, env=self._secret())
 
     def _az(self, name: str) -> ProcessSpec:
-        """An AZ is told to create its log the first time only. One that has lost its disk and began
-        anew as an original member would vote without the entries that it had acknowledged, and
-        these could be lost."""
+        """Describe an AZ. Only its first start passes `--create`.
+
+        A wiped AZ that restarted as an original member would vote without the entries that it had
+        acknowledged, which could lose them.
+        """
         create, logs = name not in self._created, list(self._logs)
         self._created.setdefault(name)
 
@@ -147,7 +150,7 @@ class Specs:
         context = NodeContext(
             nodes=nodes, shard=shard.name, slots=slots,
             objects=None if objects is None else ObjectsOf(objects, shard.name),
-            # Deliberate bugs are looked for from outside, as in servers that check nothing.
+            # The harness must find deliberate bugs from outside, so the server's own check is off.
             checks_replies=self._env.simulated and not self._command[1],
         )  # fmt: skip
 
@@ -181,8 +184,7 @@ class Specs:
         return RemoteStore(address, self._parts.secret)
 
     def _secret(self) -> dict[str, str]:
-        """Return the variables of real processes. Secrets are not among their arguments, as every
-        user of the machine sees those."""
+        """Return the secret as an environment variable: all users can see a command line."""
         return {SECRET: self._parts.secret.decode()}
 
     def _log_words(self) -> list[str]:
@@ -208,8 +210,10 @@ class Specs:
 
 
 def declare(env: CanStart, azs: Sequence[str], *, snapshots: bool) -> None:
-    """Announce the processes that are no nodes. The AZs are on the nodes' hosts. The object store
-    is a process where machines share no folder."""
+    """Declare the auxiliary processes. The AZs run on the nodes' hosts.
+
+    The object store is a process only if the machines share no directory.
+    """
     for i, az in enumerate(azs):
         env.declare(az, f"n{i + 1}")
     if snapshots:
@@ -227,8 +231,12 @@ async def entries_of(control: ControlPath, node: str) -> int | None:
 
 
 class Deployment:
-    """Processes that the harness starts. `store`: the one with the object store, if there is one.
-    `trims`: whether the logs are trimmed during the run."""
+    """The processes of a run that the harness starts.
+
+    Attributes:
+        store: The name of the object store process, or None.
+        trims: Whether the logs are trimmed during the run.
+    """
 
     def __init__(
         self,
@@ -250,7 +258,7 @@ class Deployment:
         self._secret = secret
 
     async def begin(self) -> None:
-        """Start every process, after those that it needs."""
+        """Start all processes in dependency order."""
         first = [] if self.store is None else [self.store]
         for process in (*first, *self._azs, *self.upgradable):
             await self.start(process)
@@ -270,10 +278,10 @@ class Deployment:
         return self._specs.addresses()[node]
 
     async def entries(self, node: str) -> int | None:
-        """Return how many entries of its shard's log a node has; None if it does not say."""
+        """Return a node's log position, or None if it is unavailable."""
         if not self._env.simulated:
             return await entries_of(self._control, node)
-        # A request would make another run of the same seed.
+        # Read it directly: a request would change the simulated run of this seed.
         found = self._specs.simulated.get(node)
         dead = await self._env.state(node) == "dead"
         return None if dead or found is None else found.shard.progress.n
@@ -284,8 +292,7 @@ class Deployment:
         return [*self._env.nodes, *([SNAPSHOTTER] if self.trims else [])]
 
     def upgrade(self) -> str:
-        """Have processes that are started from now on write entries that older ones do not know;
-        return their version."""
+        """Raise the engine version of processes started from now on; return the new version."""
         settings = self._specs.settings
         settings = replace(settings, engine_version=settings.engine_version + 1)
         self._specs.settings = settings
@@ -293,10 +300,10 @@ class Deployment:
 
 
 class Attachment:
-    """Processes that run already, with containers of the AZs' names. See `Deployment`."""
+    """Running processes, with the AZs in containers of the same names. See `Deployment`."""
 
     store: str | None = None
-    trims = True  # as far as is known
+    trims = True  # assumed, because their configuration is unknown
     upgradable: Sequence[str] = ()
 
     def __init__(

@@ -1,8 +1,7 @@
-"""What an operator does with shards that run: restarts and upgrades, a hand-over of the primary,
-moves of slots, nodes and shards that come and go.
+"""Administrative operations: restarts, upgrades, planned failover, migration and membership.
 
-Nodes are asked for it by commands, on the control path. The log decides what comes of that, so an
-operator then looks at what the nodes say.
+They are requested by commands on the control path. The log decides the outcome, so an operation
+then polls the nodes for it.
 """
 
 from __future__ import annotations
@@ -26,12 +25,11 @@ from targets.memorydb_py.topology import ASK_TIMEOUT_S, Roles, Shards
 
 HAND_OVER_NS = 3 * 10**9
 FOUND_NS = 5 * 10**9  # how long a new shard may be without a primary
-FORGET_NS = 10**9  # how long a node may be connected after its end
+FORGET_NS = 10**9  # how long a stopped node may still appear connected
 
 
 class OperatorCommands(RedisDatabase):
-    """The commands of an operator, as a base class of the target: the harness looks for them among
-    its methods."""
+    """The administrative methods of the target, which inherits them from this class."""
 
     control: ControlPath
     shards: Shards
@@ -52,8 +50,11 @@ class OperatorCommands(RedisDatabase):
         return self.deployment.upgrade()
 
     async def promote(self, node: str) -> dict[str, Any]:
-        """Make the primary hand over to a node: it stops serving, then appends that to the log. If
-        it can't, or if the other node can't campaign, some node does after the backoff."""
+        """Perform a planned failover to a node.
+
+        The primary stops serving, then appends a `Release`. If that fails or the chosen node cannot
+        campaign, some node takes over after the backoff.
+        """
         deadline = self.env.now() + HAND_OVER_NS
         roles = self.shards.of(node)
         await self.shards.ask()
@@ -82,7 +83,7 @@ class OperatorCommands(RedisDatabase):
         return nobody
 
     async def repoint(self, nodes: Sequence[str]) -> list[str]:
-        """Do nothing: nodes learn from the log which one is it."""
+        """Do nothing: nodes learn the primary from the log."""
         return []
 
     # --- slots
@@ -99,8 +100,7 @@ class OperatorCommands(RedisDatabase):
                                "NODE", target)  # fmt: skip
 
     async def moves_under_way(self) -> list[str]:
-        """Return, in words, the moves that have not ended. Those of a shard whose primary does not
-        answer are not known, which counts as a move."""
+        """Describe the unfinished migrations. An unreachable primary counts as having one."""
         under_way = []
         primaries = {shard: roles.primary for shard, roles in self.shards.by_name.items()}
         for shard, primary in primaries.items():
@@ -133,7 +133,7 @@ class OperatorCommands(RedisDatabase):
         asked = [await self.control.ask(node, "CLUSTER", "COUNTKEYSINSLOT", n) for n in slots]
         return sum(map(int, asked))
 
-    # --- nodes and shards that come and go
+    # --- adding and removing nodes and shards
 
     async def leave(self, node: str) -> None:
         roles = self.shards.of(node)
@@ -144,8 +144,10 @@ class OperatorCommands(RedisDatabase):
             self.shards.remove(roles)
 
     async def _forget(self, node: str, by: str) -> None:
-        """Have a node forget another one. It refuses until the log has noticed that the other one
-        has ended. A node that does not answer knows it as a failed one until it comes back."""
+        """Send CLUSTER FORGET, which is refused until the log notices that the node stopped.
+
+        A node that does not reply keeps listing the other node as failed.
+        """
         deadline = self.env.now() + FORGET_NS
         while self.env.now() < deadline:
             try:

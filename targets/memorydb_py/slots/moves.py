@@ -1,10 +1,9 @@
-"""The slots of a shard and the moves that it takes part in, as its log says: every copy of the
-shard derives the same from it.
+"""A shard's slots and slot migrations, derived from its log identically on every node.
 
-Source and target must agree on which writes are forwarded and which keys are copied anew, also
-after a failover of either, so `concerning` decides it by the log alone. Keys that come are kept
-apart until the slots belong to this shard: among the others they would be seen by SCAN, expire, and
-have to be found again if the move is aborted. docs/slot-migration.md has the protocol.
+Source and target must agree on which writes are forwarded and which keys are copied again, even
+after a failover of either, so `concerning` decides that from the log alone. Imported keys are
+staged in a separate engine until this shard owns the slots. In the main engine they would show up
+in SCAN, expire, and be hard to remove after an abort. docs/slot-migration.md has the protocol.
 """
 
 from __future__ import annotations
@@ -55,10 +54,12 @@ def concerning(
     copied: Collection[bytes],
     commands: Mapping[bytes, CommandSpec[Any]],
 ) -> tuple[list[Sequence[bytes]], dict[bytes, None]]:
-    """Return the effects on keys of some slots that a copy of these slots can apply, as it has all
-    their keys; and the keys of the others, which are copied after this entry. The source and the
-    target of a move find the same, so nothing else has to be said about it. Raises `Inapplicable`
-    for an unknown effect."""
+    """Split an entry's effects on migrating slots into effects to forward and keys to copy.
+
+    An effect is forwarded if all its keys were already copied. Otherwise its migrating keys must be
+    copied after this entry. Source and target compute the same split, so it need not be logged.
+    Raises `Inapplicable` for an unknown command.
+    """
     wanted: list[Sequence[bytes]] = []
     missing: dict[bytes, None] = {}
     for effect in effects:
@@ -83,9 +84,13 @@ def concerning(
 
 @dataclass
 class Outgoing:
-    """Slots that are being copied to the shard `target`, since the entry `began`. `copied`: the
-    keys that were, also if they were deleted since. `committed`: the slots belong to the target,
-    which may still need this log."""
+    """A migration of slots to the shard `target`.
+
+    Attributes:
+        began: The position of the `Export` entry.
+        committed: Whether the target owns the slots. It may still need this log.
+        copied: The keys copied so far, including those deleted since.
+    """
 
     target: str
     slots: Sequence[Range]
@@ -96,9 +101,13 @@ class Outgoing:
 
 @dataclass
 class Incoming:
-    """Slots that are being taken over from the shard `source`, whose log is copied up to its entry
-    `upto`. `data`: what their keys were then; nobody sees them yet. `copied`: the keys that were
-    copied, also if they were deleted since."""
+    """A migration of slots from the shard `source`.
+
+    Attributes:
+        upto: The position up to which the source's log has been received.
+        data: The staged keys as of that position, invisible to clients.
+        copied: The keys copied so far, including those deleted since.
+    """
 
     source: str
     slots: Sequence[Range]
@@ -116,7 +125,7 @@ class Incoming:
 
 
 class Moves:
-    """`slots`: those that the shard owns. `outgoing`, `incoming`: by the name of the move."""
+    """The slots that a shard owns, and its outgoing and incoming migrations by name."""
 
     def __init__(self, engine: Engine) -> None:
         self.slots = Ownership()
@@ -131,8 +140,7 @@ class Moves:
         self.incoming.clear()
 
     def apply(self, n: int, entry: entries.Moving) -> bool:
-        """Apply entry n; return whether the slots of the shard have changed. Raises
-        `Inapplicable`."""
+        """Apply entry n; return whether slot ownership changed. Raises `Inapplicable`."""
         match entry:
             case entries.Export(move, target, slots):
                 self.outgoing[move] = Outgoing(target, from_text(slots), n)
@@ -171,7 +179,7 @@ class Moves:
     # --- in a snapshot
 
     def encode(self) -> bytes:
-        """Return everything, for `restore`."""
+        """Serialize the state for `restore`."""
         outgoing = [
             (move, out.target, to_text(out.slots), out.began, out.committed, list(out.copied))
             for move, out in self.outgoing.items()
@@ -205,8 +213,7 @@ class Moves:
             raise Malformed(f"the slots can't be read: {e}") from e
 
     def take(self, move: str) -> list[Range]:
-        """Add the keys of a move to those of the shard; return the slots as the shard then owns
-        them."""
+        """Merge a migration's staged keys; return its slots with their count incremented."""
         taken = self.incoming.pop(move)
         assert isinstance(self._engine, Movable)
         self._engine.absorb(taken.data)

@@ -12,7 +12,7 @@ SLOTS = 16384
 
 
 def slot_of(key: bytes) -> int:
-    """Return the slot, 0 to 16383, of a key: of its text between the first braces, if any."""
+    """Return a key's hash slot, 0 to 16383, honouring hash tags."""
     return int(key_slot(key))
 
 
@@ -23,8 +23,8 @@ def crosses_slots(keys: Sequence[bytes]) -> bool:
 
 
 T = TypeVar("T")
-Range = tuple[int, int, int]  # the first and the last slot, and how often they have moved
-NEVER = -1  # has a shard heard of a slot
+Range = tuple[int, int, int]  # first slot, last slot, number of migrations
+NEVER = -1  # the migration count of a slot that the shard has never seen
 EVERY_SLOT: Sequence[Range] = ((0, SLOTS - 1, 0),)
 
 
@@ -50,7 +50,7 @@ def from_text(text: str) -> list[Range]:
 
 
 def runs(values: Iterable[T]) -> Iterator[tuple[int, int, T]]:
-    """Return (first, last, value) of each run of the same value, by places in `values`."""
+    """Yield (first index, last index, value) for each run of equal values."""
     first = 0
     for value, slots in itertools.groupby(values):
         count = len(list(slots))
@@ -59,9 +59,14 @@ def runs(values: Iterable[T]) -> Iterator[tuple[int, int, T]]:
 
 
 class Ownership:
-    """The slots of a shard. `known`: whether the log has said which these are. `whole`: whether the
-    shard owns all slots. `ranges`: the slots, in order. `past`: those that it does not own any
-    more, with the number of moves that it knows of."""
+    """The slots of a shard.
+
+    Attributes:
+        known: Whether the log has recorded the slots yet.
+        whole: Whether the shard owns all slots.
+        ranges: The owned slots, in order.
+        past: The slots that it no longer owns, with their last known migration count.
+    """
 
     def __init__(self) -> None:
         self.known = self.whole = False
@@ -116,7 +121,7 @@ class Ownership:
         return self._owned[slot]
 
     def knows_later(self, ranges: Iterable[Range]) -> bool:
-        """Return whether a slot has moved more often than some ranges say."""
+        """Return whether any of these slots has a higher migration count than given."""
         return any(max(self._moves[first : last + 1]) > moves for first, last, moves in ranges)
 
     def within(self, ranges: Iterable[tuple[int, int]]) -> list[Range]:

@@ -38,13 +38,17 @@ LOOK_S = 0.2
 
 @runtime_checkable
 class StorableEngine(PlainEngine, Engine, Protocol):
-    """An engine whose data can be stored, and restored."""
+    """An engine whose data can be saved and restored."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SnapshotSettings:
-    """`every`: by how many entries the newest snapshot is behind the log when another is taken.
-    `version`: the oldest engine version of the nodes that are to read it."""
+    """The configuration of the snapshotter.
+
+    Attributes:
+        every: The number of log entries between snapshots.
+        version: The oldest engine version among the nodes that must read the snapshots.
+    """
 
     every: int
     version: int
@@ -57,8 +61,7 @@ async def serve_snapshotters(
     settings: SnapshotSettings,
     engine: Callable[[], Engine],
 ) -> None:
-    """Take snapshots of several shards until the process ends. `logs`: by shard. `engine`: returns
-    a new, empty one."""
+    """Snapshot several shards until the process exits. `engine` creates an empty engine."""
     await asyncio.gather(*(
         Snapshotter(host, log, ObjectsOf(objects, shard), settings, engine).run()
         for shard, log in logs.items()
@@ -82,7 +85,7 @@ class Snapshotter:
         self._every = settings.every
         self._version = settings.version
         self._engine = engine
-        self._once = Once(host)  # for reasons that stay
+        self._once = Once(host)  # for errors that repeat on every attempt
         self._outages = Once(host)
         self._distrusted: dict[str, None] = {}  # names of snapshots that the log has contradicted
         self._needless = 0  # snapshots before this position are still to be deleted
@@ -107,8 +110,10 @@ class Snapshotter:
                 await asyncio.sleep(LOOK_S)
 
     async def take(self) -> int | None:
-        """Take and store a snapshot of the log as it is now; return the n after which other shards
-        need the log, or None if the copy or the snapshot is wrong."""
+        """Take, verify and store a snapshot at the log's current tail.
+
+        Return the position after which slot migrations still need the log, or None on failure.
+        """
         tail = await self._log.tail()
         start = await recover(self._host, self._objects, self._version, self._distrusted)
         copy = self._copy()
@@ -135,8 +140,11 @@ class Snapshotter:
         return copy.moves.needed_after
 
     async def trim(self, needed_after: int) -> None:
-        """Trim the log up to the second-newest usable snapshot, as the newest may yet turn out to
-        be damaged, but not what other shards need; and delete the snapshots before that one."""
+        """Trim the log up to the second-newest usable snapshot, and delete older snapshots.
+
+        The newest snapshot may yet turn out to be corrupt. Entries after `needed_after` are
+        retained for slot migrations.
+        """
         good = await usable(self._host, self._objects, self._version, self._distrusted)
         if len(good) < KEPT:
             return
@@ -145,15 +153,14 @@ class Snapshotter:
         await self._delete_needless(positions(await self._objects.names()))
 
     async def _delete_needless(self, stored: Sequence[tuple[int, str]]) -> None:
-        """Delete the snapshots that are no longer needed; if that fails, at the next look."""
+        """Delete obsolete snapshots. After a failure, the next poll retries."""
         for n, name in stored:
             if n < self._needless:
                 await self._objects.delete(name)
         self._needless = 0
 
     async def _verify(self, file: bytes) -> str | None:
-        """Verify a snapshot: restore it, and replay the log from its position to the next checksum
-        that a primary has appended. Return what is wrong with it, or None."""
+        """Restore a snapshot and replay to the next checksum; return the error, or None."""
         try:
             restored = read(file)
         except Malformed as e:
@@ -174,8 +181,12 @@ class Snapshotter:
 
 
 class Copy:
-    """A copy of the shard that serves no clients. `wrong`: why it stopped. `contradicted`: the
-    snapshot that it started from is malformed, or does not agree with the log."""
+    """A shadow replica of the shard, which serves no clients.
+
+    Attributes:
+        wrong: The error that stopped it, or None.
+        contradicted: Whether its initial snapshot is malformed or disagrees with the log.
+    """
 
     def __init__(self, host: Host, engine: StorableEngine, version: int) -> None:
         self.engine = engine
@@ -246,7 +257,7 @@ class Copy:
             self._done.set()
 
     def _observe(self, entry: entries.Leadership) -> str | None:
-        """Apply an entry about leadership; return why the copy can't continue, or None."""
+        """Apply a leadership entry; return why replay cannot continue, or None."""
         match entry:
             case entries.Leader(node, _, version, _, slots):
                 if version > self._version:

@@ -1,13 +1,13 @@
-"""The side of the source: it copies slots into its own log, and hands them over by one entry.
+"""The source of a slot migration: copies the keys into its log, then commits with one entry.
 
-What looks roundabout, and what would fail without it:
+Three details are needed for correctness:
 
 - A write to a key that was not copied yet is followed by a copy of the key. Forwarded alone, an
-  APPEND would make a new, shorter value at the target.
-- The slots are frozen before `Commit` is sent, not when it is committed: the target may read it,
-  and serve, before this node hears of its acknowledgement.
-- Big keys are copied and deleted only under a lease that outlasts the work, as nothing can renew it
-  meanwhile.
+  APPEND would create a new, shorter value on the target.
+- The slots are frozen before `Commit` is sent, not when it is acknowledged: the target may read the
+  entry and start serving before this node receives the acknowledgement.
+- Big keys are copied and deleted only under a lease that outlasts the work, because the lease
+  cannot be renewed meanwhile.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ from targets.memorydb_py.node.sizes import elements
 from targets.memorydb_py.slots.moves import Outgoing, among, concerning
 from targets.memorydb_py.slots.ownership import Range, slot_of, to_text
 
-KNOWS_MOVES = 3  # the first engine version that does
+KNOWS_MOVES = 3  # the first engine version that supports slot migration
 LOOK_S = 0.02
-KEYS_AT_ONCE = 64  # that are copied before others are served
-COPIED_BYTES = 1 << 18  # of keys in an entry
-FOLLOWS_S = 10.0  # how long the other shard may take to receive an entry; then the move is aborted
-CLOSE_S = 0.02  # how soon it must have an entry before the slots are handed over
+KEYS_AT_ONCE = 64  # keys scanned before yielding to clients
+COPIED_BYTES = 1 << 18  # approximate size limit of a `Copied` entry
+FOLLOWS_S = 10.0  # abort if the target takes longer to receive an entry
+CLOSE_S = 0.02  # replication lag at which the target counts as caught up
 
 
 class TooBig(Exception):
@@ -48,7 +48,7 @@ class TooBig(Exception):
 
 
 class Exporting(Protocol):
-    """A node, as `Exports` uses it; see there."""
+    """The part of a node that `Exports` uses."""
 
     host: Host
     engine: Engine
@@ -62,7 +62,7 @@ class Exporting(Protocol):
 
 
 class Exports:
-    """`under_way`: the moves from this shard whose slots this node still serves."""
+    """Outgoing migrations. `under_way` names those whose slots this node still serves."""
 
     def __init__(self, node: Exporting, work: Work, jobs: Jobs) -> None:
         self.under_way: dict[str, None] = {}
@@ -70,25 +70,28 @@ class Exports:
         self._work = work
         self._jobs = jobs
         self._moves = node.shard.moves
-        self._big: dict[bytes, str] = {}  # keys that a move has yet to copy
+        self._big: dict[bytes, str] = {}  # big keys still to copy, with their migration
         self._positions: Mapping[str, int] = {}
         self._progress = asyncio.Event()
 
     def moved(self, positions: Mapping[str, int]) -> None:
-        """Others have received the log of this shard up to these positions."""
+        """Record how far the followers of this shard's log have received it."""
         self._positions = positions
         self._progress.set()
 
     def forget(self) -> None:
-        """The node is not the primary any more: its successor goes on, or aborts."""
+        """Drop all state on demotion. The next primary completes or aborts the migrations."""
         self.under_way.clear()
         self._big.clear()
 
     # --- beginning and end
 
     def refusal(self, target: str) -> str:
-        """Return why no slots can be moved to another shard, or nothing. One of an older engine
-        version would not know all effects that this one forwards; that of a shard never falls."""
+        """Return why slots cannot migrate to `target`, or "" if they can.
+
+        A target with an older engine version might not understand the forwarded effects. One check
+        suffices, because a shard's version never decreases.
+        """
         version = self._node.settings.engine_version
         if not isinstance(self._node.engine, Movable) or version < KNOWS_MOVES:
             return "this shard can't move slots"
@@ -104,7 +107,7 @@ class Exports:
         return [each for out in self._moves.outgoing.values() for each in out.slots]
 
     def begin(self, slots: Sequence[tuple[int, int]], target: str) -> str:
-        """Begin to move slots that may be moved; return the name of the move."""
+        """Start migrating the given slots; return the migration's name."""
         owned = self._moves.slots.within(slots)
         move = f"{self._node.host.rng.getrandbits(160):040x}"
         job = self._jobs.begin(move, "EXPORT", owned, self._node.context.shard, target)
@@ -158,7 +161,7 @@ class Exports:
         await self.close(move, self._moves.outgoing[move])
 
     async def close(self, move: str, out: Outgoing) -> None:
-        """End a move that was committed, when the other shard serves the slots."""
+        """Close a committed migration once the target serves the slots."""
         job = self._jobs.named(move) or self._jobs.begin(
             move, "EXPORT", out.slots, self._node.context.shard, out.target
         )
@@ -170,7 +173,7 @@ class Exports:
     # --- copies
 
     def wrote(self, effects: Sequence[Sequence[bytes]]) -> None:
-        """An entry was appended: copy the keys that the other shard can't derive from it."""
+        """After a write, copy the keys whose new values the target cannot derive from it."""
         engine = self._node.engine
         for move in list(self.under_way):
             out = self._moves.outgoing[move]
@@ -188,8 +191,7 @@ class Exports:
                 self._abort(move, "failed", str(e))
 
     async def _replicate(self, move: str, job: Job) -> None:
-        """Copy the slots, until the other shard has nearly everything. Raises TimeoutError or
-        `TooBig`."""
+        """Copy the slots until the target has caught up. Raises TimeoutError or `TooBig`."""
         copied = await self._copy_all(move, job.slots)
         self._jobs.tell(job, "replicating")
         while True:
@@ -200,8 +202,7 @@ class Exports:
             copied += await self._copy_big(move)
 
     async def _copy_all(self, move: str, slots: Sequence[Range]) -> int:
-        """Copy every key of some slots that was not copied because of a write; return how many
-        elements these keys had."""
+        """Copy all keys in the slots that are not copied yet; return their number of elements."""
         total = 0
         for keys in chunks(list(self._node.engine.keys)):
             await self._work.wait_for_log()
@@ -245,11 +246,13 @@ class Exports:
         if commands:
             self._work.note(entries.Copied(move, entries.encode_commands(commands)))
 
-    # --- how far the other shard is
+    # --- the target's replication lag
 
     async def _come_close(self, move: str) -> None:
-        """Wait until the other shard receives entries soon after they are appended, or no sooner
-        than before: then the log is slow, or the load is high. Raises TimeoutError."""
+        """Wait until the target's lag is small or has stopped shrinking. Raises TimeoutError.
+
+        The lag stops shrinking when the log is slow or the load is high.
+        """
         loop, before, no_closer = asyncio.get_running_loop(), FOLLOWS_S, 0
         while True:
             began = loop.time()

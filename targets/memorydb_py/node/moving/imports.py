@@ -1,4 +1,4 @@
-"""The side of the target: it follows the log of the source until slots are its own."""
+"""The target of a slot migration: follows the source's log until it owns the slots."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from targets.memorydb_py.node.moving.routing import News, Routing
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.moves import Incoming, concerning
 
-SMALL_ELEMENT = 20  # bytes that an element of a key has at least, mostly
+SMALL_ELEMENT = 20  # assumed minimum bytes per element, to estimate work
 
 
 class Importing(Protocol):
-    """A node, as `Imports` uses it; see there."""
+    """The part of a node that `Imports` uses."""
 
     host: Host
     engine: Engine
@@ -58,8 +58,10 @@ class Imports:
         try:
             while owns is None:
                 batch = await coming.get()
-                if batch is None:  # trimmed: the source keeps what follows a move that it has
-                    owns = False  # committed, until this shard owns the slots
+                # The source retains a committed migration's entries until this shard owns the
+                # slots, so a trimmed log means that the migration was aborted.
+                if batch is None:
+                    owns = False
                     break
                 size += len(batch.payload) // SMALL_ELEMENT
                 await self._work.prepare_for(len(batch.payload) // SMALL_ELEMENT)
@@ -82,8 +84,10 @@ class Imports:
             log.close()
 
     def _receive(self, move: str, its: Incoming, log: TransactionLog, batch: Batch) -> bool | None:
-        """Append what a batch of the source's log has of the slots. Return whether they belong to
-        this shard if it says so, else None."""
+        """Append the slot data in a batch of the source's log to this shard's log.
+
+        Return True if the batch commits the migration, False if it aborts it, and otherwise None.
+        """
         parts: list[entries.Part] = []
         fresh: dict[bytes, None] = {}
         ended, upto = None, batch.last

@@ -20,7 +20,7 @@ from targets.memorydb_py.node.lease import LONG_WORK
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range
 
-KEPT = 20  # that have ended
+KEPT = 20  # finished jobs retained
 ENDED = ("success", "failed", "cancelled")
 Operation = Literal["EXPORT", "IMPORT"]
 State = Literal["snapshotting", "replicating", "failover-paused", "success", "failed", "cancelled"]
@@ -42,7 +42,7 @@ class Job:
 
 
 class Jobs:
-    """`all`: the newest first, and of those that have ended only the last ones."""
+    """The migration jobs, newest first in `all`. Only the last `KEPT` finished ones stay."""
 
     def __init__(self, now_ms: Callable[[], int], log: Callable[[str], None]) -> None:
         self.all: list[Job] = []
@@ -62,25 +62,25 @@ class Jobs:
         return next((job for job in self.all if job.name == name), None)
 
     def tell(self, job: Job, state: State, message: str = "") -> None:
-        """Note how far a job is, also in the node's log."""
+        """Update a job's state and log it."""
         job.state, job.message, job.updated_ms = state, message, self._now_ms()
         slots = " ".join(f"{first}-{last}" for first, last, _ in job.slots)
         because = f": {message}" if message else ""
         self._log(f"slots: {slots} from {job.source} to {job.target}: {state}{because}")
 
     def give_up(self) -> None:
-        """Note that this node does not go on with any job, as it is not the primary any more."""
+        """Mark all unfinished jobs as failed on demotion."""
         for job in self.all:
             if job.state not in ENDED:
                 sometimes("a primary was demoted while slots moved")
                 self.tell(job, "failed", "another node goes on, or aborts")
 
 
-AGAIN_S = 1.0  # after an entry of the other shard that can't be applied
+AGAIN_S = 1.0  # retry delay after an inapplicable entry in the other shard's log
 
 
 class Working(Protocol):
-    """A node, as `Work` uses it; see there."""
+    """The part of a node that `Work` uses."""
 
     host: Host
     shard: Shard
@@ -91,7 +91,7 @@ class Working(Protocol):
 
 
 class Work:
-    """The moves that this node works at, as the primary."""
+    """The primary's migration tasks, and helpers for them."""
 
     def __init__(self, node: Working) -> None:
         self._node = node
@@ -137,7 +137,7 @@ class Work:
             await done
 
     async def wait_for_log(self) -> None:
-        """Wait once, if the log has much to take: clients may fill it again at once."""
+        """Wait once for backpressure to clear. A loop could be starved by client writes."""
         appends = self._node.shard.appends
         if appends.is_full:
             room = asyncio.Event()
@@ -145,8 +145,7 @@ class Work:
             await room.wait()
 
     async def prepare_for(self, size: int) -> None:
-        """Wait for a lease that outlasts work on so many elements, if that holds the event loop for
-        long."""
+        """Wait for a lease that outlasts work on `size` elements, if that work is slow."""
         renewed = asyncio.Event()
         while size >= LONG_WORK and not self._node.shard.lease.outlasts(size, renewed.set):
             await renewed.wait()

@@ -1,4 +1,4 @@
-"""Begins moves of slots, and continues those of earlier primaries, as the shard's log has them."""
+"""Starts slot migrations, and resumes those that earlier primaries left in the log."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TELL_S = 1.0
 
 
 class MovingNode(Exporting, Importing, Protocol):
-    """A node, as `Mover` and what it consists of use it; see there."""
+    """The part of a node that `Mover` and its components use."""
 
     host: Host
     context: NodeContext
@@ -39,11 +39,10 @@ class MovingNode(Exporting, Importing, Protocol):
 
 
 class Mover:
-    """`exports`: moves from this shard. `jobs`: all that this node has worked at."""
+    """Coordinates a node's outgoing (`exports`) and incoming slot migrations."""
 
     def __init__(self, node: MovingNode, logs: Callable[[str, str], TransactionLog] | None) -> None:
-        """`logs`: opens the log of another shard, under the name of a move; None if none can be,
-        and slots do not move."""
+        """`logs`: opens another shard's log under a migration's name; None disables migration."""
         self.jobs = Jobs(node.time_ms, node.host.log)
         self._node = node
         self._work = Work(node)
@@ -51,11 +50,11 @@ class Mover:
         self._imports = None if logs is None else Imports(node, self._work, self.jobs, logs)
 
     def moved(self, positions: Mapping[str, int]) -> None:
-        """Others have received the log of this shard up to these positions."""
+        """Record how far the followers of this shard's log have received it."""
         self.exports.moved(positions)
 
     def demoted(self) -> None:
-        """The node is not the primary any more: its successor goes on, or aborts."""
+        """Stop all work on demotion. The next primary completes or aborts the migrations."""
         self._work.cancel_all()
         self.jobs.give_up()
         self.exports.forget()
@@ -63,7 +62,7 @@ class Mover:
         self._node.routing.release()
 
     def refusal(self, target: str) -> str:
-        """Return why no slots can be moved to another shard, or nothing."""
+        """Return why slots cannot migrate to `target`, or "" if they can."""
         if self._imports is None:
             return "this shard can't move slots"
         return self.exports.refusal(target)
@@ -78,7 +77,7 @@ class Mover:
             if not node.shard.serves() or node.scripts.running is not None:
                 continue
             self._look()
-            # What was told may be lost, or be of entries that were never committed.
+            # Announcements can be lost or describe uncommitted entries, so repeat them.
             if len(node.cluster.shards) > 1 and loop.time() - told > TELL_S:
                 told = loop.time()
                 node.news.learned()
@@ -105,8 +104,10 @@ class Mover:
                 self._work.start(move, partial(self._imports.take_over, move, its))
 
     def _may_import(self, move: str, slots: Sequence[Range]) -> bool:
-        """Return whether a move may begin that another shard has told about, perhaps long ago: not
-        if it has ended, nor before an earlier move of these slots is closed."""
+        """Return whether an announced migration may start. The announcement may be stale.
+
+        It may not if it has already ended, or an earlier migration of these slots is still open.
+        """
         moves = self._node.shard.moves
         if move in moves.incoming or move in self._work or moves.slots.knows_later(slots):
             return False

@@ -28,7 +28,7 @@ from targets.servers.transactions import Transactions
 
 
 class Routed(Protocol):
-    """A node, as `Routing` uses it; see there."""
+    """The part of a node that `Routing` uses."""
 
     context: NodeContext
     shard: Shard
@@ -40,8 +40,11 @@ class Routed(Protocol):
 
 
 class Routing:
-    """`frozen`: slots that are being handed over: nobody serves them, and their clients wait. So
-    they do at other primaries, as long as no shard is known to own the slots."""
+    """Redirects or delays commands according to slot ownership.
+
+    `frozen` lists the slots whose ownership is being transferred. No shard serves them, and their
+    clients wait. Clients of other primaries also wait while a slot has no known owner.
+    """
 
     def __init__(self, node: Routed) -> None:
         self.frozen: list[Range] = []
@@ -63,15 +66,17 @@ class Routing:
         return slots.known and not slots.owns(slot)
 
     def elsewhere(self, slot: int) -> Error | None:
-        """Return MOVED for a slot of another shard, else None: also for a slot that no shard is
-        known to own, for as long as a hand-over may take."""
+        """Return MOVED for another shard's slot, otherwise None.
+
+        A slot without a known owner gives None at first, and CLUSTERDOWN after `HANDED_OVER_S`.
+        """
         if not self.is_foreign(slot):
             return None
         owner = self._cluster.owner_of(slot)
         known = owner is not None and owner.shard != self._node.context.shard
         return self._cluster.moved(slot) if known or slot in self._cluster.given_up() else None
 
-    # --- who waits
+    # --- postponing commands
 
     @property
     def unsettled(self) -> bool:
@@ -90,8 +95,8 @@ class Routing:
     def _must_wait(self, command: Command, spec: CommandSpec[Any]) -> bool:
         keys = spec.keys_of(command)
         if command[0].upper() in FLUSHES and self._shard.moves.incoming:
-            return True  # else it would not delete the keys that are about to belong to this shard
-        if not keys:  # FLUSHALL, KEYS, a script: what they concern may not be here any more
+            return True  # otherwise it would miss the keys that are being imported
+        if not keys:  # FLUSHALL, KEYS or a script may touch the frozen slots
             data = spec.write or spec.nested or "readonly" in spec.flags
             return data and bool(self.frozen)
         slot = slot_of(keys[0])
@@ -110,14 +115,14 @@ class Routing:
         return True
 
     def release(self) -> None:
-        """Let those that wait try again."""
+        """Let the postponed commands retry."""
         held, self._held = self._held, []
         for session in held:
             if not session.closing:
                 session.unblock()
 
     def give_up(self) -> None:
-        """Let those go on whose slots have had no owner for too long."""
+        """Release the waiting clients if some slots have had no owner for too long."""
         if self._held and self._cluster.given_up():
             sometimes("a slot had no owner for so long that its clients were sent away")
             self.release()
@@ -130,8 +135,7 @@ class Routing:
         self.release()
 
     def _redirect_strangers(self) -> None:
-        """Tell the clients that watch keys of other shards, are blocked on them, or listen to their
-        channels: the slots have moved."""
+        """Notify clients that watch, block on or subscribe to keys whose slots have moved away."""
         node, slots = self._node, self._shard.slots
         if not slots.known or slots.whole:
             return
@@ -146,13 +150,13 @@ class Routing:
             node.channels.end_sharded(name)
 
     def _has_left(self, key: bytes) -> bool:
-        """Return whether the slot of a key belongs to another shard, and to which is known."""
+        """Return whether a key's slot belongs to another, known shard."""
         slot = slot_of(key)
         return not self._shard.slots.owns(slot) and self._cluster.owner_of(slot) is not None
 
 
 class Telling(Protocol):
-    """A node, as `News` uses it; see there."""
+    """The part of a node that `News` uses."""
 
     host: Host
     settings: Settings
@@ -164,15 +168,15 @@ class Telling(Protocol):
 
 
 class News:
-    """Tells other nodes of this one, and hears of them."""
+    """Announces this node to the others, and handles their announcements."""
 
     def __init__(self, node: Telling, directory: Directory | None) -> None:
-        """`directory`: passes on what nodes tell; None if nothing does."""
+        """`directory`: relays announcements; None if the log does not support that."""
         self._node = node
         self._directory = directory
 
     def learned(self) -> None:
-        """The primary or the slots of this shard have changed: tell the others."""
+        """Announce a change of this shard's primary or slots."""
         info = self.info()
         self._node.cluster.hear([info])
         if self._directory is not None:
@@ -180,18 +184,18 @@ class News:
         self._node.routing.settle()
 
     def heard(self, nodes: Sequence[NodeInfo], connected: Collection[str]) -> None:
-        """Other nodes have told about themselves; `connected`: all that are."""
+        """Handle other nodes' announcements. `connected` names all connected nodes."""
         self._node.cluster.hear(nodes, connected)
         self._node.routing.settle()
 
     def info(self) -> NodeInfo:
-        """Return what this node tells the others of itself and its shard."""
+        """Return this node's announcement."""
         node, shard = self._node, self._node.shard
         name = node.host.name
         host, port = node.cluster.addresses.get(name, ("", 0))
         election, serves = shard.election, shard.serves()
         leader = election.leader if serves or election.knows_leader else None
-        # One that is not committed may never be, and then it has no end in the log either.
+        # Omit uncommitted exports: if one is lost, the log never records its end either.
         known = node.committed if shard.role == "primary" else sys.maxsize
         exports = [
             (move, out.target, to_text(out.slots), out.began)
