@@ -1,4 +1,4 @@
 """Systems under test."""
 
-# Which knows the old names of modules here, too.
+# Importing it keeps the old names of this package's modules working.
 import harness  # noqa: F401

@@ -1,4 +1,4 @@
-"""What each process of a shard is made of, and how that is put together."""
+"""Creates and connects the components of each kind of process."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ SECRET = "HARNESS_LOG_SECRET"  # of the log
 
 
 class Parts:
-    """Creates the parts of a shard. Derive from it to try another engine, or another log. `secret`:
-    of the log."""
+    """A factory for a shard's components. Subclass it to use another engine or log.
+
+    `secret` is the shared secret of the log.
+    """
 
     secret = b""
 
     def engine(self, host: Host) -> Engine:
-        """Return a new, empty engine: for a node, the snapshotter, or the audit, which all get the
-        same data from a log."""
+        """Return a new, empty engine for a node, the snapshotter or the audit."""
         return PythonEngine(sharded=True, commands=served_by(REFERENCE), clock=host.spent_ns)
 
     def log(
         self, host: Host, azs: Sequence[str], shard: str, name: str | None = None
     ) -> TransactionLog:
-        """Return a process' connection to the log of a shard. `azs`: their names, the nearest
-        first. `name`: by which the others know it, instead of that of the process."""
+        """Connect to a shard's log. See `LogClient` for the arguments."""
         return LogClient(host, azs, self.secret, shard, name)
 
     async def az(
@@ -53,8 +53,7 @@ class Parts:
         create: bool,
         folder: str = "the disk",
     ) -> None:
-        """Serve the copies that an AZ has of some logs. `create`: make new, empty ones. `folder`:
-        where they are, for messages."""
+        """Run an AZ that hosts `logs`. See `AzSettings` for the arguments."""
         settings = AzSettings(azs=azs, logs=logs, create=create, secret=self.secret, folder=folder)
         await serve_az(host, settings)
 

@@ -91,7 +91,7 @@ class MemoryDB(OperatorCommands):
         options = _with_password(options, env)
         super().__init__(env, options)
         self.starter = env if isinstance(env, CanStart) else None  # None: the processes already run
-        self.parts = copy.copy(self.parts)  # of this run alone: it has a secret
+        self.parts = copy.copy(self.parts)  # a copy per run, because it holds the run's secret
         self._planted = Planted(BUGS, options.bug, simulated=env.simulated)
         self.control = ControlPath(env, options.credentials, keep=True)
         if isinstance(env, CanStart):
@@ -105,7 +105,7 @@ class MemoryDB(OperatorCommands):
         self.lease_ms = configuration.settings.lease_ms
         self.takeover_ms = configuration.settings.backoff_ms
         self.sooner = sooner(configuration.settings) if isinstance(env, CanStart) else ""
-        # The nodes are dealt to the shards in turn, so that those of one are on several machines.
+        # Assign nodes to shards round-robin, so that each shard spans several machines.
         count = configuration.shards
         self.shards = Shards(env, self.control, [
             Roles(f"s{i + 1}", env.nodes[i::count], [slots])
@@ -163,7 +163,7 @@ class MemoryDB(OperatorCommands):
     def bug_hits(self, logs: Mapping[str, str | None]) -> int:
         return self._planted.hits(logs.values())
 
-    # --- life
+    # --- lifecycle
 
     async def start(self) -> None:
         self._planted.open()
@@ -246,8 +246,7 @@ class MemoryDB(OperatorCommands):
         return len(paired) >= len(self.azs) - 1
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
-        """Return those between processes and the log, and between clients and primaries: nodes do
-        not talk to each other."""
+        """Return the network links in use. Nodes connect to the log, not to each other."""
         used = {(p, az) for p in (*self.env.nodes, *self.azs) for az in self.azs if p != az}
         used |= {(c, primary) for c in self.env.client_hosts for primary in topology.primaries}
         if self.store is not None:
@@ -261,7 +260,7 @@ class MemoryDB(OperatorCommands):
         return await self.auditor.have_voter(process, self.shards.by_name)
 
     async def audit(self) -> tuple[list[LogEntry], list[Digests]]:
-        """Read the logs, when clients write no more; keys may still expire for a moment."""
+        """Audit the logs after clients have stopped writing. Keys may still expire meanwhile."""
         nodes = NodeData(self.env, self.control, self.options.credentials, self.shards)
         return await self.auditor.read(self.deployment.objects(), nodes)
 

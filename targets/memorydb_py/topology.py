@@ -1,8 +1,8 @@
-"""The topology: which shards there are, who is the primary of each, and who owns which slots.
+"""The harness's view of the topology: the shards, their primaries, and slot ownership.
 
-Nobody here appoints a primary: the log decides that, and nodes are asked who it is. Two may claim
-it for a while, as one that was replaced may not know it yet. Who began to claim it last is the
-primary: the lease of the other one is over by then.
+The log decides which node is the primary; this module polls the nodes to find out. A deposed
+primary may still claim the role for a while. The node whose claim started last is taken as the
+primary, because the other node's lease has expired by then.
 """
 
 from __future__ import annotations
@@ -24,9 +24,12 @@ ASK_TIMEOUT_S = 0.3
 
 
 class Roles:
-    """The nodes of a shard, which may change. `primary`: of those that claim to be it, the one that
-    began to do so last; None if it is not known. `answers`: whether it did when it was asked last.
-    `rival`: another one that claims to be the primary."""
+    """The nodes of one shard and their roles.
+
+    Attributes:
+        primary: The node that most recently began to claim the role; None if unknown.
+        answers: Whether any node claimed the role in the last poll.
+    """
 
     def __init__(self, shard: str, nodes: Sequence[str], slots: Sequence[tuple[int, int]]) -> None:
         self.shard = shard
@@ -38,9 +41,11 @@ class Roles:
         self._seen = Shard(name=shard, slots=slots, nodes=list(nodes), primary=None)
 
     def take(self, roles: Mapping[str, list[Any] | None]) -> None:
-        """Take the replies to ROLE of the nodes that run; None: no reply came. If no node claims to
-        be the primary, there is none, unless the last one runs but does not answer: it may still be
-        the primary."""
+        """Update from the running nodes' replies to ROLE, where None means no reply.
+
+        If no node claims the role there is no primary, unless the last primary is running but did
+        not reply: it may still be the primary.
+        """
         answers = {node: role for node, role in roles.items() if role is not None}
         claims = [node for node, role in answers.items() if role_name(role) == "primary"]
         before = [node for node in self._claims if node in claims or node not in answers]
@@ -82,7 +87,7 @@ class Roles:
 
 
 class Owners:
-    """Which shard owns each slot, by what the primaries say."""
+    """The owner of each slot, as reported by the primaries."""
 
     def __init__(self, shards: Sequence[Roles]) -> None:
         self._shards = list(shards)
@@ -105,8 +110,10 @@ class Owners:
         return self._owners[slot]
 
     def take(self, said: Mapping[str, Sequence[tuple[int, int]]]) -> None:
-        """Take the slots that primaries say their shards own. Those that none claims stay with the
-        last owner: they are being handed over, and it lets clients wait."""
+        """Update from the slots that each primary reports.
+
+        Unclaimed slots are being transferred. They stay with the last owner, where clients wait.
+        """
         if said == self._said:
             return
         self._said = said
@@ -124,10 +131,7 @@ class Owners:
 
 
 class Shards:
-    """The shards that there are now, as their nodes say by the control path.
-
-    `by_name`: the nodes of each. They are asked again in the background when the last answers are
-    old."""
+    """The current shards, in `by_name`. Stale information is refreshed in the background."""
 
     def __init__(self, env: Environment, control: ControlPath, shards: Sequence[Roles]) -> None:
         self.by_name = {roles.shard: roles for roles in shards}
@@ -178,7 +182,7 @@ class Shards:
         self._answers.outdate()
 
     async def ask(self) -> None:
-        """Ask all nodes now."""
+        """Poll all nodes now."""
         await self._answers.now()
 
     async def role(self, node: str) -> list[Any] | None:
@@ -213,8 +217,7 @@ class Shards:
         return keep
 
     async def _slots(self, node: str) -> list[tuple[int, int]]:
-        """Return the slots, (first, last) each, that a primary says its shard owns; none if it does
-        not answer."""
+        """Return the (first, last) slot ranges that a primary reports; empty without a reply."""
         try:
             said = str(await self._control.ask(node, "CLUSTER", "NODES", timeout_s=ASK_TIMEOUT_S))
         except EnvironmentFailed:

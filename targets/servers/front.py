@@ -1,18 +1,18 @@
-"""The sockets of a server's clients in the native core (native/resp/front.hpp), as transports.
+"""The native fast path for client sockets (native/resp/front.hpp), as asyncio transports.
 
-An event loop calls Python for each read and each write, between system calls that leave the
-processor's caches cold. That costs more than a command does. The front reads all sockets that are
-ready in one call, answers GETs from the engine's own dict, and gives Python the other commands as
-one list. It holds their replies, and sends all that a commit releases in one call.
+An event loop calls Python for every read and write, between system calls that leave the CPU caches
+cold, which costs more than the command itself. The fast path reads all ready sockets in one call,
+serves GETs from the engine's own dict, and passes the other commands to Python as one list. It
+holds their replies, and sends all that a commit releases in one call.
 
-It does so only for a connection that rests: one with nothing under way in its `Session`. For all
-else it is a transport like another, so what a command means is written once.
+It does so only for idle ("resting") connections, whose `Session` has nothing in progress. For other
+connections it is an ordinary transport, so command semantics are implemented only once.
 
-While nothing comes but writes that wait for a batch anyway, it looks once a millisecond, as a
-network card coalesces interrupts: to wake for a few costs more than they do.
+While only writes arrive that wait for a batch anyway, it polls once per millisecond, like interrupt
+coalescing in a network card: waking up for a few writes costs more than executing them.
 
-Valkey as the engine behind such a front was measured, too (docs/memorydb.md): most of the time is
-that of the system and of the log, which it would not save.
+Valkey was also measured as the engine behind such a fast path (docs/memorydb.md). Most of the time
+goes to the kernel and the log, which it would not save.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from targets.servers.statistics import Statistics
 
 AVAILABLE = hasattr(_core, "Front")  # where there is epoll
 DOZE_S = 0.001
-REQUEST_BYTES = 16 << 10  # at most, of the commands that the core has parsed
+REQUEST_BYTES = 16 << 10  # maximum size of a command parsed by the native core
 
 
 class Replies(Protocol):
-    """The core, as far as it holds replies."""
+    """The native core's interface for holding replies until they commit."""
 
     def hold(self, socket: int, reply: bytes, position: int, /) -> None: ...
 
@@ -41,20 +41,22 @@ class Replies(Protocol):
 
 
 class Shortcut(Protocol):
-    """A server, as its front uses it."""
+    """The part of a server that the fast path uses."""
 
     def may_answer(self) -> bool:
         """Return whether the requests that have arrived may be answered from the data."""
         ...
 
     def take(self, news: Sequence[tuple[Any, Any]], replies: Replies) -> bool:
-        """Handle what the core's `poll` has returned: each session's transport can `hear` it.
-        Return whether all of it waits for a batch that waits for more."""
+        """Handle the result of the core's `poll`, or pass items to their transport's `hear`.
+
+        Return whether all items are writes in a batch that is still waiting for more.
+        """
         ...
 
 
 class Front:
-    """`core`: has the sockets, by their numbers."""
+    """Polls the native `core`, which owns the client sockets, from the event loop."""
 
     def __init__(
         self,
@@ -72,7 +74,7 @@ class Front:
         self._loop.add_reader(core.fileno(), self._wake)
 
     def accepting(self, factory: Callable[[], Session]) -> Callable[[], asyncio.Protocol]:
-        """Return what a server of the event loop needs to hand its connections over."""
+        """Return a protocol factory that transfers accepted sockets to the native core."""
         core = self.core
 
         class Handing(asyncio.Protocol):
@@ -101,7 +103,7 @@ class Front:
                 self._loop.add_reader(self.core.fileno(), self._wake)
 
     def _poll(self) -> bool:
-        """Handle what has come; return whether there is no hurry with what comes next."""
+        """Handle the ready sockets; return whether the next poll may be delayed."""
         news = self.core.poll(self._server.may_answer)
         gets, misses, ns, received, sent = self.core.counts()
         counted = self._statistics
@@ -116,7 +118,7 @@ class Front:
 
 
 class Transport(asyncio.Transport):
-    """A socket of the front. `rest`: see the core."""
+    """A socket owned by the native core, as an asyncio transport."""
 
     def __init__(
         self, core: _core.Front, own: socket.socket, session: Session, accepted: asyncio.Transport
@@ -135,8 +137,10 @@ class Transport(asyncio.Transport):
         session.front, session.socket = self, self._fd
 
     def hear(self, news: bytes | Command | list[Command] | bool) -> None:
-        """Pass on what the core has found, see its `poll`. That ends the rest, which the session
-        may have begun again since, not knowing of the news."""
+        """Deliver an event from the core's `poll` to the session.
+
+        This first clears the idle state, which the session may have set again since the poll.
+        """
         if self._closed:
             return
         try:
@@ -167,7 +171,7 @@ class Transport(asyncio.Transport):
             self._paused = False
             self._session.resume_writing()
 
-    # --- what only a front does
+    # --- fast path extensions
 
     def rest(self, protocol: int) -> None:
         if not self._closed:

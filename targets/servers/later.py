@@ -1,9 +1,9 @@
-"""Work that awaits the outcomes of an engine; synchronous if the engine is.
+"""Runs work against an engine that may be synchronous or asynchronous.
 
-An engine may be another process, whose outcomes come later. Then nothing else may be executed in
-the middle of a transaction, hence the lane. For an engine in this process a coroutine would cost a
-task and a turn of the event loop for each command, so the work is a generator: only what has to be
-awaited is.
+An engine may be another process. Nothing else may then execute in the middle of a transaction,
+which `Lane` ensures. For an in-process engine, a coroutine would cost a task and an event loop
+iteration per command. Work is therefore written as a generator, and only asynchronous results are
+awaited.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ Steps = Generator[Outcome | Awaitable[Outcome], Outcome, None]
 
 
 class Lane:
-    """Serializes work with an engine: outcomes are in the order of execution, and a transaction of
-    several commands is isolated. With a synchronous engine, work is done within `do`, and the lane
-    is never busy."""
+    """Serializes work on an engine, which orders outcomes and isolates transactions.
+
+    With a synchronous engine, work completes within `do` and the lane is never busy.
+    """
 
     def __init__(self, failed: Callable[[BaseException], Any]) -> None:
         """`failed`: called with the exception that asynchronous work has raised."""

@@ -25,8 +25,10 @@ class OutputLimit(NamedTuple):
     seconds: int
 
     def exceeded(self, size: int, since: float | None, now: float) -> tuple[bool, float | None]:
-        """Return whether a client with `size` unsent bytes is to be disconnected, and since when it
-        exceeds the soft limit. `since`: that time as of the last call, None if it did not."""
+        """Check `size` unsent bytes; return (whether to disconnect, the new value of `since`).
+
+        `since` is when the client began to exceed the soft limit, or None.
+        """
         if self.hard and size > self.hard:
             return True, since
         if not self.soft or size <= self.soft:

@@ -27,14 +27,14 @@ from targets.servers.statistics import Statistics
 # waits for the next turn, in which a new slice begins.
 
 SLICE_NS = 10_000_000
-SHARE_NS = 1_000_000  # of a session, while others wait
+SHARE_NS = 1_000_000  # a session's time quantum while others are waiting
 
 # Works until `Turns.over`, and returns whether there is more to do.
 Work = Callable[[], bool]
 
 
 class Turns:
-    """`spent_ns`: a clock of the processor's work; in a simulation, of what was charged."""
+    """A round-robin scheduler for sessions. `spent_ns` is a real or simulated CPU clock."""
 
     def __init__(self, spent_ns: Callable[[], int]) -> None:
         self._spent_ns = spent_ns
@@ -43,8 +43,7 @@ class Turns:
         self._timer: asyncio.TimerHandle | None = None  # until the next turn, if it is awaited
 
     def over(self) -> bool:
-        """Return whether the time of this slice, or of who works in it, is used up: a worker then
-        stops after a command."""
+        """Return whether the slice or the current session's quantum is used up."""
         now = self._spent_ns()
         return now >= self._end_ns or (now >= self._share_end_ns and bool(self._waiting))
 
@@ -60,11 +59,11 @@ class Turns:
 
     def _await_next(self) -> None:
         if self._timer is None:
-            # Not call_soon: a simulated processor has to get round to it.
+            # Not call_soon: the simulated CPU must first work off the time charged to it.
             self._timer = asyncio.get_running_loop().call_later(0, self._next)
 
     def _next(self) -> None:
-        """Begin a slice with those that wait; who has work left goes to the end."""
+        """Start a new slice. Sessions with work left go to the back of the queue."""
         now = self._spent_ns()
         self._end_ns = now + SLICE_NS
         try:
@@ -82,11 +81,11 @@ class Turns:
                 self._await_next()
 
 
-REQUEST_BYTES_MAX = 1 << 30  # of requests that are not executed, as client-query-buffer-limit
-BEHIND_BYTES_MAX = 16 << 20  # of requests that wait for something other than the client
-UNSENT_BYTES_MAX = 4 << 20  # of a client's replies: while it has more, its commands wait
-UNCOUNTED_BYTES = 1 << 14  # of unsent replies, which Redis does not count either for its limits
-WRITE_BYTES = 1 << 20  # of replies that are sent at once
+REQUEST_BYTES_MAX = 1 << 30  # limit on unexecuted input, like client-query-buffer-limit
+BEHIND_BYTES_MAX = 16 << 20  # unparsed input above which reading is paused
+UNSENT_BYTES_MAX = 4 << 20  # unsent replies above which a client's commands wait
+UNCOUNTED_BYTES = 1 << 14  # unsent bytes that are exempt from output limits, as in Redis
+WRITE_BYTES = 1 << 20  # reply bytes gathered per write
 S_contra = TypeVar("S_contra", contravariant=True)
 
 
@@ -125,7 +124,7 @@ class Server(Protocol[S_contra]):
 
 
 class Native(Protocol):
-    """A connection of the native front, as its session uses it; see `front`."""
+    """A transport of the native fast path; see `front`."""
 
     def rest(self, protocol: int) -> None: ...
 
@@ -141,11 +140,14 @@ class Native(Protocol):
 
 
 class Session(asyncio.Protocol):
-    """A client's connection. Servers derive classes from it, with further state.
+    """A client connection. Servers subclass it to add state.
 
-    `written`: the position of the client's last write. `queued`: the commands since MULTI, or None.
-    `aborted`: EXEC will fail. `watched`: whether each watched key had already expired.
-    `touched`: a watched key has changed.
+    Attributes:
+        written: The log position of the client's last write.
+        queued: The commands since MULTI, or None outside a transaction.
+        aborted: Whether EXEC will fail.
+        watched: For each watched key, whether it had already expired at WATCH.
+        touched: Whether a watched key has changed.
     """
 
     # CPython reads attributes twice as fast from slots as from an object with 30 or more of them.
@@ -162,7 +164,7 @@ class Session(asyncio.Protocol):
         self.number = number
         self.transport: asyncio.Transport
         self.front: Native | None = None
-        self.socket = -1  # by which the front knows it
+        self.socket = -1  # the file descriptor in the native fast path
         self.protocol = 2
         self.written = 0
         self.queued: list[Command] | None = None
@@ -171,16 +173,16 @@ class Session(asyncio.Protocol):
         self.touched = False
         self.closing = False
         self.blocked = False
-        self.largest = 0  # upper bound of the bytes of a command so far
+        self.largest = 0  # upper bound on the size of any command so far
         self.out: list[bytes] = []  # replies of the next write
         self.diverted: list[Any] | None = None  # the replies of commands within EXEC
         self.diverted_position = 0  # the position that those replies wait for
-        self._input: deque[bytes] = deque()  # what has arrived and is not parsed
+        self._input: deque[bytes] = deque()  # unparsed input
         self._behind = 0  # its size
         self._postponed = False  # blocked by a command that is executed later
         self._reading = True
-        self._waits = False  # for its turn, or has it
-        self._unread = False  # more than UNSENT_BYTES_MAX are with the transport
+        self._waits = False  # whether it is scheduled or running
+        self._unread = False  # the transport buffers more than UNSENT_BYTES_MAX
         self.out_bytes = 0  # in `out`
         self._parked_bytes = 0
         self.soft_since: float | None = None  # since when it exceeds its soft limit
@@ -235,19 +237,21 @@ class Session(asyncio.Protocol):
 
     @property
     def usual(self) -> bool:
-        """Whether it takes any command, executes it at once, and wants the reply as it is."""
+        """Whether the connection is in no special mode, so that it can use the fast paths."""
         return self.queued is None and self._requests.trusted
 
     def check_rest(self) -> None:
-        """Tell the front whether it may answer the next request."""
+        """Update whether the session is idle, so that the fast path may serve its next request."""
         if self.front is not None:
             busy = self._todo or self._input or self._parked or self.blocked or self.closing
             self.front.rest(0 if busy or self._requests.begun or not self.usual else self.protocol)
 
     def _control_reading(self) -> None:
-        """Stop reading while much input waits, but not because the client does not read: it may do
-        so only when it has sent everything. Nor while the client is in a blocking command: it may
-        go away."""
+        """Pause reading while too much input is queued, with two exceptions.
+
+        A client that is not reading its replies may start only after it has sent everything. A
+        client in a blocking command may disconnect, which only a read detects.
+        """
         if self._behind > REQUEST_BYTES_MAX:
             self.abort()
         reading = self._behind <= BEHIND_BYTES_MAX or self.full
@@ -261,7 +265,7 @@ class Session(asyncio.Protocol):
 
     @property
     def unsent_bytes(self) -> int:
-        """The bytes of replies that are not handed to the system, or wait for a commit."""
+        """The bytes of replies that are buffered or waiting for a commit."""
         held = 0 if self.front is None else self.front.held_bytes()
         return self.transport.get_write_buffer_size() + self._parked_bytes + self.out_bytes + held
 
@@ -273,7 +277,7 @@ class Session(asyncio.Protocol):
         )
 
     def go_on(self) -> None:
-        """Execute what has arrived, in this session's turn."""
+        """Schedule the execution of pending input."""
         if not self._waits and (self._todo or self._input):
             self._waits = True
             self._server.turns.take(self._run)
@@ -342,7 +346,7 @@ class Session(asyncio.Protocol):
                 self.check_limit()
 
     def check_limit(self) -> None:
-        """Disconnect a client that does not read what it is sent."""
+        """Disconnect the client if it exceeds its output buffer limit."""
         if self._server.over_limit(self, self.unsent_bytes):
             self.abort()
 

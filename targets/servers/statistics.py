@@ -12,8 +12,13 @@ ERRORS_MAX = 128  # distinct codes
 
 
 class Calls:
-    """The calls of one command. `by_bits`: how many took a number of nanoseconds with so many bits.
-    `rejected`: were not executed. `failed`: were, with an error."""
+    """The statistics of one command.
+
+    Attributes:
+        by_bits: A latency histogram, indexed by the bit length of the duration in ns.
+        rejected: Calls that were not executed.
+        failed: Calls that executed and returned an error.
+    """
 
     __slots__ = ("by_bits", "failed", "ns", "rejected")
 
@@ -27,14 +32,21 @@ class Calls:
         self.by_bits[(ns // count).bit_length()] += count
 
     def below(self) -> list[tuple[int, int]]:
-        """Return (nanoseconds, how many took fewer) wherever that number grows."""
+        """Return the cumulative histogram as (upper bound in ns, count), without empty buckets."""
         sums = enumerate(accumulate(self.by_bits))
         return [(1 << bits, count) for bits, count in sums if self.by_bits[bits]]
 
 
 class Statistics:
-    """`hits` and `misses`: keys that reads found, or did not. `errors`: replies by error code.
-    `last_error`: the last of them. `by_name`: of commands. `changes`: effects of writes."""
+    """The counters of a server.
+
+    Attributes:
+        hits, misses: Keyspace hits and misses.
+        errors: The number of error replies by error code.
+        last_error: The last error reply.
+        by_name: The statistics of each command.
+        changes: The number of write effects.
+    """
 
     def __init__(self) -> None:
         self.by_name: defaultdict[str, Calls] = defaultdict(Calls)

@@ -1,7 +1,6 @@
-"""The audit of a shard's log, read from outside.
+"""Audits a shard's log against its nodes and snapshots, from outside the server.
 
-No node is asked what was written. Each AZ's copy of the log is read by itself and compared with
-the others (`collector`), and the log is replayed (`reconstruction`). Nodes and snapshots must have
-the data that this makes (`auditor`). As the log is trimmed while a run goes on, it is also read
-meanwhile. Entries that were trimmed unread are an error of the audit, and not passed over.
+`collector` reads each AZ's replica of the log and compares them. `reconstruction` replays the log,
+and `auditor` checks that nodes and snapshots contain the resulting data. The log is trimmed during
+a run, so it is also read during the run. Entries trimmed before they were read are an audit error.
 """

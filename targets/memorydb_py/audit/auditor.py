@@ -31,7 +31,7 @@ from targets.memorydb_py.log.interface import LogCopies, Unreachable
 from targets.memorydb_py.snapshots.objects import ObjectsOf, ObjectStore
 from targets.memorydb_py.snapshots.snapshot import positions, read, restore
 
-# As many as fit into a line of the history:
+# Limits that keep the record within one line of the history:
 SNAPSHOTS_TOLD = 15
 MOVES_TOLD = 3
 KEYS_TOLD = 3  # of each node and snapshot
@@ -41,8 +41,7 @@ REASON = 80  # characters of why a node does not show its keys
 
 
 class Stored(NamedTuple):
-    """A snapshot. `n`: its position. `digest`: of its data, or, without data, why it can't be
-    read."""
+    """A stored snapshot at position `n`. If it is unreadable, `digest` is the error message."""
 
     n: int
     digest: str
@@ -50,8 +49,13 @@ class Stored(NamedTuple):
 
 
 class Look(NamedTuple):
-    """What was found at one time. `trimmed`: the last entry that no copy of the log has. `nodes`:
-    the digest of each. `log`: what the log makes."""
+    """One observation of a shard.
+
+    Attributes:
+        trimmed: The last entry that every replica of the log has trimmed.
+        nodes: The data digest of each node.
+        log: The result of replaying the log.
+    """
 
     trimmed: int
     nodes: Mapping[str, str]
@@ -71,7 +75,7 @@ class Look(NamedTuple):
 
 
 class Unlike(NamedTuple):
-    """Keys that are not as the log makes them: how many, and the first ones in words."""
+    """The number of keys that differ from the replayed log, and the first few of them."""
 
     number: int
     told: list[DifferentKey]
@@ -83,7 +87,7 @@ ALIKE = Unlike(0, [])
 def recorded(
     shard: str, collector: Collector, found: Look, unlike: Mapping[str, Unlike | str]
 ) -> Digests:
-    """Return the record of an audit. `unlike`: by node and snapshot, or why that is not known."""
+    """Build an audit's record. `unlike` has the differing keys or an error per data holder."""
     copies = collector.copies
     snapshots = {
         name: (its.digest, found.log.digests.get(its.n)) for name, its in found.snapshots.items()
@@ -108,8 +112,7 @@ def recorded(
 
 
 def _with_keys(record: Digests, unlike: Mapping[str, Unlike]) -> Digests:
-    """Return the record with the number of keys that differ, and as many of them as fit into its
-    line: first one of each node and snapshot."""
+    """Add the counts of differing keys, and as many examples as fit, taken round-robin."""
     record = replace(
         record,
         snapshots=dict(list(record.snapshots.items())[:SNAPSHOTS_WITH_KEYS]),
@@ -128,7 +131,7 @@ TRIES = 20
 
 
 class AuditedLog:
-    """`copies`: those of the log. `collector`: reads them during a run."""
+    """The audit of one shard's log."""
 
     def __init__(self, shard: str, copies: LogCopies, engine: Callable[[], Engine]) -> None:
         """`engine`: returns a new, empty one."""
@@ -138,8 +141,7 @@ class AuditedLog:
         self._engine = engine
 
     async def audit(self, objects: ObjectStore | None, nodes: NodeData) -> tuple[Replayed, Digests]:
-        """Return what the log makes, and what its copies, the nodes and the snapshots have of
-        it."""
+        """Replay the log; return the result and its comparison with AZs, nodes and snapshots."""
         await self.collector.stop()
         try:
             found = await self._settled(objects, nodes)
@@ -156,7 +158,7 @@ class AuditedLog:
         return found.log, recorded(self._shard, self.collector, found, at_nodes | in_snapshots)
 
     async def _settled(self, objects: ObjectStore | None, nodes: NodeData) -> Look:
-        """Look until all agree, or have had the time for it."""
+        """Poll until the nodes match the log, at most `TRIES` times."""
         for _ in range(TRIES):
             found = await self._look(objects, nodes)
             if not found.wrong_nodes and all(self.collector.entries().values()):
@@ -202,8 +204,10 @@ class AuditedLog:
     # --- which keys differ
 
     async def _keys_at(self, node: str, nodes: NodeData) -> Unlike | str:
-        """Return the keys of a node that differ, or why it does not show them. It is asked for
-        those again, as a key may expire after the node was asked and before the log is read."""
+        """Return a node's differing keys, or the reason why they could not be read.
+
+        Those keys are read twice, because a key can expire between reading the node and the log.
+        """
         try:
             held = await nodes.keys(node)
             await self.collector.read_all()
@@ -221,7 +225,7 @@ class AuditedLog:
         upto: int | None = None,
         among: Sequence[bytes] | None = None,
     ) -> Unlike:
-        """Return the keys that differ from what the log makes up to a position."""
+        """Return the keys that differ from the log replayed up to a position."""
         differences = self._differences(upto)
         keys = differences.keys(held, among)
         told = [differences.described(holder, key, held) for key in keys[:KEYS_TOLD]]
@@ -235,7 +239,7 @@ class AuditedLog:
 
 
 class Auditor:
-    """Reads the logs of all shards that there have been, `logs` by shard."""
+    """Audits the log of every shard that has existed during the run."""
 
     def __init__(
         self,
@@ -243,7 +247,7 @@ class Auditor:
         copies: Callable[[str], LogCopies],
         engine: Callable[[], Engine],
     ) -> None:
-        """`copies`: returns those of the log of a shard. `engine`: returns a new, empty one."""
+        """`copies` opens the replicas of a shard's log, and `engine` creates an empty engine."""
         self._copies = copies
         self._engine = engine
         self._collects = False
@@ -256,7 +260,7 @@ class Auditor:
             log.collector.start()
 
     def collect(self) -> None:
-        """From now on read the logs, as they are trimmed."""
+        """Start reading the logs in the background, before they are trimmed."""
         self._collects = True
         for log in self.logs.values():
             log.collector.start()
@@ -271,7 +275,7 @@ class Auditor:
     async def read(
         self, objects: ObjectStore | None, nodes: NodeData
     ) -> tuple[list[LogEntry], list[Digests]]:
-        """Audit all logs, and what moves between the shards did to keys."""
+        """Audit all logs, and check that slot migrations preserved their keys."""
         audited = {shard: await log.audit(objects, nodes) for shard, log in self.logs.items()}
         changed = changed_by_moves({shard: made for shard, (made, _) in audited.items()})
         return [effect for made, _ in audited.values() for effect in made.effects], [

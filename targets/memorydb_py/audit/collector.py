@@ -1,4 +1,4 @@
-"""Reading the copies of a log while it is trimmed."""
+"""Reads the replicas of a log incrementally, before entries are trimmed."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ READ_TIMEOUT_S = 20.0
 
 
 class Copies:
-    """Every batch of a log, and which of its copies were seen to contain it. The log is read a
-    little at a time, as it is trimmed during the run.
+    """Every batch of a log, and the replicas on which each was seen.
 
-    `log`: all batches. `differing`: in words, where two copies differ.
+    Attributes:
+        log: All batches, in order.
+        differing: Descriptions of conflicts between replicas.
     """
 
     def __init__(self) -> None:
@@ -66,8 +67,10 @@ class Copies:
 
 
 class Collector:
-    """Reads the copies of a log during a run, before entries may be trimmed: each copy in a task of
-    its own, as one that is cut off has nothing new and one that is slow must not delay others."""
+    """Reads the replicas of a log during a run.
+
+    Each replica has its own task, so that a slow or partitioned one does not delay the others.
+    """
 
     def __init__(self, source: LogCopies) -> None:
         self.copies = Copies()

@@ -29,7 +29,7 @@ from targets.memorydb_py.node.admission import DIGEST
 from targets.memorydb_py.topology import Shards
 
 SHOWN = 80  # characters of a value
-BEFORE = 20  # of those, before the first difference of two long ones
+BEFORE = 20  # characters of context before the first difference
 
 # How to read a value of a type; what comes in no particular order is sorted.
 READS: Mapping[bytes, tuple[bytes, ...]] = {
@@ -52,7 +52,7 @@ def held_in(engine: AuditableEngine) -> Held:
 
 
 class Differences:
-    """Compares keys with those that a log makes."""
+    """Compares keys with the result of replaying the log."""
 
     def __init__(self, logged: AuditableEngine, empty: Callable[[], AuditableEngine]) -> None:
         """`logged`: has the data of the log. `empty`: returns a new engine."""
@@ -74,10 +74,10 @@ class Differences:
         return self._digest(its) != self._digest(logged)
 
     def described(self, holder: str, key: bytes, held: Held) -> DifferentKey:
-        """Return in words how a key differs. `holder`: who has it so."""
+        """Describe how a key on `holder`, a node or snapshot, differs from the log."""
         effects = held.get(key, (b"DEL", key)), self._logged.recreated(key)
         here, there = (self._words(key, effect) for effect in effects)
-        if here == there:  # no read shows it, such as who has read how much of a stream
+        if here == there:  # the difference is invisible to reads, as with consumer group state
             here, there = (f"digest {self._digest(effect)} of {here}" for effect in effects)
         here, there = contrasted(here, there)
         return DifferentKey(holder=holder, key=word(key)[:SHOWN], held=here, logged=there)
@@ -113,21 +113,21 @@ def _reply(engine: AuditableEngine, command: Command) -> Any:
 
 
 def words(reply: Any) -> str:
-    """Return a reply in words."""
+    """Format a reply as text."""
     if isinstance(reply, list | tuple):
         return f"[{', '.join(map(words, reply))}]"
     return word(number_text(reply) if isinstance(reply, float) else reply)
 
 
 def word(text: bytes) -> str:
-    """Return a text, quoted and escaped where it is no plain word."""
+    """Format bytes as text, quoted and escaped if necessary."""
     shown = text.decode("utf-8", "backslashreplace")
     plain = shown.isprintable() and not set(shown) & set(' ,[]"')
     return shown if shown and plain else json.dumps(shown)
 
 
 def contrasted(one: str, other: str) -> tuple[str, str]:
-    """Return two texts, long ones from shortly before their first difference."""
+    """Return excerpts of two texts around their first difference."""
     if max(len(one), len(other)) <= SHOWN:
         return one, other
     equal = itertools.takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))
@@ -208,8 +208,10 @@ async def _all_keys(connection: RedisConnection) -> list[bytes]:
 
 
 async def _held(connection: RedisConnection, keys: Sequence[bytes]) -> dict[bytes, Command | None]:
-    """Return those of some keys that the node has. It does not show one that its shard does not
-    own, but has it all the same if a move has left it there."""
+    """Read the given keys from a node.
+
+    A key that an earlier migration left in another shard's slot is unreadable, and maps to None.
+    """
     dumps = await _calls(connection, *(("DUMP", key) for key in keys))
     ends = await _calls(connection, *(("PEXPIRETIME", key) for key in keys))
     held: dict[bytes, Command | None] = {}

@@ -1,4 +1,4 @@
-"""What a log makes: its effects, the data in the end, and the keys that moves of slots carried."""
+"""Replays a log to obtain its effects, its final data, and digests of its slot migrations."""
 
 from __future__ import annotations
 
@@ -19,15 +19,22 @@ ERRORS = (Inapplicable, entries.Undecodable)  # of `replay`
 
 @runtime_checkable
 class AuditableEngine(PlainEngine, Engine, Movable, Digestible, Protocol):
-    """An engine that can show what a log makes of its data."""
+    """An engine that supports everything that the audit needs."""
 
 
 @dataclass
 class Replayed:
-    """What a log makes. `effects`: (n, [words]) of every entry that has some. `digest`: of the data
-    in the end; `digests`: at positions. `given`, `taken`: by the name of a move, a digest of the
-    keys that another shard got, or that came from one, and of the writes that made them meanwhile;
-    None for a move that was aborted. `spared`: moves to this shard whose keys a FLUSHALL left."""
+    """The result of replaying a log.
+
+    Attributes:
+        effects: (position, commands) of every entry with effects.
+        digest: The digest of the final data.
+        digests: The digests at the requested positions.
+        given: For each outgoing migration, a digest of the copied keys and forwarded writes; None
+            if it was aborted.
+        taken: The same digest for each incoming migration.
+        spared: The incoming migrations whose staged keys survived a FLUSHALL.
+    """
 
     effects: list[tuple[int, list[list[str]]]] = field(default_factory=list)
     digest: str = ""
@@ -61,7 +68,7 @@ def replay(
 
 
 class _Moved:
-    """Notes what moves of slots give and take."""
+    """Computes the digests of the data sent and received by slot migrations."""
 
     def __init__(self, made: Replayed, engine: AuditableEngine, moves: Moves) -> None:
         self._made = made
@@ -111,8 +118,10 @@ class _Moved:
 
 
 def changed_by_moves(logs: Mapping[str, Replayed]) -> dict[str, list[str]]:
-    """Return which moves of slots lost, doubled or changed writes, in words, by the new owner. If
-    the log of the old owner does not have the end of a move, it was read earlier than that."""
+    """Describe the migrations that lost, duplicated or changed writes, by new owner.
+
+    A migration whose end is missing from the source's log is accepted: that log was read too early.
+    """
     given = {move: (shard, keys) for shard, log in logs.items() for move, keys in log.given.items()}
     changed: dict[str, list[str]] = {shard: [] for shard in logs}
     for shard, log in logs.items():
