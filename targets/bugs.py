@@ -1,7 +1,7 @@
-"""Deliberate bugs of a target: they show whether the harness finds such ones.
+"""Deliberate bugs in a target, which test whether the harness detects such bugs.
 
-Each replaces one method while it is planted, and calls `hit` whenever it does what the right method
-would not have done. So a bug that was never reached can be told from one that was not seen.
+An enabled bug replaces one method, and calls `hit` whenever it deviates from the original. The hit
+count distinguishes a bug that was never triggered from one that the harness missed.
 """
 
 from __future__ import annotations
@@ -17,8 +17,13 @@ _LINE = re.compile(r"bug: .* \+(\d+)$", re.MULTILINE)
 
 
 class Bug(NamedTuple):
-    """`owner`, `method`: what it replaces. `broken`: called with the right method, `hit`, and the
-    arguments of the call. `about`: what it does wrong, in a sentence."""
+    """A deliberate bug.
+
+    Attributes:
+        about: A sentence that describes the incorrect behaviour.
+        owner, method: The object and the name of the method that it replaces.
+        broken: The replacement. It receives the original method, `hit`, and the call's arguments.
+    """
 
     name: str
     about: str
@@ -33,8 +38,10 @@ class Bugs(dict[str, Bug]):
     def replaces(
         self, owner: Any, method: str
     ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-        """Return a decorator that adds a bug: it is called like the function, with hyphens, and
-        described by the docstring."""
+        """Return a decorator that registers a function as a bug.
+
+        The bug is named after the function, with hyphens, and described by its docstring.
+        """
 
         def add(broken: Callable[..., Any]) -> Callable[..., Any]:
             name = broken.__name__.replace("_", "-")
@@ -45,12 +52,12 @@ class Bugs(dict[str, Bug]):
         return add
 
     def described(self) -> Mapping[str, str]:
-        """Return what each does wrong, by name."""
+        """Return the description of each bug, by name."""
         return {name: bug.about for name, bug in self.items()}
 
 
 def plant(bug: Bug, hit: Hit) -> Callable[[], None]:
-    """Put a bug into all objects of this process; return what takes it out again."""
+    """Enable a bug in this process; return a function that disables it."""
     right = getattr(bug.owner, bug.method)
 
     @functools.wraps(right)
@@ -62,8 +69,10 @@ def plant(bug: Bug, hit: Hit) -> Callable[[], None]:
 
 
 class Planted:
-    """The bug of a run, if it has one: in this process if the target's are simulated in it, else in
-    theirs, which are started with `argv`."""
+    """The deliberate bug of a run, if any.
+
+    A simulation patches this process. Real processes are started with the arguments in `argv`.
+    """
 
     def __init__(self, bugs: Bugs, name: str | None, *, simulated: bool) -> None:
         self.argv = [] if name is None else ["--bug", name]
@@ -84,13 +93,16 @@ class Planted:
             self._take_out = None
 
     def hits(self, logs: Iterable[str | None]) -> int:
-        """Return how often it was hit, at least. `logs`: of the processes."""
+        """Return a lower bound on the number of hits, given the logs of the processes."""
         return self._hits + sum(int(n) for text in logs for n in _LINE.findall(text or ""))
 
 
 class Logged:
-    """Counts the hits of a process and writes them to its log: the first ones at once, then fewer
-    and fewer lines, so that up to half of them are missing if it is killed."""
+    """Counts a bug's hits in a real process and logs them.
+
+    The first eight are logged individually, then only powers of two, so a killed process can leave
+    up to half of its hits unlogged.
+    """
 
     def __init__(self, name: str, log: Callable[[str], None]) -> None:
         self._name = name

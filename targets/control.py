@@ -1,4 +1,4 @@
-"""The control path: how a target queries its nodes, on connections that no fault cuts."""
+"""The control path: a target's own connections to its nodes, which bypass network faults."""
 
 from __future__ import annotations
 
@@ -18,8 +18,7 @@ T = TypeVar("T")
 
 
 class ControlPath:
-    """Queries nodes. Each query opens a connection, or, with `keep`, reuses the last one to that
-    node, which suits frequent queries."""
+    """Queries nodes, on a new connection each time or, with `keep`, a persistent one."""
 
     def __init__(self, env: Environment, credentials: Credentials, *, keep: bool = False) -> None:
         self._env = env
@@ -29,16 +28,18 @@ class ControlPath:
         self._last_errors: dict[str, str] = {}  # by node, while its queries fail
 
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
-        """Return a node's reply to a command. Raises `EnvironmentFailed` if there is none in time;
-        `NotDone` if it is an error, or if the command was never sent."""
+        """Return a node's reply to a command.
+
+        Raises `EnvironmentFailed` on a timeout, and `NotDone` on an error reply or if the command
+        was never sent.
+        """
         (reply,) = await self.ask_all(node, command, timeout_s=timeout_s)
         return reply
 
     async def ask_all(
         self, node: str, *commands: Sequence[Any], timeout_s: float = 2.0
     ) -> list[Any]:
-        """Return a node's replies to commands that are sent at once. Raises `EnvironmentFailed` if
-        some don't come in time, or if one is an error."""
+        """Pipeline commands to a node. Raises `EnvironmentFailed` on a timeout or error reply."""
         connection = self._connections.pop(node, None)
         try:
             async with asyncio.timeout(timeout_s):
@@ -70,8 +71,7 @@ class ControlPath:
         return received
 
     async def role(self, node: str, timeout_s: float = 1.0) -> list[Any] | None:
-        """Return a node's reply to ROLE, or None if there is none in time, or not that of a primary
-        or a replica."""
+        """Return a node's reply to ROLE; None on a timeout or if it is no primary or replica."""
         try:
             role = await self.ask(node, "ROLE", timeout_s=timeout_s)
             replies.role(role)
@@ -85,7 +85,7 @@ class ControlPath:
         return None if role is None else replies.role(role) == "primary"
 
     async def may_run(self, node: str) -> bool:
-        """Return whether a node runs, as far as is known: its machine may not answer."""
+        """Return whether a node may be running. An unreachable machine counts as running."""
         try:
             return await self._env.state(node) != "dead"
         except EnvironmentFailed:
@@ -94,9 +94,11 @@ class ControlPath:
     async def wait(
         self, node: str, condition: Callable[[str], Awaitable[bool]], what: str, timeout_s: float
     ) -> None:
-        """Wait until a condition is met for a node. Raises `EnvironmentFailed` if the node ends, or
-        if it is not met in time. `what` completes that error's sentence about the node, as in "is
-        not ready"; the error also says why the last query of the node failed, if it did."""
+        """Poll until a condition holds for a node.
+
+        Raises `EnvironmentFailed` if the node exits or the timeout expires. `what` completes the
+        error message, as in "is not ready"; the message also includes the last failed query.
+        """
         deadline = self._env.now() + int(timeout_s * 1e9)
         self._last_errors.pop(node, None)
         while not await condition(node):
@@ -109,7 +111,7 @@ class ControlPath:
             await asyncio.sleep(POLL_S)
 
     async def answers(self, node: str) -> bool:
-        """Return whether a node answers ROLE. Raises `LoginRefused`: no waiting helps then."""
+        """Return whether a node replies to ROLE. Raises `LoginRefused`, which is permanent."""
         try:
             replies.role(await self.ask(node, "ROLE", timeout_s=1.0))
         except LoginRefused:
@@ -128,14 +130,19 @@ class ControlPath:
 
 
 class Refreshed(Generic[T]):
-    """What nodes have answered, asked anew in the background when it is old. One question is under
-    way at a time: one that waited for a dead node must not replace what was learned meanwhile."""
+    """The result of polling nodes, refreshed in the background when it is stale.
+
+    Only one poll runs at a time, so a poll that waited for a dead node cannot overwrite a newer
+    result.
+    """
 
     def __init__(
         self, env: Environment, ask: Callable[[], Awaitable[Callable[[], T]]], every_ns: int
     ) -> None:
-        """`ask`: asks the nodes, and returns what keeps and returns the answer. It is not called
-        before the first `now`."""
+        """`ask` polls the nodes and returns a function that stores and returns the result.
+
+        Background refreshes start only after the first call of `now`.
+        """
         self._env = env
         self._ask = ask
         self._every_ns = every_ns
@@ -145,7 +152,7 @@ class Refreshed(Generic[T]):
         self._refreshing: asyncio.Task[T] | None = None
 
     async def now(self) -> T:
-        """Ask, and return the answer."""
+        """Poll now and return the result."""
         async with self._lock:
             while True:
                 self._asked, changes = self._env.now(), self._changes
@@ -154,12 +161,11 @@ class Refreshed(Generic[T]):
                     return keep()
 
     def outdate(self) -> None:
-        """Note that somebody has changed what is asked for: answers to questions that are under way
-        may be old, and are not kept."""
+        """Discard the poll in flight and repeat it, because the polled state has just changed."""
         self._changes += 1
 
     def refresh(self) -> None:
-        """Begin to ask if the last answer is old."""
+        """Start a background poll if the last result is stale."""
         under_way = self._refreshing is not None and not self._refreshing.done()
         old = self._asked is not None and self._env.now() - self._asked >= self._every_ns
         if old and not under_way:
@@ -173,8 +179,7 @@ class Refreshed(Generic[T]):
 
 @contextlib.contextmanager
 def suppress_unless_refused() -> Iterator[None]:
-    """Go on after a command whose answer did not come: whether it had an effect is seen later.
-    Raises `NotDone`."""
+    """Ignore a missing reply, whose effect the caller checks later. `NotDone` propagates."""
     try:
         yield
     except NotDone:

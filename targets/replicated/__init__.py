@@ -1,5 +1,6 @@
-"""One primary with asynchronous replicas: vanilla Redis and Valkey, and a model of them.
+"""Targets with asynchronous replication: Redis and Valkey, and a model of them.
 
-`operator` is their common part: an operator announces the primary. `vanilla` runs server
-binaries, `redis_model` is a small server of our own, which can be simulated.
+`base` has the common life cycle, and `operator` manual failover. `vanilla` runs server binaries,
+and `sentinel` and `cluster` add automatic failover. `command` runs a user's own server.
+`redis_model` is a small Python server that can be simulated.
 """

@@ -1,8 +1,8 @@
-"""HAProxy before the primary: clients know one address, and it finds out where that leads.
+"""HAProxy in front of the primary, so that clients use a single address.
 
-`role` is the configuration that is copied most: each node that calls itself a primary gets
-connections. So does one that was replaced and has not heard of it. With `sentinels` only the node
-does that most Sentinels name, and its connections are closed when they no longer do.
+Mode `role` is the most widely copied configuration: every node that claims to be a primary receives
+connections, including a stale primary. In mode `sentinels`, only the node that a majority of
+Sentinels name does, and its connections are closed when it loses that majority.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ ASK_S: Final = 1.0
 
 
 class Balancer:
-    """The process. `kind`: one of `KINDS`. Raises `UsageError`."""
+    """The HAProxy process. `kind` is one of `KINDS`. Raises `UsageError`."""
 
     def __init__(self, env: CanStart, kind: str) -> None:
         if kind not in KINDS:
@@ -45,7 +45,7 @@ class Balancer:
         env.declare(PROCESS, PROCESS)
 
     def spec(self, sentinels: Sequence[str], name: str, password: str | None) -> ProcessSpec:
-        """Return how to start it. `name`: by which the Sentinels know the primary."""
+        """Return how to start HAProxy. `name` is the primary's name in the Sentinels."""
         env = self._env
         at = {p: env.address(p, seen_from=PROCESS) for p in (*env.nodes, *sentinels)}
         login = [] if not password else _exchange(("AUTH", password), "string +OK")
@@ -97,13 +97,15 @@ def _exchange(command: Sequence[str], expected: str) -> list[str]:
 
 
 class BalancedGuide:
-    """Connects to the balancer before the first operation and after each failure. The history names
-    nodes, so it asks which one has answered."""
+    """Routes a client through the load balancer, reconnecting after each failure.
+
+    The history records node names, so each new connection queries which node it has reached.
+    """
 
     def __init__(self, connect: Callable[[], RedisConnection]) -> None:
         self._connect = connect
         self._node: str | None = None
-        self._opened: RedisConnection | None = None  # that the client has not taken yet
+        self._opened: RedisConnection | None = None  # opened, but not yet taken by the client
 
     async def primary_for(self, keys: Sequence[str]) -> str:
         if self._node is None:

@@ -34,8 +34,8 @@ class ReplicatedDatabase(RedisDatabase):
     hands_over = False
     relinks_ms = 0
     lag_unit = "bytes"
-    chained = False  # whether each replica but the first follows the one before it
-    elects = False  # whether servers replace a primary by themselves
+    chained = False  # whether each later replica replicates from the previous one
+    elects = False  # whether failover is automatic
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
@@ -142,14 +142,16 @@ class ReplicatedDatabase(RedisDatabase):
         return bool(role[0] == "slave" and role[3] == "connected")
 
     async def _has_replica_acks(self, primary: str) -> bool:
-        """Return whether every replica has acknowledged an offset: after a diskless synchronization
-        a "connected" replica does not get the stream before its first acknowledgement."""
+        """Return whether every replica has acknowledged an offset.
+
+        After a diskless sync, a "connected" replica receives no writes until it first acknowledges.
+        """
         role = await self.control.role(primary)
         shard = self._known.current.of_node(primary)
         if role is None or role[0] != "master" or shard is None:
             return False
         acknowledged = [int(offset) for _, _, offset in role[2]]
-        # Servers that are not ours may be replicas of replicas.
+        # Attached servers may use chained replication.
         least = 0
         if self.starter is not None:
             least = 1 if self.chained else len(shard.nodes) - 1

@@ -1,4 +1,4 @@
-"""Which server binary each node runs: one for all, one a node, and those of later versions."""
+"""The server binary of each node, including per-node binaries and upgrades."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ Find = Callable[[str | None], PurePath]
 
 
 class Binaries:
-    """The binaries of nodes.
+    """Resolves the binary of each node. Raises `UsageError`.
 
-    `given`: a path, or `n1=PATH,n2=PATH`. `later`: the paths of those that upgrades replace them
-    with, in turn, separated by commas. `find`: returns the binary for a path; for None, the one
-    that is installed. Raises `UsageError`.
+    Args:
+        given: A path, or `n1=PATH,n2=PATH`.
+        later: Comma-separated paths of the binaries for successive upgrades.
+        find: Resolves a path, or None for the installed binary.
     """
 
     def __init__(self, given: str | None, later: str, nodes: Sequence[str], find: Find) -> None:
@@ -27,13 +28,13 @@ class Binaries:
         self._later = [find(path) for path in later.split(",") if path]
 
     def of(self, node: str) -> PurePath:
-        """Return the binary of a node; of another process, that of the first node."""
+        """Return a node's binary. Auxiliary processes use the first node's."""
         binary = self._of.get(node) or next(iter(self._of.values()))
         assert binary is not None
         return binary
 
     def version(self, node: str) -> str:
-        """Return the version of a node's binary; nothing if it is in an image."""
+        """Return the version of a node's binary; "" if it is not on this machine."""
         return _version(self.of(node))
 
     @property
@@ -48,7 +49,7 @@ class Binaries:
 
 
 def refuses_debug(version: str) -> bool:
-    """Return whether a server wants to be told to accept DEBUG, as Redis 7.0 and later do."""
+    """Return whether a server needs `enable-debug-command`, as Redis 7.0 and later do."""
     product, _, number = version.partition(" ")
     return product == "Valkey" or (product == "Redis" and int(number.partition(".")[0]) >= 7)
 

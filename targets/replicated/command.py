@@ -1,12 +1,10 @@
-"""Servers of the user's own, which a command starts.
-
-The command is a line such as
+"""A target for the user's own server, started from a command template such as
 
     mydb --listen {host}:{port} [--follow {primary}]
 
-from which the arguments of each node are made; no shell reads them. Words in brackets are for
-replicas only. Without such words the harness makes replicas by REPLICAOF, as an operator would.
-The servers need to speak RESP, INFO, ROLE and REPLICAOF.
+The template is expanded for each node without a shell. Arguments in brackets apply only to
+replicas. If there are none, the harness configures replicas with REPLICAOF. The server must speak
+RESP and support INFO, ROLE and REPLICAOF.
 """
 
 from __future__ import annotations
@@ -29,13 +27,13 @@ from targets.replicated.promises import ask_settings, weakness_of_nodes
 PASSWORD = "HARNESS_PASSWORD"
 OF_ALL = ("host", "port", "dir", "node")
 OF_REPLICAS = ("primary", "primary_host", "primary_port")
-# Others are text, as in [{host}]:{port}.
+# Matches only brackets around whole arguments. Others are literal, as in [{host}]:{port}.
 _FOR_REPLICAS = re.compile(r"(?<!\S)\[((?:[^\[\]]|\[[^\[\]]*\])*)\](?!\S)")
 _NAME = re.compile(r"\{(\w*)\}")
 
 
 class Template:
-    """A command with places for what differs between nodes. Raises `UsageError`."""
+    """A command line with per-node placeholders. Raises `UsageError`."""
 
     def __init__(self, text: str) -> None:
         self.replicates = _FOR_REPLICAS.search(text) is not None
@@ -73,8 +71,7 @@ class Template:
 
 
 def _words(text: str) -> list[str]:
-    """Return the words of a command. Files that are named from the present folder get their whole
-    path: each node runs in a folder of its own."""
+    """Split a command and make file paths absolute, as each node runs in its own directory."""
     try:
         words = shlex.split(text)
     except ValueError as e:
@@ -141,7 +138,7 @@ class Commanded(OperatorFailover):
         return ProcessSpec(name=node, node=node, argv=self._template.argv(values), env=env)
 
     def remedies(self, faults: Collection[str]) -> list[str]:
-        """Return nothing: its options are the user's matter."""
+        """Return no advice, because the server's options are unknown."""
         return []
 
     async def joined(self, nodes: Sequence[str]) -> None:
@@ -151,7 +148,7 @@ class Commanded(OperatorFailover):
                 await self.repoint([node])
 
     def _note_version(self, info: Mapping[str, str]) -> None:
-        """Add the version to the name, if the server tells one."""
+        """Append the version to the name, if the server reports one."""
         told = [text for field, text in info.items() if field.endswith("_version")]
         self.version = " ".join([self.name, *told[:1]])
 

@@ -22,13 +22,18 @@ from harness.redis.client import SYNC_PARSER, diagnose_tls, tls_arguments
 from targets.control import fields
 
 ASK_S = 2.0
-AWAY = frozenset({"noaddr", "handshake", "fail"})  # flags of members that can't be asked
+AWAY = frozenset({"noaddr", "handshake", "fail"})  # flags of unreachable members
 Ask = Callable[..., Any]
 
 
 class Member(NamedTuple):
-    """A line of CLUSTER NODES. `primary`: the id of a replica's primary, else its own. `slots`:
-    ranges, (first, last) each. `linked`: whether the bus to it works."""
+    """A line of CLUSTER NODES.
+
+    Attributes:
+        primary: The id of a replica's primary, or a primary's own id.
+        slots: (first, last) ranges.
+        linked: Whether the cluster bus link to the node is connected.
+    """
 
     id: str
     address: Address
@@ -40,13 +45,12 @@ class Member(NamedTuple):
 
     @property
     def serves(self) -> bool:
-        """Whether it is a primary that can be reached, as far as the node knows that was asked."""
+        """Whether the queried node sees this member as a reachable primary."""
         return self.id == self.primary and self.linked and not {"fail", "fail?"} & set(self.flags)
 
 
 def members(said: str, *, by_name: bool = False) -> Iterator[Member]:
-    """Yield the nodes that CLUSTER NODES lists. `by_name`: at the host names that they announce, if
-    they do, as certificates have them."""
+    """Parse CLUSTER NODES. With `by_name`, prefer announced host names, which TLS verifies."""
     for line in said.splitlines():
         id, at, flags, primary, _, _, epoch, link, *slots = line.split()
         address, _, bus = at.partition("@")
@@ -60,9 +64,14 @@ def members(said: str, *, by_name: bool = False) -> Iterator[Member]:
 
 
 class Watched(NamedTuple):
-    """The primary that Sentinels watch. `name`: its name there. `login`: what the Sentinels
-    themselves want. `down_after_ms`: after what time without an answer they find it down. `ask`:
-    asks one of them."""
+    """The primary that Sentinels monitor.
+
+    Attributes:
+        name: Its name in the Sentinels' configuration.
+        login: The credentials for the Sentinels themselves.
+        down_after_ms: The Sentinels' down-after-milliseconds.
+        ask: Sends a command to one Sentinel.
+    """
 
     name: str
     login: Credentials
@@ -71,8 +80,10 @@ class Watched(NamedTuple):
 
 
 def cluster_nodes(given: Sequence[Address], credentials: Credentials) -> list[Address]:
-    """Return the addresses of all nodes of a cluster. `given`: some of them. Raises `UsageError` if
-    they are none, `Unreachable`."""
+    """Return the addresses of all nodes of a cluster, given some seed nodes.
+
+    Raises `UsageError` if the seeds are not nodes of one cluster, or `Unreachable`.
+    """
     if any(map(is_socket, given)):
         raise UsageError("--nodes: cluster nodes must be given as host:port, not as Unix sockets")
     address, _, ask = _answering(given, credentials)
@@ -92,8 +103,7 @@ def cluster_nodes(given: Sequence[Address], credentials: Credentials) -> list[Ad
 def _refuse_stranger(
     other: Address, address: Address, found: Container[str], credentials: Credentials
 ) -> None:
-    """Raise `UsageError` unless a server is a node of the cluster of another one. `found`: the ids
-    of the nodes there that are up."""
+    """Raise `UsageError` unless `other` is among `found`, the live node ids of a cluster."""
     try:
         id = asker(other, credentials)("CLUSTER", "MYID")
     except Unreachable as e:
@@ -108,7 +118,7 @@ def _refuse_stranger(
 
 
 def watched(given: Sequence[Address], credentials: Credentials) -> Watched:
-    """Return what Sentinels watch. Raises `UsageError` unless it is one primary; `Unreachable`."""
+    """Return the one primary that Sentinels monitor. Raises `UsageError` or `Unreachable`."""
     address, login, ask = _answering(given, credentials)
     if mode_of(fields(ask("INFO", "server"))) != "sentinel":
         raise UsageError(f"--nodes: {shown(address)} is not a Sentinel")
@@ -133,7 +143,7 @@ def watched_nodes(given: Sequence[Address], credentials: Credentials) -> list[Ad
     others = []
     for each in map(fields_of, ask("SENTINEL", "REPLICAS", name)):
         at = each["ip"], int(each["port"])
-        if "s_down" in each["flags"].split(","):  # Sentinel forgets none that is gone
+        if "s_down" in each["flags"].split(","):  # Sentinel never forgets a removed replica
             echo(f"skipping the replica {shown(at)}, which the Sentinels report as down", err=True)
         else:
             others.append(at)
@@ -143,8 +153,10 @@ def watched_nodes(given: Sequence[Address], credentials: Credentials) -> list[Ad
 def _refuse_another_primary(
     other: Address, address: Address, its: Mapping[str, str], login: Credentials
 ) -> None:
-    """Raise `UsageError` if a Sentinel does not watch the primary that another one watches. `its`:
-    what the other one says of that; after a failover they may differ in the address for a while."""
+    """Raise `UsageError` unless the Sentinel `other` monitors the primary described by `its`.
+
+    After a failover, two Sentinels may briefly disagree on its address.
+    """
     try:
         told = list(map(fields_of, asker(other, login)("SENTINEL", "MASTERS")))
     except Unreachable:
@@ -172,8 +184,10 @@ def fields_of(reply: Sequence[str]) -> dict[str, str]:
 def _answering(
     given: Sequence[Address], credentials: Credentials
 ) -> tuple[Address, Credentials, Ask]:
-    """Return the first address at which a server answers, how to log in there, and a function that
-    asks it. Sentinels often need no password where their servers do."""
+    """Return (address, credentials, query function) for the first seed that replies.
+
+    Each seed is also tried without a password: Sentinels often need none although their servers do.
+    """
     error: Exception | None = None
     for address in given:
         for each in dict.fromkeys(
@@ -243,7 +257,7 @@ def with_replicas(given: Sequence[Address], credentials: Credentials) -> list[Ad
             said = {} if address in found else _info(address, credentials)
             same = said.get("master_replid", "") == found[of].get("master_replid")
             if said.get("role") != "slave" or not same or said.get("run_id") in runs:
-                continue  # given by another name, or somebody else's behind the same address
+                continue  # a duplicate, or an unrelated server at that address
             echo(f"also testing {shown(address)}, a replica of {shown(of)}", err=True)
             found[address] = said
             runs.add(said.get("run_id", ""))
@@ -252,8 +266,7 @@ def with_replicas(given: Sequence[Address], credentials: Credentials) -> list[Ad
 
 
 def replicas_of(said: Said) -> Iterator[Address]:
-    """Yield the addresses of the replicas that follow a server. Programs that only copy the stream
-    have no port."""
+    """Yield the addresses of a server's replicas, skipping stream consumers without a port."""
     for name, text in said.items():
         if _REPLICA.fullmatch(name):
             its = dict(part.partition("=")[::2] for part in text.split(","))
@@ -262,9 +275,12 @@ def replicas_of(said: Said) -> Iterator[Address]:
 
 
 def unlooked(said: Mapping[str, Said], addresses: Mapping[str, Address]) -> dict[Address, str]:
-    """Return the replicas at which nobody looks, with the node that lists them. `said`: what nodes
-    say of their replication; `addresses`: where they are reached, which may be other addresses than
-    those that they know of each other."""
+    """Return the replicas that the run does not check, each with the node that lists it.
+
+    Args:
+        said: Each node's INFO REPLICATION.
+        addresses: The nodes' addresses for the harness, which may differ from the listed ones.
+    """
     known = set(addresses.values())
     left = {a: node for node, its in said.items() for a in replicas_of(its) if a not in known}
     listed = {a for its in said.values() for a in replicas_of(its)}
@@ -278,12 +294,12 @@ def unlooked(said: Mapping[str, Said], addresses: Mapping[str, Address]) -> dict
 
 
 def _likeliest(left: Mapping[Address, str], own: Address) -> Address:
-    """Return the address by which a node is listed that is not listed by its own."""
+    """Guess the listed address of a node that is not listed under its own address."""
     return next((address for address in left if address[1] == own[1]), next(iter(left)))
 
 
 def _info(address: Address, credentials: Credentials) -> dict[str, str]:
-    """Return what a server says of itself; nothing if it does not answer."""
+    """Return a server's INFO fields; empty if it does not reply."""
     with contextlib.suppress(Unreachable, UsageError):
         ask = asker(address, credentials)
         return fields(ask("INFO", "server")) | fields(ask("INFO", "replication"))

@@ -1,8 +1,8 @@
-"""How clients of Sentinel and of Cluster learn where to send their operations.
+"""Client-side topology discovery for Sentinel and Cluster.
 
-Clients of one host that ask a server at the same time share its answer, as the threads of an
-application do. If each asked by itself, all would ask at once when the primary is gone, and on a
-busy machine none would hear an answer in time.
+Clients on one host share concurrent queries to a server, as the threads of an application do.
+Otherwise they would all query at once when the primary fails, and on a busy machine every query
+would time out.
 """
 
 from __future__ import annotations
@@ -23,24 +23,25 @@ NodeAt = Callable[[Address], str | None]
 
 
 class Questions:
-    """The questions of a host's clients that are under way."""
+    """Coalesces the concurrent discovery queries of one host's clients."""
 
     def __init__(self) -> None:
         self._asked: dict[str, asyncio.Task[Any]] = {}  # by server
 
     async def ask(self, server: str, question: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
-        """Return the answer of a server, to the same question that somebody else has just asked if
-        there is one."""
+        """Query a server, or join the query to it that is already in flight."""
         task = self._asked.get(server)
         if task is None:
             task = self._asked[server] = asyncio.get_running_loop().create_task(question())
             task.add_done_callback(lambda _: self._asked.pop(server))
-        return await asyncio.shield(task)  # who gives up leaves it to the others
+        return await asyncio.shield(task)  # a cancelled caller must not cancel the others
 
 
 class SentinelGuide:
-    """Asks Sentinels for the address of the primary, one after the other, before the first
-    operation and after each failure, as Redis' guidelines for clients want it."""
+    """Finds the primary by querying the Sentinels in turn.
+
+    As the Redis client guidelines require, it does so at the start and after each failure.
+    """
 
     def __init__(
         self,
@@ -50,8 +51,7 @@ class SentinelGuide:
         node_at: NodeAt,
         questions: Questions | None = None,
     ) -> None:
-        """`name`: that of the primary in the configuration of Sentinels. `questions`: those of its
-        host."""
+        """`name` is the primary's name in the Sentinels; `questions` is shared per host."""
         self._questions = questions or Questions()
         self._name = name
         self._sentinels = list(sentinels)
@@ -94,8 +94,7 @@ class SentinelGuide:
 
 
 class ClusterGuide:
-    """Keeps a map of slots, as clients of a cluster do: asked for at any node, again after a
-    failure, at another node then, and corrected by MOVED."""
+    """A cluster client's slot map: reloaded from another node on failure, patched by MOVED."""
 
     def __init__(
         self,
@@ -105,7 +104,7 @@ class ClusterGuide:
         node_at: NodeAt,
         questions: Questions | None = None,
     ) -> None:
-        """`ids`: nodes by their ids in the cluster. `questions`: those of its host."""
+        """`ids` maps cluster ids to nodes; `questions` is shared per host."""
         self._questions = questions or Questions()
         self._nodes = list(nodes)
         self._open_to = open_to
@@ -126,7 +125,7 @@ class ClusterGuide:
 
     def failed(self, node: str) -> None:
         self._stale = True
-        self._ask_last(node)  # one that is cut off still takes itself for the owner
+        self._ask_last(node)  # a partitioned node still believes that it owns the slot
 
     def redirected(self, error: rx.AskError) -> str | None:
         address = error.host, error.port  # of a replica that was not listed, perhaps
@@ -163,11 +162,11 @@ class ClusterGuide:
             await connection.close()
 
     def _read(self, said: Sequence[Any]) -> list[str | None] | None:
-        """Return the owner of each slot; None if a node names nobody."""
+        """Parse CLUSTER SLOTS into the owner of each slot; None if no slot has a known owner."""
         owners: list[str | None] = [None] * SLOTS
         for first, last, *its in said:
             for host, port, id, *_ in its:
                 if str(id) in self._ids:
                     self._at[str(host), int(port)] = self._ids[str(id)]
             owners[first : last + 1] = [self._ids.get(str(its[0][2]))] * (last + 1 - first)
-        return owners if any(owners) else None  # one that knows no cluster names nobody
+        return owners if any(owners) else None  # a node outside any cluster lists no owners

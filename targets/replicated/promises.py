@@ -78,7 +78,7 @@ def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise | No
     return BY_FAULT.get(fault) or next(by_kind, None)
 
 
-# What holds although acknowledged writes are lost.
+# The properties that hold even if acknowledged writes are lost.
 KEPT: Final = frozenset({"copies", "replies", "converged", "recovers", "damage", "slots"})
 ENDS: Final = frozenset({
     "kill", "restart", "cut-and-kill", "pause-and-kill", "move-and-kill", "power", "power-all",
@@ -109,7 +109,7 @@ HUNTING: Final = Hunting(
     weaknesses=(
         Weakness(faults=frozenset({"failover", "takeover"}), keeps=KEPT),
         Weakness(faults=ENDS, keeps=KEPT, unless=DURABLE),
-        # It may have a node sync later.
+        # This fault may make a node delay its fsyncs.
         Weakness(faults=frozenset({"config-set"}), keeps=KEPT),
     ),
 )
@@ -132,8 +132,10 @@ ASKED = ("appendonly", "appendfsync", "save")
 
 
 def weakness(settings: Mapping[str, str]) -> str | None:
-    """Return why a server may lack acknowledged writes after it was killed; None if it has them
-    all. `settings`: those of `ASKED`, as CONFIG GET returns them."""
+    """Return why a killed server may lose acknowledged writes, or None if it cannot.
+
+    `settings` has the values of `ASKED`, as CONFIG GET returns them.
+    """
     if settings["appendonly"] != "yes":
         if settings["save"]:
             return (
@@ -153,8 +155,11 @@ def weakness(settings: Mapping[str, str]) -> str | None:
 
 
 async def ask_settings(control: ControlPath, nodes: Iterable[str]) -> dict[str, dict[str, str]]:
-    """Ask servers that others have set up what they keep. Those that do not tell are left out: some
-    vendors' do not, and programs that only speak the protocol may answer anything."""
+    """Query the persistence settings of servers that the harness did not configure.
+
+    Servers without a valid reply are omitted: managed services and compatible servers may not
+    support CONFIG GET.
+    """
     found = {}
     for node in nodes:
         with contextlib.suppress(EnvironmentFailed, TypeError, ValueError):
@@ -166,8 +171,10 @@ async def ask_settings(control: ControlPath, nodes: Iterable[str]) -> dict[str, 
 
 
 def weakness_of_nodes(found: Mapping[str, Mapping[str, str]]) -> str | None:
-    """Return why servers may lack acknowledged writes after they were killed, and what to set;
-    None if they have them all. `found`: what `ask_settings` returned."""
+    """Return why killed servers may lose acknowledged writes and how to fix it, or None.
+
+    `found` is the result of `ask_settings`.
+    """
     weak = {node: why for node, its in found.items() if (why := weakness(its))}
     if not weak:
         return None

@@ -53,13 +53,12 @@ def lag_bytes(primary: Mapping[str, str], replica: Mapping[str, str]) -> int | N
 # second id. This fails for a replica that never received its primary's history, such as one that
 # awaits its first full sync; the code that promotes such a replica reports the promotion.
 
-PATIENCE: Final = 5  # queries in which only a primary that clients have left claims to be one
+PATIENCE: Final = 5  # polls before clients return to a primary that they abandoned
 
 
 @dataclass(frozen=True)
 class Claim:
-    """A node that claims to be a primary. `id`, `second_id`: of its replication history; empty if
-    it does not say."""
+    """A node that claims to be a primary, with its replication ids ("" if not reported)."""
 
     node: str
     id: str
@@ -68,9 +67,11 @@ class Claim:
 
 
 class Lineage:
-    """The replication histories that clients have followed. They never return to one that another
-    one is known to continue, and to one that they left otherwise only if no other primary is to be
-    found for a while."""
+    """The replication histories that clients have followed.
+
+    Clients never return to a history that a promotion has superseded. They return to another
+    abandoned history only after `PATIENCE` polls without any other primary.
+    """
 
     def __init__(self) -> None:
         self._id: str | None = None
@@ -85,8 +86,7 @@ class Lineage:
             self._continued.setdefault(self._id)
 
     def newest(self, claims: Sequence[Claim]) -> str | None:
-        """Return the node to follow now, None if no node claims to be a primary that is not older
-        than the last one."""
+        """Return the primary to follow, or None if all claimants are older than the last one."""
         for claim in claims:
             if any(claim.id and claim.id == other.second_id for other in claims):
                 self._continued.setdefault(claim.id)
