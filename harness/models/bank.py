@@ -1,4 +1,4 @@
-"""A bank: transfers between accounts keep the total."""
+"""The bank model: transfers between accounts preserve the total balance."""
 
 from __future__ import annotations
 
@@ -35,37 +35,43 @@ class Bank:
         if f == "read":
             if not known or value is None:
                 return state
-            whole = _balances(value)
+            snapshot = _balances(value)
             if was_read:
-                return state if whole == accounts else INCONSISTENT
-            seen = dict(whole)
+                return state if snapshot == accounts else INCONSISTENT
+            seen = dict(snapshot)
             first = {account: seen.get(account, 0) - change for account, change, _, _ in accounts}
-            if any(told not in (None, first[account]) for account, _, _, told in accounts):
+            if any(
+                implied_first not in (None, first[account])
+                for account, _, _, implied_first in accounts
+            ):
                 return INCONSISTENT
             least = {account: first[account] + low for account, _, low, _ in accounts}
-            return INCONSISTENT if min((seen | least).values(), default=0) < 0 else (True, whole)
+            return INCONSISTENT if min((seen | least).values(), default=0) < 0 else (True, snapshot)
         if f not in TRANSFERS:
             raise unknown_operation("bank", f, "transfer and read")
-        asked = _mapping(value)
-        changes = (str(asked["from"]), -asked["amount"]), (str(asked["to"]), asked["amount"])
-        balances = (asked.get("balances") if known else None) or (None, None)
+        transfer = _mapping(value)
+        changes = (
+            (str(transfer["from"]), -transfer["amount"]),
+            (str(transfer["to"]), transfer["amount"]),
+        )
+        balances = (transfer.get("balances") if known else None) or (None, None)
         if not was_read:
-            known_so_far = {account: its for account, *its in accounts}
-            for (account, by), balance in zip(changes, balances, strict=True):
+            known_so_far = {account: fields for account, *fields in accounts}
+            for (account, delta), balance in zip(changes, balances, strict=True):
                 change, low, first = known_so_far.get(account, (0, 0, None))
-                change += by
-                told = None if balance is None else balance - change
-                if told is not None and first not in (None, told):
+                change += delta
+                implied_first = None if balance is None else balance - change
+                if implied_first is not None and first not in (None, implied_first):
                     return INCONSISTENT
-                first = first if told is None else told
+                first = first if implied_first is None else implied_first
                 low = min(low, change)
                 if first is not None and first + low < 0:
                     return INCONSISTENT
                 known_so_far[account] = [change, low, first]
-            return False, frozenset((account, *its) for account, its in known_so_far.items())
+            return False, frozenset((account, *fields) for account, fields in known_so_far.items())
         after = dict(accounts)
-        for account, by in changes:
-            after[account] = after.get(account, 0) + by
+        for account, delta in changes:
+            after[account] = after.get(account, 0) + delta
             if after[account] < 0:
                 return INCONSISTENT
         for (account, _), balance in zip(changes, balances, strict=True):
@@ -76,8 +82,12 @@ class Bank:
     def told(self, state: tuple[bool, frozenset[Any]]) -> str:
         was_read, accounts = state
         known = {
-            its[0]: its[1] if was_read else "unknown" if its[3] is None else its[3] + its[1]
-            for its in accounts
+            fields[0]: fields[1]
+            if was_read
+            else "unknown"
+            if fields[3] is None
+            else fields[3] + fields[1]
+            for fields in accounts
         }
         order = sorted(known, key=lambda account: (len(account), account))
         return ", ".join(f"{account}: {known[account]}" for account in order) or "nothing"

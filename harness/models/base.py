@@ -1,7 +1,7 @@
-"""The protocol of a model, and optional protocols that speed up checks or improve witnesses.
+"""The `Model` protocol, and optional protocols that speed up checks or improve counterexamples.
 
-`init` and `step` suffice for any model. Most of the other protocols say in advance what a search
-would find by calling `step` very often. The checker relies on them, so they must agree with `step`.
+`init` and `step` suffice for any model. Most other protocols declare in advance what a search would
+discover by calling `step` many times. The checker trusts them, so they must agree with `step`.
 """
 
 from __future__ import annotations
@@ -27,17 +27,20 @@ class AllBut(NamedTuple):
 
 
 class Model(Protocol):
-    """A sequential specification. `recurs`: False if no state can come back after it was left,
-    which shortens the search; a model without it is checked as if it were True. A model may have
+    """A sequential specification of an object, as in Knossos and Porcupine.
 
-    - `beyond`: operations without which a simpler model has the same histories;
-    - `cost`: that of a step, as a multiple of a register's: the higher, the less a witness is
-      shrunk;
-    - `cumulative`: True if every state depends on all operations before it: a witness without some
-      that were acknowledged would prove nothing to its reader.
+    An operation is passed as `f` (its name), `value` (with lists as tuples) and `known`. If `known`
+    is true, the operation completed and `value` includes its result. Otherwise `value` is that of
+    the invocation.
 
-    An operation is `f`, `value` (lists as tuples) and `known`: whether it completed, so that
-    `value` has its result. The value of an unknown operation is that of its invocation.
+    Attributes:
+        recurs: False if a state can never return once it was left, which shortens the search. The
+            default is True.
+        beyond: Optional. The operations that this model adds to a simpler one.
+        cost: Optional. The cost of a step relative to a register's. A higher cost reduces the
+            effort spent on shrinking.
+        cumulative: Optional. True if every state depends on all earlier operations, so that a
+            counterexample must keep the acknowledged ones to be convincing.
     """
 
     if not TYPE_CHECKING:  # a type checker would demand it of every model
@@ -51,7 +54,7 @@ class Model(Protocol):
 
 
 def recurs(model: Model) -> bool:
-    """Return whether a state of a model may come back, as it does unless the model says no."""
+    """Return whether a model can return to an earlier state. The default is True."""
     return bool(getattr(model, "recurs", True))
 
 
@@ -60,11 +63,11 @@ class Versioned(Protocol):
     """A model that can name the states before and after an operation."""
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
-        """Return (the one state in which the operation is legal, or ANY, or AllBut one; the state
-        after it, or KEEP, which AllBut implies).
+        """Return (the state that an operation requires, the state that it installs).
 
-        Return None where these depend on the state: then `step` decides. Must agree with `step`. An
-        unknown operation is legal where it takes effect.
+        The first is a state, ANY or an `AllBut`. The second is a state or KEEP, and must be KEEP
+        after an `AllBut`. Return None if no such pair describes the operation; `step` then decides.
+        For an operation of unknown outcome, describe the case in which it takes effect.
         """
         ...
 
@@ -75,8 +78,10 @@ READ, WRITE, CAS = range(3)
 
 @runtime_checkable
 class Registers(Protocol):
-    """A model of one register, whose every state is None or a value that was written. `versions`
-    follows from the role (by `f`), so the core computes it by itself."""
+    """A single register, whose state is None or a written value.
+
+    `roles` maps operation names to READ, WRITE or CAS. The native code derives `versions` from it.
+    """
 
     roles: Mapping[str, int]
 
@@ -85,14 +90,16 @@ class Registers(Protocol):
 
 # Roles of operations on containers, as in native/linearizability/insertions.hpp.
 INSERT, REMOVE = range(2)
-# The value to remove next, as in native/linearizability/containers.hpp.
+# Which value a container removes next, as in native/linearizability/containers.hpp.
 FIRST, LAST, LEAST = range(3)
 
 
 @runtime_checkable
 class Container(Protocol):
-    """A model of a queue, a stack or a priority queue: where no value is inserted twice the core
-    needs no `step`. A removal's value is the removed one, or None where the container was empty."""
+    """A queue, stack or priority queue. With unique values, it is decided without calling `step`.
+
+    The value of a removal is the removed element, or None if the container was empty.
+    """
 
     discipline: int
     container_roles: Mapping[str, int]
@@ -116,14 +123,14 @@ class Removing(Protocol):
 
 @runtime_checkable
 class Reading(Protocol):
-    """A model that can tell which operations are read-only even where `versions` returns None."""
+    """A model that identifies read-only operations, even where `versions` returns None."""
 
     def reads(self, f: str, value: Any) -> bool: ...
 
 
 @runtime_checkable
 class Touching(Protocol):
-    """A model of many keys, whose operations use few of them."""
+    """A model with many keys, each of whose operations uses only a few."""
 
     def touched(self, f: str, value: Any) -> Collection[Hashable] | None:
         """Return the keys that an operation may read or change; None if it may be any."""
@@ -131,7 +138,7 @@ class Touching(Protocol):
 
 
 def only_reads(model: Model, f: str, value: Any, known: bool) -> bool:
-    """Return whether a model says that an operation leaves every state as it is."""
+    """Return whether the model declares an operation to be read-only."""
     reads = getattr(model, "reads", None)  # `isinstance` of a protocol takes much longer
     if reads is not None and reads(f, value):
         return True
@@ -146,8 +153,7 @@ _OFFERED: dict[tuple[type, Any], bool] = {}
 
 
 def offers(model: object, protocol: Any) -> bool:
-    """Return `isinstance(model, protocol)`, which takes long for a protocol, once for each class of
-    models."""
+    """Return `isinstance(model, protocol)`, cached by class because protocol checks are slow."""
     key = type(model), protocol
     known = _OFFERED.get(key)
     if known is None:
@@ -157,28 +163,32 @@ def offers(model: object, protocol: Any) -> bool:
 
 @runtime_checkable
 class Parted(Protocol):
-    """A model of independent parts: histories without operations on the whole are checked part by
-    part (Horn & Kroening 2015)."""
+    """A model with independent parts, which can be checked separately (Horn & Kroening 2015).
+
+    This applies to histories in which no operation covers the whole object.
+    """
 
     part_model: Model
 
     def part(self, f: str, value: Any, known: bool) -> tuple[Hashable, Any] | None:
-        """Return (part, value of the operation on that part), or None for one on the whole."""
+        """Return (part, the operation's value for `part_model`), or None if it covers all parts."""
         ...
 
 
 @runtime_checkable
 class Suited(Protocol):
-    """A model for which a simpler one suffices where some operations do not occur."""
+    """A model that a simpler one can replace if some operations do not occur."""
 
     def suited(self, names: Collection[str]) -> Model:
-        """Return a model for histories with no other operations than these."""
+        """Return the simplest model for histories that have only the named operations."""
         ...
 
 
 class Operation(Protocol):
-    """An operation of one key, as `Constrained` gets it. `call`, `ret`: positions in the history;
-    `ret` is `OPEN` where the outcome is unknown."""
+    """An operation on one key, for protocols that analyze a whole history.
+
+    `call` and `ret` are positions in the history. `ret` is `OPEN` if the outcome is unknown.
+    """
 
     @property
     def f(self) -> str: ...
@@ -194,20 +204,22 @@ class Operation(Protocol):
 
 @runtime_checkable
 class Constrained(Protocol):
-    """A model that can tell from a whole history which steps can't be part of a linearization."""
+    """A model that uses the whole history to prune steps that no linearization contains."""
 
     def constrained(self, operations: Sequence[Operation]) -> Model:
-        """Return a model that decides this history alike, but refuses such steps at once."""
+        """Return a model that gives this history the same verdict, but rejects dead ends early."""
         ...
 
 
 @runtime_checkable
 class Placing(Protocol):
-    """A model that can tell from a whole history when operations of unknown outcome took effect."""
+    """A model that infers from the history when operations of unknown outcome took effect."""
 
     def placed(self, operations: Sequence[Operation]) -> Sequence[tuple[int, int, int]] | None:
-        """Return (place, call, return) of the operations that remain to be explained, by call: the
-        history is linearizable if they are. None if nothing can be told."""
+        """Return (index, call, return) of the operations to search, in order of invocation.
+
+        The history is linearizable if these operations are. Return None if nothing can be inferred.
+        """
         ...
 
 
@@ -216,13 +228,15 @@ class Deciding(Protocol):
     """A model that decides some histories without a search."""
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
-        """Return whether the operations are linearizable, None if that takes a search."""
+        """Return whether the operations are linearizable, or None if that needs a search."""
         ...
 
 
 def last_read(certain: Sequence[Operation]) -> Operation | None:
-    """Return the read of the whole that was called after all others of these completed operations
-    had returned, or None: nothing remains to be explained after it."""
+    """Return the final read: one invoked after all the other completed operations had returned.
+
+    Returns None if there is no such read.
+    """
     ended = sorted(certain, key=lambda e: e.ret)[-2:]
     if not ended or ended[-1].f != "read" or (len(ended) > 1 and ended[0].ret >= ended[1].call):
         return None
@@ -240,7 +254,7 @@ class Growing(Protocol):
 
 @runtime_checkable
 class Worded(Protocol):
-    """A model whose states are told in words of its own."""
+    """A model that formats its own states for counterexamples."""
 
     def told(self, state: Any) -> str: ...
 
@@ -250,7 +264,7 @@ class Projectable(Protocol):
     """A model whose histories stay linearizable when every trace of a value is removed."""
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
-        """Return the values that an operation writes or shows."""
+        """Return the values that an operation writes or returns."""
         ...
 
     def forget(self, f: str, value: Any, known: bool) -> Any:

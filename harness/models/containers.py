@@ -19,8 +19,10 @@ from harness.models.base import (
 
 
 class Contents:
-    """A state is a tuple of the values inside. Values are independent: without all operations on
-    one the others stay as legal as they were."""
+    """The base of the container models. A state is the tuple of the values in the container.
+
+    Values are independent: removing all operations on one value leaves the others legal.
+    """
 
     recurs = True
     container_roles: Mapping[str, int]

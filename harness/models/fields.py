@@ -1,4 +1,4 @@
-"""Hashes and sorted sets: fields with values."""
+"""Models of hashes and sorted sets, which both map fields to values."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ from harness.models.base import (
 
 
 class _Fields:
-    """The common part of both. A state is the set of (field, value) pairs. `names`: the operations
-    that set, get and delete a field."""
+    """The base of `Hash` and `SortedSet`. A state is the set of (field, value) pairs.
+
+    `names` are the operations that set, get and delete a field.
+    """
 
     recurs = True
     names: tuple[str, str, str]
@@ -146,8 +148,7 @@ class SortedSet(_Fields):
 
 
 class _Field:
-    """One field: its value, or None. Values of operations are those of `_Fields.part`, without the
-    field's name."""
+    """A single field, whose state is its value or None. See `_Fields.part` for operation values."""
 
     recurs = True
 

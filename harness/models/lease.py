@@ -55,17 +55,22 @@ class Lease:
         return f == "read"
 
     def constrained(self, operations: Sequence[Operation]) -> Model:
-        """Tokens tell how many acquires of unknown outcome were granted, and between which others;
-        a search would try all of them anywhere."""
+        """Use the tokens to prune acquires of unknown outcome.
+
+        Gaps in the tokens show how many of those were granted and where. A plain search would try
+        each of them at every position.
+        """
         certain = [e for e in operations if e.known and e.ret != OPEN]
         taken = {e.value[1] for e in certain if e.f == "acquire" and e.value[1] is not None}
         last = last_read(certain)
-        return _Counted(frozenset(taken), None if last is None else last.value)
+        return _PruningLease(frozenset(taken), None if last is None else last.value)
 
 
-class _Counted(Lease):
-    """A `Lease` whose acquires of unknown outcome get neither a token of `taken`, which another one
-    got, nor one beyond the `last`."""
+class _PruningLease(Lease):
+    """A `Lease` that prunes acquires of unknown outcome.
+
+    They cannot get a token in `taken`, which completed acquires got, or a token beyond `last`.
+    """
 
     def __init__(self, taken: frozenset[int], last: int | None) -> None:
         self._taken = taken

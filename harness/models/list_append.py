@@ -48,7 +48,7 @@ class ListAppend:
         return (_appended(value, known)[0], None) if f == "append" and known else value
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
-        """Without a value the lengths are wrong, so they are removed, too."""
+        """Remove the dropped values, and also the lengths, which would no longer be right."""
         if f == "append":
             element = _appended(value, known)[0]
             if element in dropped:

@@ -1,11 +1,11 @@
-"""A list that is used as a queue.
+"""A list used as a queue, and the analysis that prunes its search.
 
-A search that pushes elements in a wrong order notices only when they are popped, many steps later.
-So if each element is pushed once, the whole history is analyzed first. That bounds when each
-element entered and left the queue, and a push that contradicts the bounds is rejected at once.
+A search that pushes elements in the wrong order notices only when they are popped, many steps
+later. So if each element is pushed once, the whole history is analyzed first. That bounds when each
+element entered and left the queue, and a push that contradicts the bounds is rejected immediately.
 
-Elements leave in the order in which they entered, and the reply to a push shows how many had left
-by then. So the bounds of one element narrow those of others: see `narrow`.
+Elements leave in the order in which they entered, and the length that a push returns shows how many
+had left by then. So the bounds of one element narrow those of others: see `narrow`.
 """
 
 from __future__ import annotations
@@ -28,16 +28,19 @@ from harness.models.base import (
     unknown_operation,
 )
 
-ROUNDS_MAX: Final = 16
+MAX_ROUNDS: Final = 16
 
 
-class Stay:
-    """What is known of an element's stay, if it entered: the positions of the history between which
-    it entered (`in_lo`, `in_hi`) and left (`out_lo`, `out_hi`), and its number among all that
-    entered (`at_lo`, `at_hi`). `length`: that of the queue after it entered, or None.
+class ElementBounds:
+    """Bounds on an element's time in the queue, assuming that it entered.
 
-    Of an element that may not have entered (`sure` is False) the upper bounds are OPEN: it implies
-    nothing for others.
+    Attributes:
+        in_lo, in_hi: The positions in the history between which it entered.
+        out_lo, out_hi: The positions between which it left.
+        at_lo, at_hi: The bounds of its rank among all elements that entered, counted from 1.
+        length: The length of the queue after it entered, or None if that is unknown.
+        sure: Whether it certainly entered. If not, its upper bounds are OPEN, so that it does not
+            constrain other elements.
     """
 
     __slots__ = ("at_hi", "at_lo", "in_hi", "in_lo", "length", "out_hi", "out_lo", "sure")
@@ -53,7 +56,7 @@ class Stay:
         return self.in_lo, self.in_hi, self.out_lo, self.out_hi, self.at_lo, self.at_hi
 
     def returned(self, call: int, ret: int, *, left: bool) -> None:
-        """Note that an operation returned it; `left`: and removed it."""
+        """Record that an operation returned the element, and also removed it if `left`."""
         self.sure = True
         self.in_hi = min(self.in_hi, ret)
         self.out_lo = max(self.out_lo, call)
@@ -61,8 +64,8 @@ class Stay:
             self.out_hi = min(self.out_hi, ret)
 
 
-Bound = Callable[[Stay], int]
-# One element entered before another if the first of these of it is below the second of the other.
+Bound = Callable[[ElementBounds], int]
+# Pairs of (upper, lower) bounds. Element a entered before b if upper(a) < lower(b) for any pair.
 ORDERS: Final[Sequence[tuple[Bound, Bound]]] = (
     (lambda s: s.in_hi, lambda s: s.in_lo),
     (lambda s: s.out_hi, lambda s: s.out_lo),
@@ -70,8 +73,8 @@ ORDERS: Final[Sequence[tuple[Bound, Bound]]] = (
 )
 
 
-class _Greatest:
-    """The greatest value of those with a smaller key."""
+class _PrefixMax:
+    """Answers queries for the greatest value whose key is below a bound."""
 
     def __init__(self, pairs: Iterable[tuple[int, int]]) -> None:
         ordered = sorted(pairs)
@@ -82,8 +85,8 @@ class _Greatest:
         return self._values[bisect_left(self._keys, bound)]
 
 
-class _Least:
-    """The least value of those with a greater key."""
+class _SuffixMin:
+    """Answers queries for the least value whose key is above a bound."""
 
     def __init__(self, pairs: Iterable[tuple[int, int]]) -> None:
         ordered = sorted(pairs, reverse=True)
@@ -94,25 +97,27 @@ class _Least:
         return self._values[bisect_left(self._keys, -bound)]
 
 
-def narrow(stays: Sequence[Stay]) -> None:
-    """Narrow the bounds until nothing changes any more (or for `ROUNDS_MAX` rounds)."""
+def narrow(stays: Sequence[ElementBounds]) -> None:
+    """Tighten the bounds until they reach a fixed point, or for at most `MAX_ROUNDS` rounds."""
     for s in stays:
         if s.sure:
             s.at_hi = min(s.at_hi, len(stays))
-    for _ in range(ROUNDS_MAX):
+    for _ in range(MAX_ROUNDS):
         known = [s.bounds() for s in stays]
         _by_counting(stays)
         for hi, lo in ORDERS:
             _by_order(stays, hi, lo)
         _by_lengths(stays)
-        _by_numbers(stays)
+        _by_ranks(stays)
         if known == [s.bounds() for s in stays]:
             return
 
 
-def _by_counting(stays: Sequence[Stay]) -> None:
-    """An element's number is greater than how many certainly entered, or left, before it; after an
-    answered push as many had left as its number exceeds the length."""
+def _by_counting(stays: Sequence[ElementBounds]) -> None:
+    """Bound each rank by counting the elements that must, or may, precede it.
+
+    For a push that returned a length, rank = length + the number of elements that had left.
+    """
     in_lo, in_hi = sorted(s.in_lo for s in stays), sorted(s.in_hi for s in stays)
     out_lo, out_hi = sorted(s.out_lo for s in stays), sorted(s.out_hi for s in stays)
     for s in stays:
@@ -128,12 +133,12 @@ def _by_counting(stays: Sequence[Stay]) -> None:
             s.at_hi = min(s.at_hi, s.length + may_have_left)
 
 
-def _by_order(stays: Sequence[Stay], hi: Bound, lo: Bound) -> None:
-    """One that entered before another also left before it."""
-    in_before = _Greatest((hi(s), s.in_lo) for s in stays)
-    out_before = _Greatest((hi(s), s.out_lo) for s in stays)
-    in_after = _Least((lo(s), s.in_hi) for s in stays)
-    out_after = _Least((lo(s), s.out_hi) for s in stays)
+def _by_order(stays: Sequence[ElementBounds], hi: Bound, lo: Bound) -> None:
+    """Apply FIFO order: an element that entered before another also left before it."""
+    in_before = _PrefixMax((hi(s), s.in_lo) for s in stays)
+    out_before = _PrefixMax((hi(s), s.out_lo) for s in stays)
+    in_after = _SuffixMin((lo(s), s.in_hi) for s in stays)
+    out_after = _SuffixMin((lo(s), s.out_hi) for s in stays)
     for s in stays:
         s.in_lo = max(s.in_lo, in_before.below(lo(s)))
         s.out_lo = max(s.out_lo, out_before.below(lo(s)))
@@ -142,16 +147,18 @@ def _by_order(stays: Sequence[Stay], hi: Bound, lo: Bound) -> None:
             s.out_hi = min(s.out_hi, out_after.above(hi(s)))
 
 
-def _by_lengths(stays: Sequence[Stay]) -> None:
-    """When an answered push took effect, exactly the elements up to some number had left."""
-    answered = [(s, s.at_lo - s.length, s.at_hi - s.length) for s in stays if s.length is not None]
-    gone = _Greatest((s.at_hi, s.out_lo) for s in stays)
-    there = _Least((s.at_lo, s.out_hi) for s in stays)
-    after = _Least((least, s.in_hi) for s, least, _ in answered)
-    before = _Greatest((most, s.in_lo) for s, _, most in answered)
-    late = _Greatest((s.in_hi, least) for s, least, _ in answered)
-    early = _Least((s.in_lo, most) for s, _, most in answered)
-    for s, least, most in answered:
+def _by_lengths(stays: Sequence[ElementBounds]) -> None:
+    """Order pushes against pops: at a push, exactly the ranks up to rank - length had left."""
+    with_length = [
+        (s, s.at_lo - s.length, s.at_hi - s.length) for s in stays if s.length is not None
+    ]
+    gone = _PrefixMax((s.at_hi, s.out_lo) for s in stays)
+    there = _SuffixMin((s.at_lo, s.out_hi) for s in stays)
+    after = _SuffixMin((least, s.in_hi) for s, least, _ in with_length)
+    before = _PrefixMax((most, s.in_lo) for s, _, most in with_length)
+    late = _PrefixMax((s.in_hi, least) for s, least, _ in with_length)
+    early = _SuffixMin((s.in_lo, most) for s, _, most in with_length)
+    for s, least, most in with_length:
         s.in_lo = max(s.in_lo, gone.below(least + 1))
         s.in_hi = min(s.in_hi, there.above(most))
     for s in stays:
@@ -162,9 +169,12 @@ def _by_lengths(stays: Sequence[Stay]) -> None:
             s.at_hi = min(s.at_hi, early.above(s.out_hi))
 
 
-def _by_numbers(stays: Sequence[Stay]) -> None:
-    """As many elements as there are first numbers take them all, if no others can have them, or if
-    they themselves can have no others."""
+def _by_ranks(stays: Sequence[ElementBounds]) -> None:
+    """Apply the pigeonhole principle to the ranks.
+
+    If n elements must have ranks up to n, no other element has such a rank. If only n elements can
+    have those ranks, they must take them.
+    """
     at_lo, at_hi = sorted(s.at_lo for s in stays), sorted(s.at_hi for s in stays)
     sure = sum(s.sure for s in stays)
     taken = [n for n in range(1, len(stays) + 1) if bisect_right(at_hi, n) >= n]
@@ -230,7 +240,7 @@ class ListQueue:
         return (element, None) if isinstance(element, tuple) else element
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
-        """The others stay in their order, but lengths are not what they were."""
+        """Remove the dropped values, and also the lengths, which would no longer be right."""
         if f == "read":
             return tuple(v for v in value if v not in dropped) if known else value
         if not dropped.isdisjoint(self.mentions(f, value, known)):
@@ -238,12 +248,15 @@ class ListQueue:
         return self.forget(f, value, known)
 
     def constrained(self, operations: Sequence[Operation]) -> Model:
-        """Elements leave in the order in which they entered, which tells much of the order of their
-        pushes, see `narrow`; and pops of unknown outcome took only what nobody else returned."""
+        """Return a model that prunes impossible push orders, if the elements are unique.
+
+        The order of pops constrains the order of pushes (see `narrow`), and a pop of unknown
+        outcome can only have removed an element that no other operation accounts for.
+        """
         elements = [pushed(e.value)[0] for e in operations if e.f == "push"]
         if len(set(elements)) != len(elements):
             return self
-        return _Ordered(_Known(operations))
+        return _PruningQueue(_PushConstraints(operations))
 
 
 def pushed(value: Any) -> tuple[Any, int | None]:
@@ -251,10 +264,16 @@ def pushed(value: Any) -> tuple[Any, int | None]:
     return value if isinstance(value, tuple) else (value, None)
 
 
-class _Known:
-    """What a history with unique elements tells of them. By element: its `stays`, its own bit, the
-    bits of those that must have entered before it (`before`) and of those that must not (`ahead`).
-    `returned`: those that no pop of unknown outcome took."""
+class _PushConstraints:
+    """The constraints that a history with unique elements puts on the order of its pushes.
+
+    Attributes:
+        stays: The bounds of each element.
+        bits: The bit that represents each element in the bit sets.
+        before: For each element, the elements that must have entered before it.
+        ahead: For each element, the elements that must not have entered before it.
+        returned: The elements that no pop of unknown outcome can have removed.
+    """
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         certain = [e for e in operations if e.known and e.ret != OPEN]
@@ -287,21 +306,23 @@ class _Known:
         return {v: earlier & ~self.bits[v] for v, earlier in before.items()}
 
     def _order_unseen(self, operations: Sequence[Operation], last: Operation | None) -> None:
-        """Elements that may not have entered, and that nobody saw, are alike: let them enter in the
-        order of their calls. If the last read did not see them, each was taken by a pop of unknown
-        outcome, before those that it saw."""
+        """Break the symmetry between unobserved pushes of unknown outcome.
+
+        They are interchangeable, so they enter in order of invocation. If a final read lacks them,
+        each needs a pop of unknown outcome, and must precede the elements that the read returned.
+        """
         seen = {v for e in operations if e.known for v in _returns(e)}
         seen.update(pushed(e.value)[0] for e in operations if e.f == "push" and e.known)
         unseen = sorted((s.in_lo, self.bits[v], v) for v, s in self.stays.items()
                         if not s.sure and v not in seen)  # fmt: skip
-        takers = sum(e.f == "pop" and not (e.known and e.ret != OPEN) for e in operations)
+        unknown_pops = sum(e.f == "pop" and not (e.known and e.ret != OPEN) for e in operations)
         left = sum(self.bits[v] for v in last.value if v in self.bits) if last is not None else 0
         earlier = 0
         for i, (_, bit, v) in enumerate(unseen):
             self.before[v] |= earlier
             self.ahead[v] = left
-            if last is not None and i >= takers:
-                self.before[v] |= 1 << len(self.bits)  # never
+            if last is not None and i >= unknown_pops:
+                self.before[v] |= 1 << len(self.bits)  # an unused bit, so it can never enter
             earlier = bit
 
 
@@ -311,12 +332,12 @@ def _returns(e: Operation) -> tuple[Any, ...]:
 
 def _stays(
     operations: Sequence[Operation], certain: Sequence[Operation], last: Operation | None
-) -> dict[Any, Stay]:
-    stays: dict[Any, Stay] = {}
+) -> dict[Any, ElementBounds]:
+    stays: dict[Any, ElementBounds] = {}
     for e in operations:
         if e.f == "push":
             element, length = pushed(e.value)
-            stays[element] = Stay(e.call, e.ret, length if e.ret != OPEN else None)
+            stays[element] = ElementBounds(e.call, e.ret, length if e.ret != OPEN else None)
     for e in certain:
         for v in _returns(e):
             if v in stays:
@@ -331,13 +352,16 @@ def _stays(
     return stays
 
 
-class _Ordered:
-    """A `ListQueue` whose elements are pushed once. A state is (number of the sequence of all
-    elements pushed so far, how many of them were popped). `bytes_kept`: of the sequences."""
+class _PruningQueue:
+    """A `ListQueue` with unique elements that rejects pushes which contradict the constraints.
+
+    A state is (the id of the sequence of all pushed elements, the number popped). `bytes_kept` is
+    the memory of the stored sequences.
+    """
 
     recurs = True
 
-    def __init__(self, known: _Known) -> None:
+    def __init__(self, known: _PushConstraints) -> None:
         self._known = known
         self._sequences: list[tuple[Any, ...]] = [()]
         self._entered = [0]  # the elements of each sequence, as bits
@@ -354,12 +378,16 @@ class _Ordered:
             element, length = pushed(value)
             if known and length is not None and length != len(sequence) - popped + 1:
                 return INCONSISTENT
-            entered, all_, stay = self._entered[number], self._known, self._known.stays[element]
-            if all_.before[element] & ~entered or all_.ahead[element] & entered:
+            entered, constraints, stay = (
+                self._entered[number],
+                self._known,
+                self._known.stays[element],
+            )
+            if constraints.before[element] & ~entered or constraints.ahead[element] & entered:
                 return INCONSISTENT
             if not stay.at_lo <= len(sequence) + 1 <= stay.at_hi:
                 return INCONSISTENT
-            return self._extended(number, element, all_.bits[element]), popped
+            return self._extended(number, element, constraints.bits[element]), popped
         if f == "pop":
             empty = popped == len(sequence)
             if known and (None if empty else sequence[popped]) != value:

@@ -1,5 +1,4 @@
-"""Locks: one that only its owner may release, one that it may also acquire again, and one that any
-client may release."""
+"""Lock models: a lock with an owner, a reentrant lock, and a mutex without an owner."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""When the operations of unknown outcome on a set took effect, as far as a whole history tells.
+"""Infers when the additions and removals of unknown outcome on a set took effect.
 
-Where each element is added and removed at most once, what later operations saw of it tells whether
-its add and its removal took effect, and between which of them. So a search need not try each subset
-of the operations of unknown outcome at every read.
+If each element is added and removed at most once, later observations show whether each change took
+effect, and in which interval. So the search need not try every subset of those changes at every
+read.
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ Span = tuple[int, int]  # the positions of a call and a return
 
 
 def placed(operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None:
-    """Return (place, call, return) of the operations that remain to be explained, by call. Those of
-    unknown outcome that somebody noticed get a return, and those that nobody could notice are left
-    out. Return None if an element is added or removed more than once."""
+    """Return (index, call, return) of the operations to search, in order of invocation.
+
+    An operation of unknown outcome gets a completion if its effect was observed, and is dropped if
+    its effect was unobservable. Returns None if an element is added or removed more than once.
+    """
     by_kind: dict[str, dict[Hashable, int]] = {"add": {}, "remove": {}}
     for i, op in enumerate(operations):
         if op.f in by_kind:
@@ -27,31 +29,31 @@ def placed(operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None
             if element in by_kind[op.f]:
                 return None
             by_kind[op.f][element] = i
-    seen = _Seen(operations)
+    seen = _Observations(operations)
     adds, removals = by_kind["add"], by_kind["remove"]
     spans: dict[int, Span] = {i: (op.call, op.ret) for i, op in enumerate(operations)}
     for element, i in adds.items():
         call, ret = spans[i]
         if ret != OPEN:
             continue
-        there, gone = seen.of(element)
-        if there:
-            last = max(o.call for o in there)
-            spans[i] = _between(call, (o.call for o in gone if o.ret < last), there)
-        elif not seen.counted(call, () if element in removals else gone):
+        present, absent = seen.of(element)
+        if present:
+            last = max(o.call for o in present)
+            spans[i] = _between(call, (o.call for o in absent if o.ret < last), present)
+        elif not seen.counted(call, () if element in removals else absent):
             del spans[i]
     for element, i in removals.items():
         call, ret = spans[i]
         if ret != OPEN:
             continue
-        there, gone = seen.of(element)
+        present, absent = seen.of(element)
         added = adds.get(element)
         begun = spans[added][1] if added in spans else OPEN
-        after = [o for o in gone if o.call > begun]
+        after = [o for o in absent if o.call > begun]
         if after:
-            spans[i] = _between(call, (o.call for o in there), after)
+            spans[i] = _between(call, (o.call for o in present), after)
         elif added not in spans or not (
-            begun == OPEN or seen.counted(call, there) or any(o.ret > call for o in gone)
+            begun == OPEN or seen.counted(call, present) or any(o.ret > call for o in absent)
         ):
             del spans[i]
     return sorted(((i, *span) for i, span in spans.items()), key=lambda each: each[1])
@@ -65,43 +67,48 @@ def split(value: Any) -> tuple[Any, Any]:
 
 
 def _between(call: int, before: Iterable[int], seen_by: Sequence[Operation]) -> Span:
-    """Return the positions between which an operation took effect. If there is nothing between
-    them, the history is not linearizable, which the search tells without them."""
+    """Return the interval in which an operation took effect.
+
+    If it is empty, the history is not linearizable. The original interval is returned then, and the
+    search finds the violation.
+    """
     begin, end = max(call, *before, -1), min(o.ret for o in seen_by)
     return (begin, end) if begin <= end else (call, OPEN)
 
 
-class _Seen:
-    """What completed operations saw of each element."""
+class _Observations:
+    """The observations that completed operations made of each element."""
 
     def __init__(self, operations: Sequence[Operation]) -> None:
-        self._wholes: list[tuple[Operation, frozenset[Any]]] = []
+        self._snapshots: list[tuple[Operation, frozenset[Any]]] = []
         self._single: dict[Hashable, list[tuple[Operation, bool]]] = {}
         self._sizes = [op for op in operations if op.f == "size" and op.ret != OPEN]
         for op in operations:
             if op.ret == OPEN or op.f in ("add", "size"):
                 continue
             if op.f == "read":
-                self._wholes.append((op, frozenset(op.value)))
+                self._snapshots.append((op, frozenset(op.value)))
             elif op.f == "any" and op.value is None:
-                self._wholes.append((op, frozenset()))
+                self._snapshots.append((op, frozenset()))
             else:
                 element, result = (op.value, True) if op.f == "any" else split(op.value)
                 if result is not None:
                     self._single.setdefault(element, []).append((op, result))
 
     def of(self, element: Hashable) -> tuple[list[Operation], list[Operation]]:
-        """Return the operations that found the element there, and those that did not."""
-        there: list[Operation] = []
-        gone: list[Operation] = []
-        for op, members in self._wholes:
-            (there if element in members else gone).append(op)
+        """Return the operations that found the element present, and those that found it absent."""
+        present: list[Operation] = []
+        absent: list[Operation] = []
+        for op, members in self._snapshots:
+            (present if element in members else absent).append(op)
         for op, inside in self._single.get(element, ()):
-            (there if inside else gone).append(op)
-        return there, gone
+            (present if inside else absent).append(op)
+        return present, absent
 
     def counted(self, since: int, unchanged: Iterable[Operation]) -> bool:
-        """Return whether a `size` may have counted a change after `since`. An operation of
-        `unchanged` shows that nothing had changed before it was called."""
+        """Return whether a `size` may have counted a change after `since`.
+
+        Each operation in `unchanged` shows that the change had not happened before its invocation.
+        """
         last = max((o.call for o in unchanged), default=-1)
         return any(size.ret >= since and size.ret >= last for size in self._sizes)

@@ -88,7 +88,7 @@ class CasRegister(Register):
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
         if f.startswith("cas") and DIFFERED in value:  # it may have seen a dropped value
             return REMOVED
-        if f.startswith("cas"):  # without one swap those after it are not legal
+        if f.startswith("cas"):  # dropping one swap would make the later ones illegal
             return value if dropped.isdisjoint(value) else BOUND
         return super().without(f, value, known, dropped)
 

@@ -1,7 +1,7 @@
-"""A counting semaphore, and the test that decides it without a search.
+"""A counting semaphore, which is decided without a search.
 
-Nothing forbids a release, and an acquire only needs enough permits. So a history is linearizable if
-it is with each release as early as possible and each acquire as late as possible.
+A release is always legal, and an acquire only needs enough permits. So it suffices to test one
+order, with each release as early as possible and each acquire as late as possible.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Semaphore:
         return state - permits if state >= permits else INCONSISTENT
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
-        return suffices(
+        return never_negative(
             self._initial,
             ((op.call, _permits(op.value)) for op in operations if op.f == "release"),
             ((op.ret, _permits(op.value)) for op in operations if op.f == "acquire"),
@@ -52,15 +52,18 @@ def _permits(value: Any) -> int:
     return value
 
 
-def suffices(
-    first: int, given: Iterable[tuple[int, int]], taken: Iterable[tuple[int, int]]
+def never_negative(
+    balance: int, deposits: Iterable[tuple[int, int]], withdrawals: Iterable[tuple[int, int]]
 ) -> bool:
-    """Return whether there is always enough of something. `first`: how much there is at first.
-    `given`, `taken`: (position in the history, how much); what is taken at OPEN may not be."""
-    changes = [(at, -much) for at, much in given]
-    changes += [(at, much) for at, much in taken if at != OPEN]
-    for _, much in sorted(changes):  # at the same position it is given first
-        first -= much
-        if first < 0:
+    """Return whether a balance that starts at `balance` never becomes negative.
+
+    `deposits` and `withdrawals` are (position in the history, amount). A withdrawal at OPEN is
+    assumed not to have happened.
+    """
+    changes = [(at, -amount) for at, amount in deposits]
+    changes += [(at, amount) for at, amount in withdrawals if at != OPEN]
+    for _, amount in sorted(changes):  # at the same position, deposits sort first
+        balance -= amount
+        if balance < 0:
             return False
     return True

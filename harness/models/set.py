@@ -27,11 +27,14 @@ from harness.models.presence import placed, split
 
 
 def decided(operations: Sequence[Operation]) -> bool | None:
-    """Return whether operations on an initially empty set are linearizable, None if there are
-    others than `add`, `contains` and `read`, or an element is added twice."""
+    """Decide an initially empty grow-only set without a search.
+
+    Returns None if an element is added twice, or for operations besides `add`, `contains` and
+    `read`.
+    """
     adds: dict[Hashable, Operation] = {}
     reads: list[tuple[frozenset[Any], Operation]] = []
-    asked: dict[Hashable, list[tuple[bool, Operation]]] = {}
+    queries: dict[Hashable, list[tuple[bool, Operation]]] = {}
     unchanged = False
     for op in operations:
         returned = op.ret != OPEN
@@ -44,7 +47,7 @@ def decided(operations: Sequence[Operation]) -> bool | None:
         element, result = split(op.value)
         if op.f == "contains":
             if returned and result is not None:
-                asked.setdefault(element, []).append((result, op))
+                queries.setdefault(element, []).append((result, op))
         elif element in adds:
             return None
         else:
@@ -52,53 +55,52 @@ def decided(operations: Sequence[Operation]) -> bool | None:
             unchanged = unchanged or (returned and result is False)
     if unchanged or any(len(members) != len(op.value) for members, op in reads):
         return False
-    order = _Order(adds, asked)
+    order = _GreedyOrder(adds, queries)
     before: frozenset[Any] = frozenset()
     for _, same in groupby(sorted(reads, key=lambda read: len(read[0])), lambda read: len(read[0])):
         equal = list(same)
         members = equal[0][0]
         if not before <= members or any(other != members for other, _ in equal):
             return False
-        if not order.add(members - before) or not order.do([op for _, op in equal]):
+        if not order.add(members - before) or not order.place_reads([op for _, op in equal]):
             return False
         before = members
-    seen = {e for e, answers in asked.items() if any(inside for inside, _ in answers)}
+    seen = {e for e, results in queries.items() if any(inside for inside, _ in results)}
     return order.add({e for e in adds if e not in before and (e in seen or adds[e].ret != OPEN)}
                      | (seen - before))  # fmt: skip
 
 
-class _Order:
-    """Puts operations as early as possible. `now`: the position of the last one."""
+class _GreedyOrder:
+    """Places operations as early as possible. `_now` is the position of the latest so far."""
 
     def __init__(
         self,
         adds: dict[Hashable, Operation],
-        asked: dict[Hashable, list[tuple[bool, Operation]]],
+        queries: dict[Hashable, list[tuple[bool, Operation]]],
     ) -> None:
-        """`asked`: whether operations found an element in the set."""
+        """`queries` has the (result, operation) of each `contains`, by element."""
         self._adds = adds
-        self._asked = asked
+        self._queries = queries
         self._now = -1
 
-    def do(self, operations: Sequence[Operation]) -> bool:
-        """Put operations after all others so far, in any order; return whether that is possible."""
-        places = [max(op.call, self._now) for op in operations]
-        self._now = max(places, default=self._now)
-        return all(place <= op.ret for place, op in zip(places, operations, strict=True))
+    def place_reads(self, operations: Sequence[Operation]) -> bool:
+        """Place operations next, in any order. Return whether that is possible."""
+        positions = [max(op.call, self._now) for op in operations]
+        self._now = max(positions, default=self._now)
+        return all(position <= op.ret for position, op in zip(positions, operations, strict=True))
 
     def add(self, elements: frozenset[Any] | set[Any]) -> bool:
-        """Put additions after all others so far, and the questions about these elements around
-        them; return whether that is possible."""
+        """Place additions next, with their queries around them. Return whether that is possible."""
         added = self._now
         for element in elements:
             add = self._adds.get(element)
             if add is None:
                 return False
-            answers = self._asked.get(element, ())
-            place = max(add.call, self._now, *(op.call for inside, op in answers if not inside))
-            if place > add.ret or any(inside and place > op.ret for inside, op in answers):
+            results = self._queries.get(element, ())
+            position = max(add.call, self._now, *(op.call for inside, op in results if not inside))
+            if position > add.ret or any(inside and position > op.ret for inside, op in results):
                 return False
-            added = max(added, place)
+            added = max(added, position)
         self._now = added
         return True
 
@@ -107,7 +109,7 @@ NEVER = Marker("NEVER")  # required by a read that returned an element twice: no
 
 
 class _Elements:
-    """The common part of both: a state is the set of its elements."""
+    """The base of the set models. A state is the set of its elements."""
 
     def init(self) -> frozenset[Any]:
         return frozenset()
@@ -167,7 +169,7 @@ class _Elements:
         if f == "read":
             return tuple(v for v in value if v not in dropped) if known else value
         if f == "size" or (f == "any" and value is None):
-            return REMOVED  # the values that are dropped may count
+            return REMOVED  # the result may depend on the dropped values
         return REMOVED if split(value)[0] in dropped else value
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
@@ -205,7 +207,7 @@ class Set(_Elements):
 
 
 class _Member:
-    """One element: a state is whether it is a member. Values of operations are their results."""
+    """A single element, whose state is whether it is a member. Operation values are results."""
 
     recurs = True
 

@@ -1,5 +1,7 @@
-"""Transactions on named lists and registers, each taking effect as a whole at one instant: a
-history is linearizable if it is strictly serializable."""
+"""Atomic transactions on named lists and registers.
+
+A history is linearizable under this model if and only if it is strictly serializable.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +18,12 @@ WRITES = ("w", "write")
 
 
 def in_group(group: Any, value: Any) -> Any:
-    """Return a transaction whose keys have the name of their group, as in `2/x`; any other value as
-    it is."""
+    """Prefix the keys of a transaction with their group, as in `2/x`. Leave other values as is."""
     if not isinstance(value, list | tuple) or not all(
         isinstance(step, list | tuple) and len(step) == 3 and step[0] in STEPS for step in value
     ):
         return value
-    return [[what, f"{group}/{key}", each] for what, key, each in value]
+    return [[kind, f"{group}/{key}", each] for kind, key, each in value]
 
 
 class Transactions:
@@ -33,11 +34,13 @@ class Transactions:
     with the value `initial`."""
 
     recurs = True
-    cost = 20  # of a step, which is made here, relative to one of the core
+    cost = 20  # of a step in Python, relative to a native step
 
     def __init__(self, initial: Hashable = None, registers: Collection[Hashable] = ()) -> None:
-        """`initial`: may be a `PerKey`. `registers`: all keys, if they are known. Transactions on
-        all of them are checked faster."""
+        """`initial` may be a `PerKey`. `registers` are all the keys, if they are known.
+
+        Knowing the keys speeds up transactions that read all of them, or write all of them.
+        """
         self.initial = initial
         self._registers = frozenset(registers)
 
@@ -46,31 +49,32 @@ class Transactions:
 
     def step(self, state: frozenset[Any], f: str, value: Any, known: bool) -> Any:
         contents = dict(state)
-        for what, key, each in value or ():
-            if what == "append":
+        for kind, key, each in value or ():
+            if kind == "append":
                 now = contents.get(key, self._listed(key))
                 if not isinstance(now, tuple | NoneType):
                     raise ValueError(f"cannot append to {key!r}: its value {now!r} is not a list")
                 contents[key] = (*(now or ()), each)
-            elif what in WRITES:
+            elif kind in WRITES:
                 contents[key] = each
-            elif what not in READS:
-                raise ValueError(f"unknown transaction step {what!r}; expected append, w or r")
+            elif kind not in READS:
+                raise ValueError(f"unknown transaction step {kind!r}; expected append, w or r")
             elif known and each not in self._visible(contents, key):
                 return INCONSISTENT
         return self._state(contents)
 
     def told(self, state: frozenset[Any]) -> str:
-        return rows_told(state)
+        return rows_text(state)
 
     def _listed(self, key: Hashable) -> Any:
-        """Return the initial value that was set for this very key. Unlike a value for all keys,
-        it also applies to a list."""
+        """Return the initial value that was set for this key in particular.
+
+        Unlike a value for all keys, it also applies to a list.
+        """
         return self.initial.values.get(key_name(key)) if isinstance(self.initial, PerKey) else None
 
     def _visible(self, contents: dict[Any, Any], key: Hashable) -> Collection[Any]:
-        """Return the values that a read may return. An empty list is not distinguished from an
-        absent one."""
+        """Return the values that a read may return. An empty list equals an absent one."""
         now = contents[key] if key in contents else initial_of(self.initial, key)
         if now in (None, ()):
             return None, ()
@@ -84,7 +88,7 @@ class Transactions:
         )
 
     def reads(self, f: str, value: Any) -> bool:
-        return all(what in READS for what, _, _ in value or ())
+        return all(kind in READS for kind, _, _ in value or ())
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
         """Return the states of a transaction that only reads, or only writes, all registers."""
@@ -99,10 +103,13 @@ class Transactions:
         return (ANY, self._state(contents)) if all(s[0] in WRITES for s in value) else None
 
 
-def rows_told(state: Collection[tuple[Hashable, Any]]) -> str:
-    """Return the values of keys in words: `x: 1, y: 2`."""
-    return ", ".join(f"{key}: {_told(value)}" for key, value in sorted(state, key=repr)) or "empty"
+def rows_text(state: Collection[tuple[Hashable, Any]]) -> str:
+    """Format the values of keys, such as `x: 1, y: 2`."""
+    return (
+        ", ".join(f"{key}: {_value_text(value)}" for key, value in sorted(state, key=repr))
+        or "empty"
+    )
 
 
-def _told(value: Any) -> str:
+def _value_text(value: Any) -> str:
     return " ".join(map(str, value)) if isinstance(value, tuple) else str(value)

@@ -1,4 +1,4 @@
-"""A generator of identifiers that never come twice."""
+"""A generator of unique identifiers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class UniqueIds:
         if f != "generate":
             raise unknown_operation("unique-ids", f, "generate")
         if not known:
-            return state  # nobody saw what it returned
+            return state  # its result was never observed
         return INCONSISTENT if value in state else state | {value}
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:

@@ -1,7 +1,7 @@
-"""A queue that promises no order, as most message brokers do under faults.
+"""A queue with no ordering guarantee, like most message brokers under faults.
 
-Each element is a matter of its own, unless an operation found the queue empty: that needs an
-instant at which no element is certainly inside. If elements are unique, this takes no search.
+Elements are independent unless an operation found the queue empty, which requires an instant at
+which no element is certainly in the queue. With unique elements, this needs no search.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import Any
 
 from harness.history.columns import OPEN, Marker
 from harness.models.base import INCONSISTENT, REMOVED, Model, Operation, unknown_operation
-from harness.models.semaphore import suffices
+from harness.models.semaphore import never_negative
 
-NOBODY_SAW = Marker("NOBODY SAW")  # the part of what operations of unknown outcome removed
+UNOBSERVED = Marker("NOBODY SAW")  # the part for dequeues of unknown outcome
 State = tuple[frozenset[tuple[Any, int]], int]
 
 
@@ -54,7 +54,7 @@ class UnorderedQueue:
 
     def part(self, f: str, value: Any, known: bool) -> tuple[Hashable, Any] | None:
         if f == "dequeue" and value is None:
-            return None if known else (NOBODY_SAW, None)
+            return None if known else (UNOBSERVED, None)
         return value, None
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
@@ -68,17 +68,19 @@ class UnorderedQueue:
         found_empty = taken.pop(None, [])
         if not all(_enough(added[value], removals) for value, removals in taken.items()):
             return False
-        stays, left = [], []
+        occupied, left = [], []
         for value, additions in added.items():
             additions.sort(key=lambda op: op.call)
             removals = sorted(taken[value], key=lambda op: op.ret)
             for add, removal in zip(additions, removals, strict=False):
-                stays.append((min(add.ret, removal.ret), max(add.call, removal.call)))
+                occupied.append((min(add.ret, removal.ret), max(add.call, removal.call)))
             left += [add.ret for add in additions[len(removals):] if add.ret != OPEN]  # fmt: skip
-        # Operations of unknown outcome remove what nobody else did: the earliest the earliest.
-        takers = sorted(op.call for op in operations if op.f == "dequeue" and not op.known)
-        stays += zip_longest(sorted(left), takers[: len(left)], fillvalue=OPEN)
-        if _may_be_empty(found_empty, stays):
+        # Dequeues of unknown outcome remove the remaining elements, paired up in time order.
+        unknown_dequeues = sorted(
+            op.call for op in operations if op.f == "dequeue" and not op.known
+        )
+        occupied += zip_longest(sorted(left), unknown_dequeues[: len(left)], fillvalue=OPEN)
+        if _may_be_empty(found_empty, occupied):
             return True
         return False if len(added) == sum(map(len, added.values())) else None
 
@@ -93,7 +95,7 @@ class UnorderedQueue:
 
 
 class _Copies:
-    """One value: a state is how often it is inside."""
+    """A single value, whose state is its number of copies in the queue."""
 
     recurs = True
 
@@ -111,20 +113,22 @@ class _Copies:
 
 
 def _enough(added: Iterable[Operation], taken: Iterable[Operation]) -> bool:
-    return suffices(0, ((op.call, 1) for op in added), ((op.ret, 1) for op in taken))
+    return never_negative(0, ((op.call, 1) for op in added), ((op.ret, 1) for op in taken))
 
 
-def _may_be_empty(found_empty: Sequence[Operation], stays: Iterable[tuple[int, int]]) -> bool:
-    """Return whether each of some operations has an instant at which no element is certainly
-    inside. `stays`: the positions between which one is."""
+def _may_be_empty(found_empty: Sequence[Operation], occupied: Iterable[tuple[int, int]]) -> bool:
+    """Return whether each operation spans an instant at which the queue may have been empty.
+
+    `occupied` has the intervals in which some element was certainly in the queue.
+    """
     covered: list[tuple[int, int]] = []
-    for start, end in sorted(stays):
+    for start, end in sorted(occupied):
         if covered and start < covered[-1][1]:
             covered[-1] = covered[-1][0], max(covered[-1][1], end)
         elif start < end:
             covered.append((start, end))
     for op in found_empty:
-        i = bisect_left(covered, (op.call,))  # those before it began earlier
+        i = bisect_left(covered, (op.call,))  # the intervals before index i began earlier
         if i and covered[i - 1][1] > op.ret:
             return False
     return True

@@ -13,7 +13,7 @@ import pytest
 
 from harness.checkers import budget
 from harness.checkers.budget import BudgetExceeded, limited
-from harness.checkers.isolation.checker import Judge
+from harness.checkers.isolation.checker import ExcerptChecker
 from harness.checkers.isolation.observed import observe
 from harness.history import History, Op
 from harness.history.recorded import Recorded
@@ -105,12 +105,12 @@ def test_an_interrupted_checker_gives_the_same_verdict_when_run_again() -> None:
     ]
     observed = observe(Recorded(History(events)).pairs)
 
-    def ask(judge: Judge) -> list[object]:
-        return [judge.judge(level) for level in ("serializable", "read-atomic", "causal")]
+    def ask(judge: ExcerptChecker) -> list[object]:
+        return [judge.check_level(level) for level in ("serializable", "read-atomic", "causal")]
 
-    expected, step, going = ask(Judge(observed, True)), 1, True
+    expected, step, going = ask(ExcerptChecker(observed, True)), 1, True
     while going:
-        judge = Judge(observed, True)
+        judge = ExcerptChecker(observed, True)
         with limited(0, None):
             going = looked_at(step, partial(ask, judge))
         assert ask(judge) == expected, step

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from harness.checkers import consistency, isolation
-from harness.checkers.isolation.checker import Judge
+from harness.checkers.isolation.checker import ExcerptChecker
 from harness.checkers.isolation.observed import observe
 from harness.checkers.linearizability import check
 from harness.checkers.verdict import Verdict
@@ -41,7 +41,7 @@ def test_a_witness_of_isolation_has_the_edges_of_its_cycle() -> None:
     befores, afters = zip(*((edge.before, edge.after) for edge in witness.edges), strict=True)
     assert sorted(befores) == sorted(afters)
     assert all(edge.why for edge in witness.edges)
-    judged = Judge(observe(SKEW.pairs()), timed=True).judge("strict-serializable")
+    judged = ExcerptChecker(observe(SKEW.pairs()), timed=True).check_level("strict-serializable")
     assert {edge.kind for edge in judged.cycle} == {"rw"}
 
 

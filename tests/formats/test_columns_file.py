@@ -19,7 +19,7 @@ HOW = Reading(model="cas-register", independent=False)
 
 @pytest.fixture(autouse=True)
 def _always_kept(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(loading, "KEPT_FROM", 1)
+    monkeypatch.setattr(loading, "MIN_CACHED_OPERATIONS", 1)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 
 

@@ -1,7 +1,6 @@
-"""Models of consistency below linearizability: sequential, causal, and the guarantees of sessions.
+"""Consistency models weaker than linearizability: sequential, causal, and session guarantees.
 
 from harness.checkers import consistency
-
 verdict = consistency.check(history, "monotonic-reads")
 """
 

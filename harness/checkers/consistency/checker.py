@@ -1,4 +1,4 @@
-"""Verdicts on models of consistency below linearizability."""
+"""Checks a history against the consistency models that are weaker than linearizability."""
 
 from __future__ import annotations
 
@@ -17,27 +17,30 @@ from harness.checkers.witness import Diagnosis, Witness, as_evidence, diagnosis_
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
 
-# Operations are transactions of one step, so these levels are models of consistency, too.
+# These models are checked as isolation levels, with each operation as a transaction.
 LEVELS: Final[dict[str, str]] = {
     "sequential": "strong-session-serializable",
     "causal-convergence": "causal",
 }
 CAUSAL: Final = {"causal-memory": memory.contradiction, "causal": causal.contradiction}
-MODELS: Final = (*LEVELS, *CAUSAL, *GUARANTEES)  # none implies one before it
-NAMED: Final = {  # in a verdict
+MODELS: Final = (*LEVELS, *CAUSAL, *GUARANTEES)  # strongest first: no model implies an earlier one
+DISPLAY_NAMES: Final = {  # the names that verdicts use
     "causal-convergence": "causal convergence",
     "causal-memory": "causal memory",
     "causal": "causal consistency",
 }
 _ANOMALIES: Final = forbidden("read-committed")  # reads that no order of writes explains
 
-# Reads need not show all earlier appends to a list, as far as a guarantee of sessions goes.
-WEAK_VERSIONS: Final = ("incompatible-order",)
+# Session guarantees allow a read of a list to skip earlier appends.
+ALLOWED_ANOMALIES: Final = ("incompatible-order",)
 
 
 def implied(model: str) -> tuple[str, ...]:
-    """Return the models that one of MODELS implies. Causal memory and convergence do not imply each
-    other. Guarantees of sessions speak of one order of writes, which only convergence has."""
+    """Return the models that one of `MODELS` implies.
+
+    Causal memory and causal convergence do not imply each other. Session guarantees assume a single
+    order of writes, which causal convergence provides and causal memory does not.
+    """
     return {
         "sequential": MODELS[1:],
         "causal-convergence": ("causal", *GUARANTEES),
@@ -45,9 +48,15 @@ def implied(model: str) -> tuple[str, ...]:
     }.get(model, ())
 
 
-class Judged(NamedTuple):
-    """The verdict on a model. `operations`: those that contradict it, by the index of their
-    invocation. `diagnosis`: None unless the violation is a named anomaly."""
+class ModelResult(NamedTuple):
+    """The result of checking one consistency model.
+
+    Attributes:
+        valid: Whether the model holds.
+        why: The explanation of a violation, or the reason for an unknown result.
+        operations: The violating operations, by the index of their invocation.
+        diagnosis: None unless the violation is a named anomaly.
+    """
 
     valid: Valid
     why: str = ""
@@ -56,21 +65,25 @@ class Judged(NamedTuple):
 
 
 class Sessions:
-    """Judges the models for one history of reads, writes, appends and compare-and-sets. Processes
-    are sessions."""
+    """Checks consistency models on a history of reads, writes, appends and compare-and-sets.
+
+    Each process is a session.
+    """
 
     def __init__(
         self, pairs: Iterable[Pair] | Observed, *, keyed: bool, initial: Any = None
     ) -> None:
-        """`keyed`: values are [key, value]. `initial`: the first value of every register. Raises
-        ValueError for other operations, or where a value is written twice."""
+        """With `keyed`, values are [key, value]. `initial` is every register's initial value.
+
+        Raises ValueError for an unsupported operation, or a value that is written twice.
+        """
         if not isinstance(pairs, Observed):
             pairs = operations.observe(pairs, keyed=keyed, initial=initial)
         self.observed: Observed = pairs
 
     @property
     def saw_writes(self) -> bool:
-        """Whether a read returned what was written: else nothing could contradict a model."""
+        """Whether any read returned a written value. If none did, the history proves nothing."""
         return any(read.value is not None for read in self.observed.reads)
 
     @cached_property
@@ -81,40 +94,42 @@ class Sessions:
     def _levels(self) -> Levels:
         return Levels(self.observed.transactions[1:], self.observed.initial, timed=False)
 
-    def judge(self, model: str) -> Judged:
-        """Judge one of MODELS."""
+    def judge(self, model: str) -> ModelResult:
+        """Check one of `MODELS`."""
         transactions = self.observed.transactions
-        allowed = () if model in LEVELS else WEAK_VERSIONS
+        allowed = () if model in LEVELS else ALLOWED_ANOMALIES
         for anomaly in self.observed.anomalies:
             if anomaly.name in _ANOMALIES and anomaly.name not in allowed:
                 began = tuple(t.began for t in anomaly.transactions)
                 keys = [] if anomaly.key is None else [anomaly.key]
                 named = diagnosis_of_anomaly(anomaly.name, keys)
-                return Judged(False, sentences.anomaly(anomaly), began, named)
+                return ModelResult(False, sentences.anomaly(anomaly), began, named)
         if model in LEVELS:
-            found = self._levels.judge(LEVELS[model])
+            found = self._levels.check_level(LEVELS[model])
             diagnosis = found.diagnosis if found.valid is False else None
-            return Judged(found.valid, found.why, tuple(found.operations), diagnosis)
+            return ModelResult(found.valid, found.why, tuple(found.operations), diagnosis)
         try:
             if model in CAUSAL:
-                broken = CAUSAL[model](self.observed, self._operations)
+                violation = CAUSAL[model](self.observed, self._operations)
             else:
-                broken = contradiction(self._operations, model)
+                violation = contradiction(self._operations, model)
         except Undecided as e:
-            return Judged(UNKNOWN, f"not decided: {e}")
-        if broken is None:
-            return Judged(True)
-        shown = sorted(transactions[i].began for i in broken.operations if i)
-        return Judged(False, broken.why, tuple(shown))
+            return ModelResult(UNKNOWN, f"not decided: {e}")
+        if violation is None:
+            return ModelResult(True)
+        shown = sorted(transactions[i].began for i in violation.operations if i)
+        return ModelResult(False, violation.why, tuple(shown))
 
-    def judge_all(self) -> dict[str, Judged]:
-        """Judge all of MODELS, the strongest first. What contradicts a model contradicts those that
-        imply it, too, so that these need no look."""
-        found: dict[str, Judged] = {}
+    def judge_all(self) -> dict[str, ModelResult]:
+        """Check all of `MODELS`, and return the results with the strongest first.
+
+        A violation of one model is reused for every model that implies it.
+        """
+        found: dict[str, ModelResult] = {}
         for model in reversed(MODELS):
             others = (found[each] for each in implied(model))
-            broken = next((judged for judged in others if judged.valid is False), None)
-            found[model] = broken or self.judge(model)
+            violation = next((result for result in others if result.valid is False), None)
+            found[model] = violation or self.judge(model)
         return {model: found[model] for model in MODELS}
 
 
@@ -128,17 +143,19 @@ class RepeatedSessions(Sessions):
         self._certain = Sessions(operations.observe_transactions(certain, initial), keyed=keyed)
         self._why = why
 
-    def judge(self, model: str) -> Judged:
+    def judge(self, model: str) -> ModelResult:
         guessed = super().judge(model)
         if guessed.valid is True:
             return guessed
         found = self._certain.judge(model)
-        return Judged(UNKNOWN, f"not decided: {self._why}") if found.valid is True else found
+        return ModelResult(UNKNOWN, f"not decided: {self._why}") if found.valid is True else found
 
 
 class Consistency:
-    """The claim that the operations of a history have a model of consistency, one of MODELS.
-    `keyed`, `initial`: see `Sessions`."""
+    """Checks that a history satisfies a consistency model, one of `MODELS`.
+
+    See `Sessions` for `keyed` and `initial`.
+    """
 
     def __init__(self, model: str, *, keyed: bool = False, initial: Any = None) -> None:
         self.model = model
@@ -151,16 +168,16 @@ class Consistency:
 
     def verdict(self, sessions: Sessions) -> Verdict:
         """Return the verdict on operations that have already been analyzed."""
-        judged = sessions.judge(self.model)
+        result = sessions.judge(self.model)
         count = len(sessions.observed.transactions) - 1
         evidence: dict[str, Any] = {"model": self.model, "operations": count, "keyed": self.keyed}
-        if judged.operations:
-            diagnosis = judged.diagnosis or Diagnosis(id="no-serial-order")
-            evidence |= as_evidence(Witness(operations=judged.operations, diagnosis=diagnosis))
-        name = NAMED.get(self.model, self.model)
-        if judged.valid is not True:
-            why = f"not {name}: {judged.why}" if judged.valid is False else judged.why
-            return Verdict(valid=judged.valid, why=why, evidence=evidence)
+        if result.operations:
+            diagnosis = result.diagnosis or Diagnosis(id="no-serial-order")
+            evidence |= as_evidence(Witness(operations=result.operations, diagnosis=diagnosis))
+        name = DISPLAY_NAMES.get(self.model, self.model)
+        if result.valid is not True:
+            why = f"not {name}: {result.why}" if result.valid is False else result.why
+            return Verdict(valid=result.valid, why=why, evidence=evidence)
         if not sessions.saw_writes:
             why = "no read returned a written value, so the history cannot show a violation"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)

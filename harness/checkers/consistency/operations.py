@@ -1,4 +1,7 @@
-"""Operations on registers and lists as transactions of one step, or two for a compare-and-set."""
+"""Converts operations on registers and lists to transactions, for the isolation checker.
+
+Each operation becomes one step. A successful compare-and-set becomes a read and a write.
+"""
 
 from __future__ import annotations
 
@@ -6,43 +9,49 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.checkers.isolation.observed import Observed, Transaction, relate, told, when
-from harness.checkers.isolation.repeats import Unique, made_unique
+from harness.checkers.isolation.observed import Observed, Transaction, relate, value_text, when
+from harness.checkers.isolation.repeats import UniqueHistories, make_unique
 from harness.history.columns import freeze, split
 from harness.history.operations import Pair
 
-ONLY = "the object"  # stands for the key of operations without one
+DEFAULT_KEY = "the object"  # the key of operations that have none
 
 
 def observe(pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> Observed:
-    """Return what operations observed of each other. `initial`: the first value of every register.
-    Raises ValueError as `transactions` does, and where a value is written twice."""
+    """Infer the reads and version orders. `initial` is the initial value of every register.
+
+    Raises ValueError as `transactions` does, and if a value is written twice.
+    """
     return observe_transactions(transactions(pairs, keyed=keyed), initial)
 
 
 def observe_transactions(found: Sequence[Transaction], initial: Any) -> Observed:
-    """Return the same as `observe` for the result of `transactions`."""
+    """Like `observe`, for the result of `transactions`."""
     aborted = [t for t in found if t.aborted]
     return relate([t for t in found if not t.aborted], aborted, initial)
 
 
 def transactions(pairs: Iterable[Pair], *, keyed: bool) -> list[Transaction]:
-    """Return operations as transactions. `keyed`: values are [key, value]. Raises ValueError for
-    others than `read`, `write`, `append`, and compare-and-set (`cas…`)."""
-    return _with_swaps(_as_recorded(pairs, keyed))
+    """Convert operations to transactions. With `keyed`, values are [key, value].
+
+    Raises ValueError for anything but `read`, `write`, `append` and compare-and-set (`cas…`).
+    """
+    return _confirm_swaps(_as_recorded(pairs, keyed))
 
 
-def unique_transactions(pairs: Iterable[Pair], *, keyed: bool, initial: Any) -> Unique:
-    """Return the same as `transactions` for a history with repeated values; see `repeats`."""
+def unique_transactions(pairs: Iterable[Pair], *, keyed: bool, initial: Any) -> UniqueHistories:
+    """Like `transactions`, for a history with repeated values; see `isolation.repeats`."""
     # A read proves that a compare-and-set took effect only if the value is unique.
-    certain, guessed = made_unique(_as_recorded(pairs, keyed), initial)
-    return Unique(_with_swaps([t for t in certain if t.steps]), _with_swaps(guessed or ()))
+    certain, guessed = make_unique(_as_recorded(pairs, keyed), initial)
+    return UniqueHistories(
+        _confirm_swaps([t for t in certain if t.steps]), _confirm_swaps(guessed or ())
+    )
 
 
 def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
     found: list[Transaction] = []
     for p in pairs:
-        key, value = split(p.invoke, p.value) if keyed else (ONLY, p.value)
+        key, value = split(p.invoke, p.value) if keyed else (DEFAULT_KEY, p.value)
         known = p.done is not None and p.done.type == "ok"
         ended = p.done.index if p.done is not None and known else None
         try:
@@ -56,16 +65,18 @@ def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
     return found
 
 
-def _with_swaps(done: Sequence[Transaction]) -> list[Transaction]:
-    """Return the operations, with known reads of a compare-and-set of unknown outcome whose value
-    was read: it took effect, so it had seen what it expected, which may be the value of another."""
+def _confirm_swaps(done: Sequence[Transaction]) -> list[Transaction]:
+    """Mark each compare-and-set of unknown outcome as known if its new value was read.
+
+    It took effect, so it read its expected value, which may in turn confirm another such operation.
+    """
     swaps = {
         t.steps[1][1:]: i
         for i, t in enumerate(done)
         if not t.known and not t.aborted and len(t.steps) == 2
     }
     found = list(done)
-    seen = [(key, value) for t in done if t.known for what, key, value in t.steps if what == "r"]
+    seen = [(key, value) for t in done if t.known for kind, key, value in t.steps if kind == "r"]
     while swaps and seen:
         if (i := swaps.pop(seen.pop(), None)) is not None:
             found[i] = replace(done[i], known=True)
@@ -83,7 +94,9 @@ def _steps(f: str, key: Any, value: Any, known: bool) -> Sequence[tuple[str, Any
         return [("append", key, element)]
     if f.startswith("cas"):
         if not isinstance(value, tuple) or len(value) < 2:
-            raise ValueError(f"the value of a {f} operation must be [old, new], not {told(value)}")
+            raise ValueError(
+                f"the value of a {f} operation must be [old, new], not {value_text(value)}"
+            )
         old, new, *seen = value
         if seen and seen[0] != old:
             return [("r", key, seen[0])]

@@ -1,22 +1,24 @@
-"""The guarantees of sessions (Terry et al. 1994). A session is a process.
+"""Checks the four session guarantees of Terry et al. 1994. Each process is a session.
 
-Each guarantee says which writes a read must see: `read-your-writes` those of its process before it;
-`monotonic-reads` those that earlier reads of its process saw; `monotonic-writes`, with each write
-that it sees, those of the writer's process before that one; `writes-follow-reads`, with each write
-that it sees, those that the writer's process had seen before.
+Each guarantee defines the writes that a read must see:
 
-A list shows what a read saw: all the appends in it. A register shows the latest of the writes that
-it saw, so the others must be earlier. All writes have one order, and the last two guarantees order
-those of a process after what it did before.
+- `read-your-writes`: the earlier writes of its process.
+- `monotonic-reads`: the writes that earlier reads of its process saw.
+- `monotonic-writes`: for each write that it sees, the earlier writes of that write's process.
+- `writes-follow-reads`: for each write that it sees, the writes that its process had seen.
 
-So a guarantee is broken by a read of a list that lacks an append, which is told first as it is easy
-to see, or by a cycle in the order of writes. That order is never guessed: a guarantee holds if
-there may be one. The edges of a process go through points (see `isolation.graph`), as one from each
-write to each later one would be quadratic.
+A read of a list shows every append that it saw. A read of a register shows only the latest write,
+so the others must be earlier. All writes have one global order, and the last two guarantees also
+order the writes of a process after its earlier operations.
 
-What a process had seen before each append is a set with a bit for each write. Vector clocks would
-take less memory, but who saw a write of a process need not have seen its earlier ones, unless other
-guarantees hold, too. Beyond `APPENDS_MAX` writes `writes-follow-reads` is undecided.
+So a violation is either a read of a list that lacks an append, which is reported first because it
+is easier to see, or a cycle in the write order. That order is never guessed: a guarantee holds if
+any order is possible. The edges of a process go through points (see `isolation.graph`), because an
+edge from each write to each later one would be quadratic.
+
+The writes that a process had seen before each append are stored as a bit set. Vector clocks would
+be smaller, but seeing one write of a process implies seeing its earlier writes only if other
+guarantees hold too. So `writes-follow-reads` on lists is undecided beyond `MAX_WRITES` writes.
 """
 
 from __future__ import annotations
@@ -29,27 +31,27 @@ from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.isolation.graph import IMPLIED, WW, Edge, Graph
-from harness.checkers.isolation.observed import INITIAL, Observed, Read, in_words
+from harness.checkers.isolation.observed import INITIAL, Observed, Read, value_or_nothing
 from harness.history.names import client_name
 
-APPENDS_MAX: Final = 30_000  # for writes-follow-reads: each needs a bit for each
+MAX_WRITES: Final = 30_000  # for writes-follow-reads, whose memory is quadratic
 
-Place = tuple[Hashable, Hashable]  # a process and a key
+SessionKey = tuple[Hashable, Hashable]  # a process and a key
 
 
-class Broken(NamedTuple):
-    """What contradicts a guarantee. `operations`: indices of those that show it."""
+class SessionViolation(NamedTuple):
+    """A violation of a consistency model, with the indices of the operations that show it."""
 
     why: str
     operations: Sequence[int]
 
 
 class Undecided(Exception):
-    """The history is too long to tell."""
+    """The history is too long to check."""
 
 
-class Seen(NamedTuple):
-    """A read of a list. `appends`: the operations whose elements it returned, in their order."""
+class ListRead(NamedTuple):
+    """A read of a list. `appends` are the operations whose elements it returned, in order."""
 
     reader: int
     key: Hashable
@@ -57,26 +59,28 @@ class Seen(NamedTuple):
 
 
 class Operations:
-    """What operations read and wrote, and the order of writes: as far as reads show it, and as a
-    guarantee implies it."""
+    """The reads and writes of each operation, and a graph of the write order.
+
+    The graph starts with the order that reads reveal. A guarantee then adds the order it implies.
+    """
 
     def __init__(self, observed: Observed) -> None:
         self.all = observed.transactions
-        self.implied = False  # whether a guarantee has ordered writes
+        self.implied = False  # whether a guarantee has added edges
         self.graph = Graph(len(observed.transactions))
         self.writes: dict[int, dict[Hashable, None]] = {}  # the keys that each operation writes
-        for key, its in observed.versions.items():
-            for writer in its.writers():
+        for key, key_versions in observed.versions.items():
+            for writer in key_versions.writers():
                 self.writes.setdefault(writer, {})[key] = None
         for before, _, after in observed.overwrote:
             self.graph.add(before, after, WW)
-        self.registers: dict[int, list[Read]] = defaultdict(list)  # read by each operation
-        self.lists: dict[int, Seen] = {}
+        self.registers: dict[int, list[Read]] = defaultdict(list)  # register reads, by operation
+        self.lists: dict[int, ListRead] = {}
         appended = {
             (key, value): i
             for i, t in enumerate(self.all)
-            for what, key, value in t.steps
-            if what == "append"
+            for kind, key, value in t.steps
+            if kind == "append"
         }
         known: dict[tuple[Hashable, Any], Mapping[int, None]] = {}
         for read in observed.reads:
@@ -90,29 +94,28 @@ class Operations:
                 known[read.key, contents] = dict.fromkeys(appends)
                 for before, after in pairwise(appends):
                     self.graph.add(before, after, WW)
-            self.lists[read.reader] = Seen(read.reader, read.key, known[read.key, contents])
+            self.lists[read.reader] = ListRead(read.reader, read.key, known[read.key, contents])
 
     def fresh(self) -> Operations:
-        """Return the same operations, with an order of writes that can be added to."""
+        """Return a copy whose graph can be extended without affecting this one."""
         other = copy(self)
         other.graph = self.graph.copy()
         return other
 
-    def returned(self, read: Read | Seen) -> Any:
+    def returned(self, read: Read | ListRead) -> Any:
         """Return what a read returned."""
-        its = self.all[read.reader]
-        steps = its.recorded or its.steps
-        return next(value for what, key, value in steps if (what, key) == ("r", read.key))
+        txn = self.all[read.reader]
+        steps = txn.recorded or txn.steps
+        return next(value for kind, key, value in steps if (kind, key) == ("r", read.key))
 
     def precede(self, before: int, after: int) -> None:
-        """Note that writes are earlier than another one. `before`: one of them, or a point behind
-        them."""
+        """Add an implied edge. `before` is a write, or a point that follows several writes."""
         if before != INITIAL:
             self.implied = True
             self.graph.add(before, after, IMPLIED)
 
     def collect(self, past: list[int], writer: int) -> None:
-        """Add a write to a past, a list of points, each behind all writes so far."""
+        """Add a write to `past`: a chain of points, each of which follows all writes so far."""
         if writer != INITIAL:
             point = self.graph.point()
             self.precede(writer, point)
@@ -122,45 +125,49 @@ class Operations:
 
     def cycle(self) -> Sequence[Edge] | None:
         """Return a cycle in the order of writes, or None."""
-        for writer in self.writes:  # what is earlier than the initial state is in a cycle
+        for writer in self.writes:  # so that a write before the initial state closes a cycle
             self.graph.add(INITIAL, writer, WW)
         return self.graph.cycle(WW | IMPLIED)
 
     @cached_property
     def shown_cycle(self) -> Sequence[Edge] | None:
-        """A cycle in the order of writes that reads show."""
+        """A cycle in the write order that reads reveal without any guarantee."""
         return self.graph.cycle(WW)
 
-    # --- in words
+    # --- phrases for explanations
 
     def wrote(self, writer: int) -> str:
         """Return `appended 3 to x`."""
-        what, key, value = next(s for s in reversed(self.all[writer].steps) if s[0] != "r")
-        return f"{'appended' if what == 'append' else 'wrote'} {in_words(value)} to {key}"
+        kind, key, value = next(s for s in reversed(self.all[writer].steps) if s[0] != "r")
+        verb = "appended" if kind == "append" else "wrote"
+        return f"{verb} {value_or_nothing(value)} to {key}"
 
-    def read(self, read: Read | Seen) -> str:
+    def read(self, read: Read | ListRead) -> str:
         """Return `read 3 from x`."""
-        return f"read {in_words(self.returned(read))} from {read.key}"
+        return f"read {value_or_nothing(self.returned(read))} from {read.key}"
 
     def who(self, operation: int) -> str:
         """Return `client 3`."""
         return client_name(self.all[operation].process)
 
-    def lacks(self, seen: Seen, append: int, although: str, *others: int) -> Broken:
-        """Return that a read of a list lacks an append that it must show."""
+    def lacks(self, seen: ListRead, append: int, although: str, *others: int) -> SessionViolation:
+        """Report that a read of a list lacks an append that it must contain."""
         element = self.all[append].steps[-1][2]
-        why = f"{self.who(seen.reader)} {self.read(seen)}, without {in_words(element)}, {although}"
-        return Broken(why, sorted({seen.reader, append, *others}))
+        why = (
+            f"{self.who(seen.reader)} {self.read(seen)}, "
+            f"without {value_or_nothing(element)}, {although}"
+        )
+        return SessionViolation(why, sorted({seen.reader, append, *others}))
 
 
-# Each of these returns a contradiction in what reads of lists show, and adds to the order of writes
-# what the guarantee implies. An operation of unknown outcome may take effect later: it follows what
-# its process did before, and precedes nothing.
+# Each of these functions returns a violation that reads of lists show directly, or else adds the
+# edges that its guarantee implies to the write order. An operation of unknown outcome may take
+# effect late: it follows the earlier operations of its process, but precedes none.
 
 
-def _read_your_writes(ops: Operations) -> Broken | None:
-    own: dict[Place, dict[int, int]] = defaultdict(dict)  # the writes, numbered
-    pasts: dict[Place, list[int]] = defaultdict(list)
+def _read_your_writes(ops: Operations) -> SessionViolation | None:
+    own: dict[SessionKey, dict[int, int]] = defaultdict(dict)  # each write's sequence number
+    pasts: dict[SessionKey, list[int]] = defaultdict(list)
     for i, t in enumerate(ops.all):
         if (seen := ops.lists.get(i)) is not None:
             mine = own[t.process, seen.key]
@@ -169,7 +176,8 @@ def _read_your_writes(ops: Operations) -> Broken | None:
                 return ops.lacks(seen, lost, "which it had appended before")
         for read in ops.registers.get(i, ()):
             mine, past = own[t.process, read.key], pasts[t.process, read.key]
-            at = mine.get(read.writer, len(mine))  # its own write is after the others
+            # a read of its own write follows the earlier ones
+            at = mine.get(read.writer, len(mine))
             if at:
                 ops.precede(past[at - 1], read.writer)
             for later in list(mine)[at + 1 :] if at + 1 < len(mine) else ():
@@ -180,37 +188,37 @@ def _read_your_writes(ops: Operations) -> Broken | None:
     return None
 
 
-def _monotonic_reads(ops: Operations) -> Broken | None:
-    last: dict[Place, Seen] = {}
+def _monotonic_reads(ops: Operations) -> SessionViolation | None:
+    last: dict[SessionKey, ListRead] = {}
     for i, seen in sorted(ops.lists.items()):
-        place = ops.all[i].process, seen.key
-        before = last.get(place)
+        session_key = ops.all[i].process, seen.key
+        before = last.get(session_key)
         if before is not None and not before.appends.keys() <= seen.appends.keys():
             lost = next(append for append in before.appends if append not in seen.appends)
             return ops.lacks(seen, lost, f"after it had {ops.read(before)}", before.reader)
-        last[place] = seen
-    for first, then in _reads_in_turn(ops):
+        last[session_key] = seen
+    for first, then in _successive_reads(ops):
         ops.precede(first.writer, then.writer)
     return None
 
 
-def _reads_in_turn(ops: Operations) -> Iterator[tuple[Read, Read]]:
-    """Yield reads of a register that follow each other in a process and saw different writes."""
-    last: dict[Place, Read] = {}
+def _successive_reads(ops: Operations) -> Iterator[tuple[Read, Read]]:
+    """Yield successive reads of a register by one process that saw different writes."""
+    last: dict[SessionKey, Read] = {}
     for i, reads in sorted(ops.registers.items()):
         for read in reads:
-            place = ops.all[i].process, read.key
-            before = last.get(place)
+            session_key = ops.all[i].process, read.key
+            before = last.get(session_key)
             if before is not None and before.writer != read.writer:
                 yield before, read
             if ops.all[i].ended is not None:
-                last[place] = read
+                last[session_key] = read
 
 
-def _monotonic_writes(ops: Operations) -> Broken | None:
+def _monotonic_writes(ops: Operations) -> SessionViolation | None:
     last: dict[Hashable, int] = {}
-    before: dict[int, int] = {}  # the append of the same process to the same list before each
-    appends: dict[Place, int] = {}
+    before: dict[int, int] = {}  # each append's predecessor, by the same process to the same list
+    appends: dict[SessionKey, int] = {}
     for i, t in enumerate(ops.all):
         if i in ops.writes:
             ops.precede(last.get(t.process, INITIAL), i)
@@ -229,7 +237,7 @@ def _monotonic_writes(ops: Operations) -> Broken | None:
     return None
 
 
-def _writes_follow_reads(ops: Operations) -> Broken | None:
+def _writes_follow_reads(ops: Operations) -> SessionViolation | None:
     pasts: dict[Hashable, list[int]] = defaultdict(list)
     for i, t in enumerate(ops.all):
         past = pasts[t.process]
@@ -243,19 +251,21 @@ def _writes_follow_reads(ops: Operations) -> Broken | None:
     return _lacks_what_was_read(ops) if ops.lists else None
 
 
-def _lacks_what_was_read(ops: Operations) -> Broken | None:
-    """Return a read of a list that lacks what the writer of an element had seen. Sets of writes are
-    numbers, with a bit for each."""
-    if len(ops.writes) > APPENDS_MAX:
+def _lacks_what_was_read(ops: Operations) -> SessionViolation | None:
+    """Find a read of a list that lacks an append that the writer of an element had seen.
+
+    Sets of writes are integers with one bit per write.
+    """
+    if len(ops.writes) > MAX_WRITES:
         raise Undecided(
-            f"the history has more than {APPENDS_MAX:,} writes, which is the limit for this check"
+            f"the history has more than {MAX_WRITES:,} writes, which is the limit for this check"
         )
-    had_seen = dict.fromkeys(ops.writes, 0)  # by the process of each write, before it
+    had_seen = dict.fromkeys(ops.writes, 0)  # what each write's process had seen before it
     changed = True
-    while changed:  # what a write saw may be written by an operation that was invoked later
+    while changed:  # a write may have seen one that was invoked later
         changed = False
         by_process: dict[Hashable, int] = defaultdict(int)
-        shown: dict[int, int] = {}  # by lists as they were read
+        shown: dict[int, int] = {}  # memoizes `_all_of`, by list identity
         for i, t in enumerate(ops.all):
             if i in had_seen and had_seen[i] != by_process[t.process]:
                 had_seen[i] = by_process[t.process]
@@ -273,11 +283,11 @@ def _lacks_what_was_read(ops: Operations) -> Broken | None:
         for key in keys:
             of_key[key] |= 1 << writer
     for seen in {id(seen.appends): seen for seen in ops.lists.values()}.values():
-        there = sum(1 << append for append in seen.appends)
-        if not _all_of(seen.appends, had_seen) & of_key[seen.key] & ~there:
+        present = sum(1 << append for append in seen.appends)
+        if not _all_of(seen.appends, had_seen) & of_key[seen.key] & ~present:
             continue
         for append in seen.appends:
-            if missing := had_seen[append] & of_key[seen.key] & ~there:
+            if missing := had_seen[append] & of_key[seen.key] & ~present:
                 lost = missing.bit_length() - 1
                 saw = "had seen" if _has_seen(ops, append, lost) else "had seen the effects of"
                 although = f"which {ops.who(append)} {saw} before it {ops.wrote(append)}"
@@ -286,7 +296,7 @@ def _lacks_what_was_read(ops: Operations) -> Broken | None:
 
 
 def _has_seen(ops: Operations, operation: int, write: int) -> bool:
-    """Return whether the process of an operation had read a write itself before."""
+    """Return whether the process of an operation had directly read a write before it."""
     process = ops.all[operation].process
     earlier = [i for i in range(operation) if ops.all[i].process == process]
     return any(
@@ -297,14 +307,14 @@ def _has_seen(ops: Operations, operation: int, write: int) -> bool:
 
 
 def _all_of(appends: Iterable[int], had_seen: Mapping[int, int]) -> int:
-    """Return the set of some appends, and of what their processes had seen before."""
+    """Return the bit set of some appends and of everything that their processes had seen."""
     found = 0
     for append in appends:
         found |= 1 << append | had_seen[append]
     return found
 
 
-GUARANTEES: Final[Mapping[str, Callable[[Operations], Broken | None]]] = {
+GUARANTEES: Final[Mapping[str, Callable[[Operations], SessionViolation | None]]] = {
     "read-your-writes": _read_your_writes,
     "monotonic-reads": _monotonic_reads,
     "monotonic-writes": _monotonic_writes,
@@ -312,17 +322,17 @@ GUARANTEES: Final[Mapping[str, Callable[[Operations], Broken | None]]] = {
 }
 
 
-def contradiction(operations: Operations, guarantee: str) -> Broken | None:
-    """Return what contradicts one of GUARANTEES, or None if it holds. Raises `Undecided`."""
+def contradiction(operations: Operations, guarantee: str) -> SessionViolation | None:
+    """Return a violation of one of `GUARANTEES`, or None if it holds. Raises `Undecided`."""
     ops = operations.fresh()
-    broken = GUARANTEES[guarantee](ops)
-    if broken is not None:
-        return broken
+    violation = GUARANTEES[guarantee](ops)
+    if violation is not None:
+        return violation
     cycle = ops.cycle() if ops.implied else operations.shown_cycle
-    return None if cycle is None else _told(ops, guarantee, cycle)
+    return None if cycle is None else _explain_cycle(ops, guarantee, cycle)
 
 
-def _told(ops: Operations, guarantee: str, cycle: Sequence[Edge]) -> Broken:
+def _explain_cycle(ops: Operations, guarantee: str, cycle: Sequence[Edge]) -> SessionViolation:
     """Describe a cycle in the order of writes."""
     clauses: list[str] = []
     shown: dict[int, None] = {}
@@ -335,17 +345,17 @@ def _told(ops: Operations, guarantee: str, cycle: Sequence[Edge]) -> Broken:
             clauses.append(f"reads show that {ops.who(before)} {ops.wrote(before)} before "
                            f"{ops.who(after)} {ops.wrote(after)}")  # fmt: skip
             shown |= dict.fromkeys((before, after))
-    return Broken("; ".join(clauses), sorted(shown))
+    return SessionViolation("; ".join(clauses), sorted(shown))
 
 
 def _implied(ops: Operations, guarantee: str, before: int, after: int) -> tuple[str, list[int]]:
     """Return why a guarantee orders two writes, and the operations that show it."""
     if guarantee == "monotonic-reads":
-        for first, then in _reads_in_turn(ops):
+        for first, then in _successive_reads(ops):
             if (first.writer, then.writer) == (before, after):
                 why = f"{ops.who(then.reader)} {ops.read(then)} after it had {ops.read(first)}"
                 return why, [first.reader, then.reader]
-    reads = [read for its in ops.registers.values() for read in its]
+    reads = [read for of_operation in ops.registers.values() for read in of_operation]
     if guarantee == "read-your-writes":
         for read in reads:
             mine = ops.all[read.reader].process == ops.all[before].process
@@ -353,10 +363,10 @@ def _implied(ops: Operations, guarantee: str, before: int, after: int) -> tuple[
                 why = f"{ops.who(before)} {ops.read(read)} after it {ops.wrote(before)}"
                 return why, [before, read.reader]
     if guarantee == "writes-follow-reads":
-        every: list[Read | Seen] = [*reads, *ops.lists.values()]
+        every: list[Read | ListRead] = [*reads, *ops.lists.values()]
         for one in every:
             mine = ops.all[one.reader].process == ops.all[after].process
-            saw = before in one.appends if isinstance(one, Seen) else one.writer == before
+            saw = before in one.appends if isinstance(one, ListRead) else one.writer == before
             if mine and saw and one.reader < after:
                 why = f"{ops.who(after)} {ops.wrote(after)} after it had {ops.read(one)}"
                 return why, [one.reader, after]

@@ -8,9 +8,9 @@ from math import inf
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.convergence.counters import check_counter
-from harness.checkers.convergence.objects import Call, Object, Result, Violation, unfit
+from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
 from harness.checkers.convergence.sets import check_set, members
-from harness.checkers.isolation.observed import told
+from harness.checkers.isolation.observed import value_text
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Diagnosis, Witness
 from harness.errors import UsageError
@@ -40,7 +40,7 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
         name: clock.phrases(value) if isinstance(value, Call) else value
         for name, value in {**violation.fields, "wrong": wrong, "first": first}.items()
     }
-    names = [told(element) for element in elements]
+    names = [value_text(element) for element in elements]
     fields |= {"on": subject("key", keys), "label": "element ", "is_last": True,
                "value": next(iter(names), None), "elements": names}  # fmt: skip
     type = TYPES[violation.id]
@@ -88,7 +88,7 @@ class _Clock:
         return f"{start} to {self._time(call.pair.done)}"
 
     def phrases(self, call: Call) -> dict[str, str]:
-        """Return what the templates of violations use of an operation."""
+        """Return the fields of an operation that the violation templates use."""
         pair = call.pair
         return {
             "process": process_of(pair),
@@ -102,9 +102,9 @@ class _Clock:
 
 def _action(call: Call, elements: Sequence[Hashable]) -> str:
     if call.pair.invoke.f != "read":
-        return f"{'added' if call.ok else 'tried to add'} {told(freeze(call.value))}"
+        return f"{'added' if call.ok else 'tried to add'} {value_text(freeze(call.value))}"
     if not elements:
-        return f"read {told(call.value)}"
+        return f"read {value_text(call.value)}"
     returned = members(call)
     details = [_occurrences(element, returned.count(element)) for element in elements]
     return f"read {counted(len(returned), 'element')}, {' and '.join(details)}"
@@ -112,8 +112,8 @@ def _action(call: Call, elements: Sequence[Hashable]) -> str:
 
 def _occurrences(element: Hashable, times: int) -> str:
     if times > 1:
-        return f"with {told(element)} {times} times"
-    return f"{'with' if times else 'without'} {told(element)}"
+        return f"with {value_text(element)} {times} times"
+    return f"{'with' if times else 'without'} {value_text(element)}"
 
 
 def _as_json(call: Call, elements: Sequence[Hashable], *, stuck: bool) -> dict[str, Any]:
@@ -154,7 +154,7 @@ _SET: Final = ConvergentModel(
     "set", ("add", "broadcast"), "A grow-only set whose reads may be stale"
 )
 _COUNTER: Final = ConvergentModel("counter", ("add",), "A counter whose reads may be stale")
-# The aliases are the names of the checkers and workloads that users come from.
+# The aliases are the names that Jepsen's checkers and Maelstrom's workloads use.
 MODELS: Final[Mapping[str, ConvergentModel]] = {
     "g-set": _SET,
     "set-full": _SET._replace(about="The same as g-set", alias=True),
@@ -224,8 +224,8 @@ def check(
         notes.append(f"{counted(incomplete, 'read')} marked as final did not complete")
     if undecided := _undecided(results, counts["confirmed"]):
         return Verdict(valid=UNKNOWN, why="; ".join([undecided, *notes]), evidence=evidence)
-    what = counted(counts["confirmed"], "element" if is_set else "acknowledged add")
-    why = f"{model} holds: {counted(evidence['final_reads'], 'final read')} confirmed {what}"
+    confirmed = counted(counts["confirmed"], "element" if is_set else "acknowledged add")
+    why = f"{model} holds: {counted(evidence['final_reads'], 'final read')} confirmed {confirmed}"
     if counts["stale_reads"]:
         why += f", after {counted(counts['stale_reads'], 'stale read')}, which this model allows"
     return Verdict(valid=True, why="; ".join([why, *notes]), evidence=evidence)
@@ -241,7 +241,7 @@ def _objects(
         if not is_read and pair.invoke.f not in adds:
             if pair.type == "fail":
                 continue
-            raise unfit(pair, f"the model has only the operations {listed([*adds, 'read'])}")
+            raise unsupported(pair, f"the model has only the operations {listed([*adds, 'read'])}")
         if is_read and pair.type != "ok":
             continue
         key, value = _key_and_value(pair, pair.value if is_read else pair.invoke.value, keyed)
@@ -249,7 +249,7 @@ def _objects(
             completed = pair.completed_value
             value = None if completed is None else _key_and_value(pair, completed, keyed)[1]
             if value is None and pair.type != "fail":
-                raise unfit(pair, "an add operation must have a value")
+                raise unsupported(pair, "an add operation must have a value")
         if key not in objects:
             objects[key] = Object(key, marked=bool(final_reads))
         end = pair.done.index if pair.done is not None and pair.type == "ok" else inf
@@ -264,7 +264,7 @@ def _key_and_value(pair: Pair, value: Any, keyed: bool) -> tuple[Hashable, Any]:
     if not keyed:
         return None, value
     if not isinstance(value, list) or len(value) != 2:
-        raise unfit(pair, "with --independent, values must be [key, value]")
+        raise unsupported(pair, "with --independent, values must be [key, value]")
     return freeze(value[0]), value[1]
 
 

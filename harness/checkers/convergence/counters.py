@@ -13,7 +13,7 @@ from math import gcd
 from operator import attrgetter
 from typing import Final
 
-from harness.checkers.convergence.objects import Call, Object, Result, Violation, unfit
+from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
 from harness.history.sentences import counted
 
 MAX_BITS: Final = 1 << 27  # of the bitset of all sums: 16 MiB
@@ -64,11 +64,11 @@ class SubsetSums:
 
     @cached_property
     def _halves(self) -> list[tuple[set[int], bool]]:
-        return [_listed(self._parts[::2]), _listed(self._parts[1::2])]
+        return [_enumerate_sums(self._parts[::2]), _enumerate_sums(self._parts[1::2])]
 
 
 def _bundled(counts: Counter[int]) -> list[int]:
-    """Return amounts with the same subset sums, in which n equal amounts became log n bundles."""
+    """Replace n equal amounts by about log n bundles that have the same subset sums."""
     parts = []
     for amount, count in counts.items():
         size, left = 1, count
@@ -80,8 +80,8 @@ def _bundled(counts: Counter[int]) -> list[int]:
     return sorted(parts)
 
 
-def _listed(parts: Sequence[int]) -> tuple[set[int], bool]:
-    """Return subset sums, and whether they are all of them."""
+def _enumerate_sums(parts: Sequence[int]) -> tuple[set[int], bool]:
+    """Return the subset sums, and whether the enumeration was complete."""
     sums, work = {0}, 0
     for part in parts:
         work += len(sums)
@@ -99,7 +99,7 @@ def amount(call: Call) -> int:
         return 0
     if type(value) is int or (type(value) is float and value.is_integer()):
         return int(value)
-    raise unfit(call.pair, "the values of a counter must be integers")
+    raise unsupported(call.pair, "the values of a counter must be integers")
 
 
 def check_counter(counter: Object, initial: int) -> Result:

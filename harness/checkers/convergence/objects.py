@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from harness.checkers.isolation.observed import told
+from harness.checkers.isolation.observed import value_text
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 
@@ -66,15 +66,15 @@ class Object:
 
 
 class Violation(NamedTuple):
-    """A violation, before it is worded.
+    """A violation, before it is put into words.
 
     Attributes:
         id: Its type in `harness.violations`.
         wrong: The read whose result is wrong.
         first: The operation that the result contradicts.
-        elements: The elements of a set that it is about.
+        elements: The affected elements of a set.
         context: Further operations of the counterexample.
-        fields: Further fields of the type's templates.
+        fields: Further fields for the type's templates.
     """
 
     id: str
@@ -99,8 +99,8 @@ class Result:
     counts: Counter[str] = field(default_factory=Counter)
 
 
-def unfit(pair: Pair, why: str) -> ValueError:
-    """Return the error for an operation that the model does not have."""
+def unsupported(pair: Pair, why: str) -> ValueError:
+    """Return the error for an operation that the model does not support."""
     return ValueError(
-        f"operation {pair.invoke.index}, {pair.invoke.f} {told(freeze(pair.value))}: {why}"
+        f"operation {pair.invoke.index}, {pair.invoke.f} {value_text(freeze(pair.value))}: {why}"
     )

@@ -7,7 +7,7 @@ from collections.abc import Hashable, Iterator
 from itertools import pairwise
 from operator import attrgetter
 
-from harness.checkers.convergence.objects import Call, Object, Result, Violation, unfit
+from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
 from harness.history.columns import freeze
 from harness.history.sentences import counted
 
@@ -18,7 +18,7 @@ def members(read: Call) -> tuple[Hashable, ...]:
         return ()
     elements = freeze(read.value)
     if not isinstance(read.value, list) or not isinstance(elements, tuple):
-        raise unfit(read.pair, "a read of a set must return a list")
+        raise unsupported(read.pair, "a read of a set must return a list")
     return elements
 
 

@@ -76,7 +76,9 @@ class _TransferList:
         numbers = self._longest.value[1][TRANSFERS]
         if any(number not in self._by_number for number in numbers):
             return
-        isolation = Levels([_as_list_append(p) for p in self._pairs]).judge("strict-serializable")
+        isolation = Levels([_as_list_append(p) for p in self._pairs]).check_level(
+            "strict-serializable"
+        )
         if isolation.valid is False:
             involved = [p for p in self._pairs if p.invoke.index in isolation.operations]
             rows = [(p, _describe(p)) for p in involved]

@@ -29,6 +29,6 @@ class StrongestLevel:
                 why=f"the transactions satisfy {STRONGEST}",
                 evidence=evidence,
             )
-        why = levels.named(STRONGEST).why
-        told = limits.told(STRONGEST)
+        why = levels.check_and_name(STRONGEST).why
+        told = limits.describe(STRONGEST)
         return Verdict(valid=False, judged=False, why=f"{told}; {why}", evidence=evidence)

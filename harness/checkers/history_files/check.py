@@ -1,5 +1,7 @@
-"""Check of a history file against a model, an isolation level or a model of consistency:
-`harness check --model`."""
+"""Checks a history file against one sequential model, isolation level or consistency model.
+
+This implements `harness check --model`.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +20,15 @@ from harness.checkers.consistency import Consistency, operations
 from harness.checkers.consistency.checker import RepeatedSessions
 from harness.checkers.history_files import initial_values, named_models
 from harness.checkers.history_files.loading import Reading, Subject
-from harness.checkers.history_files.named_models import UNFIT, Misfit, first_misfit
+from harness.checkers.history_files.named_models import MODEL_ERRORS, Misfit, first_misfit
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import STRICT, Levels
 from harness.checkers.isolation.observed import (
-    Repeated,
+    RepeatedValue,
     Transaction,
-    told,
+    value_text,
 )
-from harness.checkers.isolation.repeats import RepeatedLevels, made_unique
+from harness.checkers.isolation.repeats import RepeatedLevels, make_unique
 from harness.checkers.isolation.table import Table
 from harness.checkers.linearizability.checker import NOT_EXTRACTED, check_columns
 from harness.checkers.linearizability.outcome import Budget, budget_of
@@ -45,15 +47,22 @@ from harness.native import _core
 
 __all__ = ["Checked", "Reading", "Subject", "check_file", "explanation_lines"]
 
-MAX_ALTERNATIVES: Final = 12  # ways to read a file that are checked; each costs a whole check
+MAX_ALTERNATIVES: Final = 12  # other interpretations of a file; each costs a full check
 UNBOUNDED: Final = 1 << 60  # configurations
 HINT_OPERATIONS: Final = 5_000  # searched for reads of initial values, to choose a hint
 
 
 @dataclass(frozen=True)
 class Checked:
-    """A history that was checked, its verdict, and the warnings of the reader. `operations`: their
-    number, None if the history could not be read within the budget. `subject`: the file."""
+    """The result of checking a history file.
+
+    Attributes:
+        recorded: The history.
+        verdict: The verdict.
+        warnings: The warnings from reading the file.
+        operations: Their number, or None if the history could not be read within the budget.
+        subject: The file.
+    """
 
     recorded: Recorded
     verdict: Verdict
@@ -64,14 +73,16 @@ class Checked:
 
 def check_file(path: Path, how: Reading) -> Checked:
     """Check a history file, or the history in a run's folder. Raises `UsageError`."""
-    return judged(Subject(path, how), _verdict)
+    return check_subject(Subject(path, how), _verdict)
 
 
-def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
-    """Return the verdict of `judge` on a file. It is unknown if another plausible way to read the
-    file gives another verdict. Raises `UsageError`."""
+def check_subject(subject: Subject, check: Callable[[Subject], Verdict]) -> Checked:
+    """Apply `check` to a file. Raises `UsageError`.
+
+    The verdict becomes unknown if another plausible interpretation of the file would change it.
+    """
     try:
-        checked = _checked(subject, judge)
+        checked = _check_once(subject, check)
     except UsageError as e:
         hint = mapping_hint(subject.known_layout.unrecognized)
         raise UsageError(f"{e}{hint}" if hint not in str(e) else str(e)) from e
@@ -79,7 +90,7 @@ def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
     if verdict.valid == UNKNOWN:
         verdict.why += mapping_hint(layout.unrecognized)
         return checked
-    relevant = [its for its in layout.alternatives if its.affects_valid or not verdict.valid]
+    relevant = [each for each in layout.alternatives if each.affects_valid or not verdict.valid]
     reason = layout.unproven if verdict.valid is False else None
     if verdict.valid and layout.unchecked:
         reason = (
@@ -88,7 +99,7 @@ def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
         )
     for tried, alternative in enumerate(relevant):
         if reason is None and (
-            tried >= MAX_ALTERNATIVES or _differs(subject, judge, alternative, verdict)
+            tried >= MAX_ALTERNATIVES or _changes_verdict(subject, check, alternative, verdict)
         ):
             reason = alternative.reason
     if reason is None:
@@ -98,26 +109,26 @@ def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
     )
 
 
-def _differs(
-    subject: Subject, judge: Callable[[Subject], Verdict], other: Alternative, verdict: Verdict
+def _changes_verdict(
+    subject: Subject, check: Callable[[Subject], Verdict], other: Alternative, verdict: Verdict
 ) -> bool:
-    """Return whether reading a file in another way changes its verdict."""
+    """Return whether another interpretation of the file might change its verdict."""
     if not subject.can_be_read_again:
         return True
     how = dataclasses.replace(subject.how, options=subject.how.options + other.options)
     try:
-        found = _checked(Subject(subject.file, how), judge).verdict
+        found = _check_once(Subject(subject.file, how), check).verdict
     except UsageError:
         return other.is_likely
     return found.valid != verdict.valid
 
 
-def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
+def _check_once(subject: Subject, check: Callable[[Subject], Verdict]) -> Checked:
     how, file = subject.how, subject.file
     recorded, count, unused = subject.recorded, None, []
     try:
         unused = _unused_keys(subject)
-        verdict = judge(subject)
+        verdict = check(subject)
         subject.require_written_values()
         count = subject.operations(verdict)
         verdict = _without_observations(subject, verdict) or verdict
@@ -128,15 +139,15 @@ def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
             else "the checker ran out of memory"
         )
         verdict = Verdict(valid=UNKNOWN, why=f"not decided: {spent}")
-        recorded = Recorded(History())  # it is not read again for a report
+        recorded = Recorded(History())  # so that a report does not read the file again
     except HistoryError as e:
         raise UsageError(str(e)) from e
     except RecursionError:
         raise UsageError(f"{file}: a value is nested too deeply") from None
-    except UNFIT as e:
+    except MODEL_ERRORS as e:
         if isinstance(e, _core.Unusual) and subject.scanned is not None:
             subject.scanned = None  # the scanner gave up late, when an operation was decoded
-            return _checked(subject, judge)
+            return _check_once(subject, check)
         found = misfit(subject, how.model)
         why = e if found is None else found.why
         hint = (
@@ -149,15 +160,18 @@ def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
 
 
 def _without_observations(subject: Subject, verdict: Verdict) -> Verdict | None:
-    """Return the verdict unknown if no read observed a value. A single read of nil still proves a
-    lost write. If there are several reads and all are empty, their values are probably missing."""
+    """Return an unknown verdict if no read observed a value, or None to keep the verdict.
+
+    A single read of nil still proves a lost write. But if several reads are all empty, their values
+    are probably missing from the file.
+    """
     if verdict.valid == UNKNOWN or subject.has_observation:
         return None
     reads = sum(p.type == "ok" and p.invoke.f.lower() in READS for p in subject.pairs)
     if verdict.valid is False and reads < 2:
         return None
     if subject.how.model == "counter" and [*subject.names] == ["add"]:
-        # Jepsen's and elle-cli's counter checkers accept such a history, and so did our releases.
+        # Jepsen's and elle-cli's counter checkers accept such a history, as do earlier releases.
         subject.warnings.append(
             f"{subject.file}: the history never reads the counter, so its value cannot be checked"
         )
@@ -177,8 +191,10 @@ def _verdict(subject: Subject) -> Verdict:
 
 
 def _unused_keys(subject: Subject) -> list[str]:
-    """Return warnings about keys that have an initial value but no operation. Raises `UsageError`
-    if the history has no keys."""
+    """Return warnings about keys that have an initial value but no operation.
+
+    Raises `UsageError` if the history has no keys.
+    """
     if not isinstance(subject.initial, PerKey):
         return []
     if subject.of_transactions:
@@ -194,25 +210,24 @@ def _unused_keys(subject: Subject) -> list[str]:
 
 
 def initial_hint(subject: Subject, model: str, verdict: Verdict) -> str:
-    """Return a clause about initial values if a value was read that nobody wrote, else nothing."""
+    """Return a hint about initial values if a value was read but never written, or ""."""
     if not has_unwritten_value(verdict.evidence) or subject.has_rows or model in convergence.MODELS:
         return ""
     if not is_weak(model) and not named_models.takes_initial(model):
         return ""
     first: Sequence[Transaction] = ()
-    with suppress(*UNFIT):  # the operations of most sequential models are not transactions
+    with suppress(*MODEL_ERRORS):  # the operations of most sequential models are not transactions
         first = subject.transactions(HINT_OPERATIONS)
     return initial_values.hint(subject.initial, verdict.evidence, first)
 
 
 def is_weak(model: str) -> bool:
-    """Return whether a name is that of an isolation level or a model of consistency."""
+    """Return whether a name is an isolation level, or a consistency or convergence model."""
     return model in LEVELS or model in consistency.MODELS or model in convergence.MODELS
 
 
 def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
-    """Return the verdict on one model. Raises `UsageError`, and UNFIT for operations that it does
-    not have."""
+    """Check one model. Raises `UsageError`, or one of `MODEL_ERRORS` for a bad operation."""
     timeless = [*(name for name, level in LEVELS.items() if not level.timed), *consistency.MODELS]
     if not subject.form.timed and model not in timeless:
         raise UsageError(
@@ -227,15 +242,17 @@ def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
     if not is_weak(model):
         return _linearizable(subject, model, meter)
     try:
-        return _weak(subject, model)
-    except Repeated as e:
+        return _check_weak(subject, model)
+    except RepeatedValue as e:
         return _with_repeats(subject, model, meter, str(e))
 
 
-def _weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
-    """Return the verdict on an isolation level or a model of consistency. `causal` and others are
-    names of both: of levels for transactions, of models for single operations. `repeated`: names a
-    value that is written more than once, if there is one."""
+def _check_weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
+    """Check an isolation level or a consistency model.
+
+    Names such as `causal` mean a level for transactions, and a model for single operations.
+    `repeated` describes a value that is written more than once, if there is one.
+    """
     timed, initial = subject.form.timed, subject.initial
     if subject.of_transactions:
         level = consistency.checker.LEVELS.get(model, model)
@@ -249,14 +266,15 @@ def _weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
             return found
     if model in consistency.MODELS:
         recorded, keyed = subject.recorded, subject.keyed
-        claim = Consistency(model, keyed=keyed, initial=initial)
+        checker = Consistency(model, keyed=keyed, initial=initial)
         if not repeated:
-            return claim.check(recorded)
-        return claim.verdict(
+            return checker.check(recorded)
+        return checker.verdict(
             RepeatedSessions(recorded.pairs, keyed=keyed, initial=initial, why=repeated)
         )
     if not subject.of_steps:
-        return levels_of(subject, repeated).verdict(model)  # which says what is wrong
+        # raises an error that explains the mismatch
+        return levels_of(subject, repeated).verdict(model)
     if repeated:
         unique = operations.unique_transactions(subject.pairs, keyed=subject.keyed, initial=initial)
         found = RepeatedLevels(unique, initial, timed=timed, why=repeated).verdict(model)
@@ -267,11 +285,13 @@ def _weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
 
 
 def levels_of(subject: Subject, repeated: str = "") -> Levels:
-    """Return the judge of the transactions of a history. `repeated`: see `_weak`. Raises ValueError
-    as `Levels` does."""
+    """Return an isolation checker for the history. Raises ValueError as `Levels` does.
+
+    See `_check_weak` for `repeated`.
+    """
     grouped, timed = bool(subject.how.independent), subject.form.timed
     if repeated:
-        unique = made_unique(subject.transactions(), subject.initial)
+        unique = make_unique(subject.transactions(), subject.initial)
         return RepeatedLevels(unique, subject.initial, timed=timed, why=repeated)
     core = None
     if subject.scanned is not None and not isinstance(subject.initial, PerKey):
@@ -283,19 +303,21 @@ def levels_of(subject: Subject, repeated: str = "") -> Levels:
 
 
 def _with_repeats(subject: Subject, model: str, meter: Meter, why: str) -> Verdict:
-    """Return the verdict on a history in which values repeat. `why`: what repeats."""
-    stronger = _by_stronger(subject, meter) if subject.form.timed else None
+    """Check a history in which values repeat. `why` describes a repeated value."""
+    stronger = _try_linearizability(subject, meter) if subject.form.timed else None
     if stronger is not None and stronger.valid is True:
         return replace(stronger, why=f"{stronger.why}, so they satisfy {model}")
-    found = _weak(subject, model, why)
+    found = _check_weak(subject, model, why)
     if found.valid == UNKNOWN and model == STRICT and stronger and stronger.valid is False:
-        return stronger  # this level is linearizability
+        return stronger  # strict serializability is linearizability
     return found
 
 
-def _by_stronger(subject: Subject, meter: Meter) -> Verdict | None:
-    """Return whether a history is linearizable, which implies all weaker models and needs no unique
-    values. None: no sequential model fits, or half of the remaining time was not enough."""
+def _try_linearizability(subject: Subject, meter: Meter) -> Verdict | None:
+    """Check linearizability, which implies all weaker models and needs no unique values.
+
+    Returns None if no sequential model applies, or if half of the remaining time was not enough.
+    """
     stronger = "transactions"
     if not subject.of_transactions:
         stronger = "list" if "append" in subject.names else "cas-register"
@@ -303,24 +325,24 @@ def _by_stronger(subject: Subject, meter: Meter) -> Verdict | None:
     try:
         with limited(None if left is None else left / 2, subject.bytes) as half:
             if subject.has_rows:
-                return _searched(subject, Table(subject.initial), half)
+                return _run_search(subject, Table(subject.initial), half)
             return _linearizable(subject, stronger, half)
-    except (BudgetExceeded, *UNFIT):
+    except (BudgetExceeded, *MODEL_ERRORS):
         return None
 
 
 def _linearizable(subject: Subject, model: str, meter: Meter) -> Verdict:
-    made = named_models.model(
+    instance = named_models.model(
         model, subject.initial, [*LEVELS, *consistency.MODELS, *convergence.MODELS]
     )
-    verdict = _searched(subject, made, meter, model)
+    verdict = _run_search(subject, instance, meter, model)
     if verdict.why.endswith(NOT_EXTRACTED) and (found := misfit(subject, model)):
         raise ValueError(found.why)  # a value of the wrong type is more likely a recording error
     return verdict
 
 
-def _searched(subject: Subject, model: Model, meter: Meter, name: str = "") -> Verdict:
-    """`name`: of the model, to create one for each key that has an initial value of its own."""
+def _run_search(subject: Subject, model: Model, meter: Meter, name: str = "") -> Verdict:
+    """Run the linearizability checker. `name` is the model's, to create it anew for each key."""
     columns, pairs = subject.columns()
     budget = _budget(subject.how, len(columns), meter)
     keys = columns.keys if isinstance(subject.initial, PerKey) else ()
@@ -330,27 +352,31 @@ def _searched(subject: Subject, model: Model, meter: Meter, name: str = "") -> V
 
 def _budget(how: Reading, operations: int, meter: Meter) -> Budget:
     budget = replace(budget_of(operations), meter=meter)
-    if how.seconds is not None:  # a limit on time replaces that on configurations
+    if how.seconds is not None:  # a time limit replaces the limit on configurations
         budget = replace(budget, configurations=UNBOUNDED)
     if how.memory_mb is not None:
         budget = replace(budget, bytes=how.memory_mb << 20)
     return budget
 
 
-def misfit(subject: Subject, model: str, most: int | None = None) -> Misfit | None:
-    """Return the first operation that a model can't take. `most`: how many to try, each alone;
-    None: examine all of them thoroughly."""
+def misfit(subject: Subject, model: str, limit: int | None = None) -> Misfit | None:
+    """Return the first operation that a model rejects as malformed or unsupported.
+
+    With a `limit`, only that many operations are tried, each alone. Otherwise all are examined.
+    """
     if is_weak(model):
         return None  # their errors name the operation
     try:
-        made = named_models.model(model, subject.initial)
-    except UNFIT as e:
+        instance = named_models.model(model, subject.initial)
+    except MODEL_ERRORS as e:
         return Misfit(
             -1,
-            f"--initial {told(freeze(subject.how.initial))} is not a valid initial value for this "
-            f"model: {e}",
+            f"--initial {value_text(freeze(subject.how.initial))} is not a valid initial value "
+            f"for this model: {e}",
         )
-    return first_misfit(subject.pairs[:most], made, keyed=subject.keyed, thorough=most is None)
+    return first_misfit(
+        subject.pairs[:limit], instance, keyed=subject.keyed, thorough=limit is None
+    )
 
 
 def explanation_lines(verdict: Verdict) -> list[str]:

@@ -1,7 +1,7 @@
-"""Whether a history file holds enough for a verdict: values in its writes, and an observation.
+"""Tests whether a history file has enough data for a verdict: written values, and observations.
 
 A history without observations satisfies every model. That usually means that the values are in a
-field which the reader ignored, so it must not be called valid.
+field that the reader ignored, so such a history must not be called valid.
 """
 
 from __future__ import annotations
@@ -26,8 +26,11 @@ def write_without_value(pairs: Iterable[Pair], *, keyed: bool) -> Pair | None:
 
 
 def has_observation(pairs: Iterable[Pair], *, keyed: bool, nil_counts: bool) -> bool:
-    """Return whether some completed operation could have revealed a violation. A read of nil looks
-    like a missing value. It counts only in a transaction, beside a delete, or if `nil_counts`."""
+    """Return whether some completed operation could have revealed a violation.
+
+    A read of nil looks like a missing field. It counts only in a transaction, in a history with a
+    delete, or if `nil_counts`.
+    """
     read_nil, wrote_nil = False, nil_counts
     for pair in pairs:
         if pair.type != "ok":
@@ -41,8 +44,8 @@ def has_observation(pairs: Iterable[Pair], *, keyed: bool, nil_counts: bool) -> 
                 return True
             read_nil = True
         elif f in WRITING and f != "cas":
-            asked = without_key(pair.invoke.value, keyed=keyed)
-            if type(value) is list and asked is not None and value != asked:
+            argument = without_key(pair.invoke.value, keyed=keyed)
+            if type(value) is list and argument is not None and value != argument:
                 return True  # it has a result
             wrote_nil = wrote_nil or value is None
         elif f != "broadcast" and (value or not f.startswith("txn")):

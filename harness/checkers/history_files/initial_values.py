@@ -15,9 +15,9 @@ from harness.history.columns import freeze
 from harness.history.compressed import content
 from harness.models.initial import PerKey, initial_of, key_name
 
-LISTED_MAX: Final = 5  # keys that a warning names
-ONE_VALUE: Final = "; if that value is the initial value, pass it as --initial"
-PER_KEY: Final = "; if keys have different initial values, pass them as --initial-per-key"
+MAX_LISTED_KEYS: Final = 5  # keys that a warning names
+INITIAL_HINT: Final = "; if that value is the initial value, pass it as --initial"
+PER_KEY_HINT: Final = "; if keys have different initial values, pass them as --initial-per-key"
 
 
 def read_per_key(argument: str) -> dict[str, Any]:
@@ -47,25 +47,24 @@ def unused_keys_warnings(initial: PerKey, keys: Iterable[Hashable]) -> list[str]
 
 
 def _listed(names: Sequence[str]) -> str:
-    more = f" and {len(names) - LISTED_MAX} more" if len(names) > LISTED_MAX else ""
-    return ", ".join(names[:LISTED_MAX]) + more
+    more = f" and {len(names) - MAX_LISTED_KEYS} more" if len(names) > MAX_LISTED_KEYS else ""
+    return ", ".join(names[:MAX_LISTED_KEYS]) + more
 
 
 def hint(initial: Any, evidence: Mapping[str, Any], transactions: Sequence[Transaction]) -> str:
-    """Return a clause that names the option which may explain reads of values that were never
-    written; empty if the user has already set it.
+    """Suggest the option that may explain reads of unwritten values, unless it is already set.
 
     Args:
         initial: The initial value that was passed, or a `PerKey`.
-        evidence: Of the invalid verdict.
-        transactions: The beginning of the history, if its operations can be seen as transactions.
+        evidence: The evidence of the invalid verdict.
+        transactions: The start of the history, if its operations convert to transactions.
     """
     written = {step[1:] for t in transactions for step in t.steps if step[0] in ("w", "append")}
-    lists = {key for t in transactions for what, key, _ in t.steps if what == "append"}
+    lists = {key for t in transactions for kind, key, _ in t.steps if kind == "append"}
     first: dict[Hashable, Any] = {}  # the first unwritten value that was read from each key
     for t in transactions:
-        for what, key, value in t.steps if t.known else ():
-            is_value = what == "r" and key not in lists and value not in (None, ())
+        for kind, key, value in t.steps if t.known else ():
+            is_value = kind == "r" and key not in lists and value not in (None, ())
             if is_value and (key, value) not in written:
                 first.setdefault(key, value)
     for witness in witnesses(evidence):
@@ -77,5 +76,5 @@ def hint(initial: Any, evidence: Mapping[str, Any], transactions: Sequence[Trans
         missing = [key_name(key) for key in unlisted if first[key] != initial_of(initial, key)]
         return f"; --initial-per-key does not list {_listed(missing)}" if missing else ""
     if len({*first.values()}) > 1:
-        return PER_KEY
-    return ONE_VALUE if initial is None else ""
+        return PER_KEY_HINT
+    return INITIAL_HINT if initial is None else ""

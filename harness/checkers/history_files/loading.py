@@ -1,4 +1,4 @@
-"""A history file that is to be checked, read on demand in the fastest way that is correct."""
+"""Loads a history file lazily: by the native scanner, from a cache, or by the full parser."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from harness.checkers import consistency
 from harness.checkers.consistency import operations
 from harness.checkers.history_files import evidence, synonyms
 from harness.checkers.isolation import LEVELS
-from harness.checkers.isolation.observed import ROWS, STEPS, Transaction, transaction
+from harness.checkers.isolation.observed import ROW_STEPS, STEPS, Transaction, transaction
 from harness.checkers.verdict import Verdict
 from harness.errors import UsageError
 from harness.formats import Format, columns_file, layout
@@ -31,19 +31,27 @@ from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
 from harness.native import _core
 
-KEPT_FROM: Final = 100_000  # operations from which columns are cached; others need no cache
-SAMPLE_OPERATIONS: Final = 2_000  # from which the processes of a file are taken
+MIN_CACHED_OPERATIONS: Final = 100_000  # smaller histories load quickly without a cache
+SAMPLE_OPERATIONS: Final = 2_000  # sampled to find the processes of a file
 
 
 @dataclass(frozen=True, kw_only=True)
 class Reading:
-    """How a file is read and checked. `model`: the name of a model, of an isolation level or of a
-    model of consistency. `independent`: whether values are [key, value]; None: detected from the
-    values. `observe_differed`: a cas that failed without an error observed another value.
-    `initial`: the first value of each object, None for that of the model. `seconds`, `memory_mb`:
-    the budget; None: the default. `initial_per_key`: the first values of some keys, which override
-    `initial`. `options`: the user's names for fields, operations and outcomes. `merge`: other
-    files that are parts of the same history."""
+    """The options for reading and checking a history file.
+
+    Attributes:
+        model: The name of a sequential model, an isolation level or a consistency model.
+        independent: Whether values are [key, value]. None detects that from the values.
+        format_name: The file format. None detects it.
+        nil_is_a_value: A read of nil is an observation, rather than a missing field.
+        observe_differed: A `cas` that failed without an error observed another value.
+        initial: The initial value of each object. None uses the model's default.
+        initial_per_key: The initial values of some keys, which override `initial`.
+        seconds: The time budget. None uses the default.
+        memory_mb: The memory budget. None uses the default.
+        options: The user's names for fields, operations and outcomes.
+        merge: Other files that are parts of the same history.
+    """
 
     model: str
     independent: bool | None = None
@@ -58,7 +66,7 @@ class Reading:
     merge: Sequence[Path] = ()
 
 
-# A value [group, steps], in JSON or EDN. It must be known before the file is read.
+# Matches a value [group, steps] in JSON or EDN. Grouping must be known before the file is parsed.
 _GROUPED: Final = re.compile(
     r"""(?:"value"\s*:|:value)\s*\[\s*[\w":-]+[,\s]+\[\s*\[\s*[":]"""
     r"""(?:r|w|append|delete|select)["\s]"""
@@ -66,7 +74,13 @@ _GROUPED: Final = re.compile(
 
 
 class Subject:
-    """The history in a file, which is read on demand. `ours`: it is of a run of the harness."""
+    """The history file under check, which is read on demand.
+
+    Attributes:
+        file: Its path.
+        how: The options for reading and checking it.
+        ours: Whether it belongs to a run of the harness.
+    """
 
     def __init__(self, path: Path, how: Reading) -> None:
         self.file = path / "history.jsonl" if path.is_dir() else path
@@ -104,7 +118,7 @@ class Subject:
 
     @property
     def layout(self) -> Layout:
-        """What the reader found out about the file."""
+        """The structure that the reader detected in the file."""
         if not self._was_read and self.scanned is None and self._cached is None:
             _ = self.recorded.history
         return self.known_layout
@@ -120,7 +134,7 @@ class Subject:
 
     @property
     def can_be_read_again(self) -> bool:
-        """False for a pipe."""
+        """Whether the files can be read a second time, which a pipe cannot."""
         return all(file.is_file() for file in self._files)
 
     @property
@@ -128,7 +142,7 @@ class Subject:
         return not self._was_read and self.__dict__.get("_cached") is not None
 
     def operations(self, verdict: Verdict) -> int | None:
-        """Return the number of operations; that of the verdict if the history need not be read."""
+        """Return the number of operations, from the verdict if the history was never read."""
         if self._was_read or self.__dict__.get("scanned") is not None:
             return len(self.pairs)
         return verdict.evidence.get("operations")
@@ -145,7 +159,7 @@ class Subject:
 
     @cached_property
     def scanned(self) -> Scanned | None:
-        """The operations, if the file is ordinary enough for the native core to scan it."""
+        """The natively scanned operations, or None if the file needs the full parser."""
         how, dialect = self.how, self._formats[0].dialect
         if self._was_read or dialect is None or how.observe_differed or how.options or how.merge:
             return None
@@ -156,12 +170,12 @@ class Subject:
         if found is None or self._translations(found.names, has_lists=False):
             return None
         try:
-            its_layout = Layout() if self.ours else found.layout(self.file)
+            scanned_layout = Layout() if self.ours else found.layout(self.file)
         except _core.Unusual:  # a value is nested too deeply for the scanner to decode it
             return None
-        if its_layout is None:
+        if scanned_layout is None:
             return None
-        self.known_layout = its_layout
+        self.known_layout = scanned_layout
         return found
 
     # --- columns, and their cache
@@ -179,7 +193,7 @@ class Subject:
             columns = recorded.columns(
                 independent=self.keyed, primary=self.ours, observe_differed=how.observe_differed
             )
-            if len(columns) >= KEPT_FROM and self._is_cacheable:
+            if len(columns) >= MIN_CACHED_OPERATIONS and self._is_cacheable:
                 columns_file.save(self.file, self._cache_key, columns, self.layout)
         return columns, lambda: recorded.by_index
 
@@ -213,7 +227,7 @@ class Subject:
 
     @property
     def _has_own_model(self) -> bool:
-        """Whether the model is the user's, whose operations may mean anything."""
+        """Whether the model is user-defined, so that its operations may mean anything."""
         return ":" in self.how.model
 
     def require_written_values(self) -> None:
@@ -256,12 +270,12 @@ class Subject:
 
     @property
     def bytes(self) -> int | None:
-        """The memory that the check may take."""
+        """The memory budget, or None for the default."""
         return None if self.how.memory_mb is None else self.how.memory_mb << 20
 
     @cached_property
     def initial(self) -> Any:
-        """The first value of every object, or a `PerKey`."""
+        """The initial value of every object, or a `PerKey`."""
         default, listed = freeze(self.how.initial), self.how.initial_per_key
         return PerKey(listed, default) if listed else default
 
@@ -291,11 +305,11 @@ class Subject:
             # Searching the text is much faster than decoding every operation. A JSON escape could
             # spell either word.
             text = content(self.file)
-            if not any(word.encode() in text for word in (*ROWS, "\\u")):
+            if not any(word.encode() in text for word in (*ROW_STEPS, "\\u")):
                 return False
         grouped = bool(self.how.independent)
         values = (p.value[1] if grouped else p.value for p in self.pairs if p.value)
-        return any(step[0] in ROWS for steps in values for step in steps or ())
+        return any(step[0] in ROW_STEPS for steps in values for step in steps or ())
 
     @property
     def of_steps(self) -> bool:
@@ -306,25 +320,28 @@ class Subject:
 
     @cached_property
     def names(self) -> Collection[str]:
-        """The kinds of operations."""
+        """The distinct operation names."""
         if self.scanned is not None:
             return self.scanned.names
         return dict.fromkeys(p.invoke.f for p in self.recorded.pairs)
 
     @cached_property
     def keyed(self) -> bool:
-        """Whether values are [key, value]: as given, else detected. Raises `UsageError` where that
-        is ambiguous."""
-        given, keyed_format = self.how.independent, self.form.keyed
-        bare = any(not f.startswith(("cas", "txn")) for f in self.names)  # not pairs by itself
-        if given is None and self._may_be_keyed and (self.ours or bare or keyed_format):
+        """Whether values are [key, value], as set by the user or else as detected.
+
+        Raises `UsageError` if that is ambiguous.
+        """
+        explicit, keyed_format = self.how.independent, self.form.keyed
+        # Some operation's value would not be a pair without a key.
+        bare = any(not f.startswith(("cas", "txn")) for f in self.names)
+        if explicit is None and self._may_be_keyed and (self.ours or bare or keyed_format):
             if not self.ours and not keyed_format:
                 raise UsageError(
                     f"{self.file}: every value is a pair, which is ambiguous; pass --independent "
                     "if the pairs are [key, value], or --no-independent if they are plain values"
                 )
             return True
-        return bool(given)
+        return bool(explicit)
 
     @property
     def _may_be_keyed(self) -> bool:
@@ -343,7 +360,8 @@ def _is_steps(value: Any, grouped: bool) -> bool:
         isinstance(steps, list)
         and bool(steps)
         and all(
-            isinstance(step, list) and bool(step) and step[0] in (*STEPS, *ROWS) for step in steps
+            isinstance(step, list) and bool(step) and step[0] in (*STEPS, *ROW_STEPS)
+            for step in steps
         )
     )
 

@@ -1,7 +1,7 @@
-"""Which models fit a history, and which of them hold: `harness check --model all`.
+"""Finds the models that apply to a history, and checks each: `harness check --model all`.
 
-A sequential model fits if it can take the operations. What is linearizable satisfies all weaker
-models, so these are only judged where no sequential model explains the history.
+A sequential model applies if it supports the operations. A linearizable history satisfies all
+weaker models, so those are checked only if no sequential model holds.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from harness.checkers.history_files.check import (
     Reading,
     Subject,
     check_model,
+    check_subject,
     initial_hint,
-    judged,
     levels_of,
     misfit,
 )
-from harness.checkers.history_files.named_models import UNFIT, has_operations
+from harness.checkers.history_files.named_models import MODEL_ERRORS, has_operations
 from harness.checkers.isolation import LEVELS, levels
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.observed import Repeated
+from harness.checkers.isolation.observed import RepeatedValue
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.errors import UsageError
 from harness.models.transactions import Transactions
@@ -37,42 +37,45 @@ from harness.registry import load, names
 from harness.verdicts import WORDS
 
 ALL: Final = "all"
-SECONDS: Final = 30.0  # for a file, unless they are given
+DEFAULT_BUDGET_S: Final = 30.0  # the default time budget per file
 STRICT: Final = "strict-serializable"
-TRIED_MAX: Final = 1_000  # operations by which a model is found not to fit
-WITNESSES: Final = ("witnesses", "contradicted_by", "violation")  # of the strongest model
+MAX_SAMPLED_OPERATIONS: Final = 1_000  # tried to find out whether a model applies
+# copied from the strongest model's evidence
+COUNTEREXAMPLE_FIELDS: Final = ("witnesses", "contradicted_by", "violation")
 BEST_FIRST: Final[Sequence[Valid]] = (True, UNKNOWN, False)
 Verdicts = dict[str, Verdict]
 
 
 def check_all(path: Path, how: Reading) -> Checked:
-    """Check a history file against every model that fits. In the evidence, `models` has the verdict
-    on each, the strongest first, and `holds` the strongest that hold. The whole is valid if a
-    sequential model explains all operations. Raises `UsageError`."""
+    """Check a history file against every model that applies. Raises `UsageError`.
 
-    def judge(subject: Subject) -> Verdict:
+    In the evidence, `models` has the verdict of each model, the strongest first, and `holds` lists
+    the strongest that hold. The overall verdict is that of the first model.
+    """
+
+    def check(subject: Subject) -> Verdict:
         try:
             return _Fitting(subject).verdict()
-        except UNFIT as e:
+        except MODEL_ERRORS as e:
             raise UsageError(f"{subject.file}: {e}") from e
 
-    return judged(Subject(path, how), judge)
+    return check_subject(Subject(path, how), check)
 
 
 class _Fitting:
-    """Judges all models of one history, each within its part of the time that is left."""
+    """Checks all applicable models on one history, each with a share of the remaining time."""
 
     def __init__(self, subject: Subject) -> None:
         self._subject = subject
-        self._ends = time.monotonic() + (subject.how.seconds or SECONDS)
+        self._deadline = time.monotonic() + (subject.how.seconds or DEFAULT_BUDGET_S)
 
     def verdict(self) -> Verdict:
         """Return the verdict; raises `UsageError` where no model fits."""
         subject = self._subject
-        with limited(self._ends - time.monotonic(), subject.bytes):
+        with limited(self._deadline - time.monotonic(), subject.bytes):
             pairs = subject.recorded.pairs
             of_transactions = subject.of_transactions
-            _ = of_transactions or subject.keyed  # or an error
+            _ = of_transactions or subject.keyed  # raises an error if the keys are ambiguous
         if not any(p.type == "ok" for p in pairs):
             return Verdict(
                 valid=UNKNOWN,
@@ -83,7 +86,7 @@ class _Fitting:
             holds = _strongest(found, levels.implied)
         else:
             models = self._sequential() or self._real_time()
-            holds = [name for name, its in models.items() if its.valid is True]
+            holds = [name for name, result in models.items() if result.valid is True]
             found = self._with_convergent(models) | self._consistency(explained=bool(holds))
             holds = holds or _strongest(found, implied)
         if not found:
@@ -97,26 +100,32 @@ class _Fitting:
         return verdict
 
     def _sequential(self) -> Verdicts:
-        """Judge the sequential models that fit: those that hold come first, then those that may."""
+        """Check the applicable sequential models. Valid ones come first, then unknown ones."""
         subject, found = self._subject, Verdicts()
-        fitting = [name for name in _named(subject) if not misfit(subject, name, TRIED_MAX)]
-        for i, name in enumerate(fitting):
+        applicable = [
+            name
+            for name in _candidate_names(subject)
+            if not misfit(subject, name, MAX_SAMPLED_OPERATIONS)
+        ]
+        for i, name in enumerate(applicable):
             try:
-                found[name] = self._attempt(len(fitting) - i + 1, name)
-            except (UsageError, *UNFIT):  # of an operation that was not tried
+                found[name] = self._attempt(len(applicable) - i + 1, name)
+            except (UsageError, *MODEL_ERRORS):  # caused by an operation beyond the sample
                 continue
         return _best_first(found)
 
     def _with_convergent(self, sequential: Verdicts) -> Verdicts:
-        """Return the verdicts on sequential models, then on the eventually consistent models that
-        fit. Each of those is implied by one sequential model."""
+        """Append the verdicts of the applicable eventually consistent models.
+
+        Each of those is implied by one sequential model.
+        """
         strong, weak = dict(sequential), Verdicts()
         for name, model in convergence.MODELS.items():
             if model.alias or not any(f in self._subject.names for f in model.adds):
                 continue
             try:
                 weak[name] = self._attempt(1, name)
-            except (UsageError, *UNFIT):
+            except (UsageError, *MODEL_ERRORS):
                 continue
             stronger = strong.get(model.linearizable)
             if stronger is not None and stronger.valid is True:
@@ -126,23 +135,25 @@ class _Fitting:
         return _best_first(strong) | weak
 
     def _real_time(self) -> Verdicts:
-        """Judge operations that no sequential model takes by the level that has real time: weaker
-        models alone would call a stale read valid."""
+        """Check strict serializability, for operations that no sequential model supports.
+
+        The weaker models alone would accept a stale read.
+        """
         if not self._subject.form.timed or not self._subject.of_steps:
             return {}
         try:
             return {STRICT: self._attempt(len(MODELS) + 1, STRICT)}
-        except (UsageError, *UNFIT) as e:
+        except (UsageError, *MODEL_ERRORS) as e:
             return {STRICT: _undecided(str(e))}
 
     def _consistency(self, *, explained: bool) -> Verdicts:
-        """Judge the models of consistency. `explained`: the history is linearizable."""
+        """Check the consistency models. `explained` means that the history is linearizable."""
         subject = self._subject
         pairs, keyed, initial = subject.recorded.pairs, subject.keyed, subject.initial
         try:
             try:
                 sessions = Sessions(pairs, keyed=keyed, initial=initial)
-            except Repeated as e:
+            except RepeatedValue as e:
                 why = str(e)
                 if explained:
                     return self._weaker(MODELS, implied, lambda _: _undecided(why), explained=True)
@@ -150,35 +161,35 @@ class _Fitting:
         except ValueError:  # other operations than those of registers and lists
             return {}
 
-        def judge(model: str) -> Verdict:
-            its = sessions.judge(model)
-            diagnosis = its.diagnosis.as_json() if its.diagnosis else {}
-            return Verdict(valid=its.valid, why=its.why, evidence=diagnosis)
+        def check(model: str) -> Verdict:
+            each = sessions.judge(model)
+            diagnosis = each.diagnosis.as_json() if each.diagnosis else {}
+            return Verdict(valid=each.valid, why=each.why, evidence=diagnosis)
 
-        return self._weaker(MODELS, implied, judge, explained=explained)
+        return self._weaker(MODELS, implied, check, explained=explained)
 
     def _levels(self) -> Verdicts:
-        """Judge the levels of isolation."""
+        """Check the isolation levels."""
         subject, timed = self._subject, self._subject.form.timed
-        known = [name for name, its in reversed([*LEVELS.items()]) if timed or not its.timed]
+        known = [name for name, each in reversed([*LEVELS.items()]) if timed or not each.timed]
         grouped, strict = bool(subject.how.independent), None
         try:
-            judge = Levels(subject.recorded.pairs, subject.initial, grouped=grouped, timed=timed)
-        except Repeated as e:
+            checker = Levels(subject.recorded.pairs, subject.initial, grouped=grouped, timed=timed)
+        except RepeatedValue as e:
             why = str(e)
             strict = self._attempt(2, STRICT) if timed else None
             if strict is not None and strict.valid is True:
                 return self._weaker(known, levels.implied, lambda _: strict, explained=True)
-            judge = levels_of(subject, why)
+            checker = levels_of(subject, why)
 
         def of_level(level: str) -> Verdict:
-            its = judge.judge(level)
-            if its.valid == UNKNOWN and level == STRICT and strict is not None:
+            each = checker.check_level(level)
+            if each.valid == UNKNOWN and level == STRICT and strict is not None:
                 return strict
-            why = f"{its.called}: {its.why}" if its.name else its.why
-            shown: dict[str, Any] = {"contradicted_by": list(its.operations)}
-            shown |= its.diagnosis.as_json() if its.valid is False else {}
-            return Verdict(valid=its.valid, why=why, evidence=shown)
+            why = f"{each.display_name}: {each.why}" if each.name else each.why
+            shown: dict[str, Any] = {"contradicted_by": list(each.operations)}
+            shown |= each.diagnosis.as_json() if each.valid is False else {}
+            return Verdict(valid=each.valid, why=why, evidence=shown)
 
         return self._weaker(known, levels.implied, of_level, explained=False)
 
@@ -186,11 +197,11 @@ class _Fitting:
         self,
         known: Sequence[str],
         implied: Callable[[str], Sequence[str]],
-        judge: Callable[[str], Verdict],
+        check: Callable[[str], Verdict],
         *,
         explained: bool,
     ) -> Verdicts:
-        """Judge models, the strongest first; what one that holds implies needs no look."""
+        """Check models from the strongest down, skipping those that a valid one implies."""
         found = Verdicts()
         for i, name in enumerate(known):
             above = [n for n, v in found.items() if v.valid is True and name in implied(n)]
@@ -198,41 +209,47 @@ class _Fitting:
                 stronger = above[0] if above else "a sequential model"
                 found[name] = Verdict(valid=True, why=f"implied by {stronger}")
             else:
-                found[name] = self._attempt(len(known) - i, name, judge)
+                found[name] = self._attempt(len(known) - i, name, check)
         return found
 
     def _attempt(
-        self, left: int, model: str, judge: Callable[[str], Verdict] | None = None
+        self, left: int, model: str, check: Callable[[str], Verdict] | None = None
     ) -> Verdict:
-        """Return the verdict on a model, within its part of the time. `left`: how many are to
-        come. `judge`: None for a sequential model."""
-        seconds = max(0.1, (self._ends - time.monotonic()) / left)
+        """Check one model with an equal share of the time for the `left` models that remain.
+
+        `check` defaults to `check_model`.
+        """
+        seconds = max(0.1, (self._deadline - time.monotonic()) / left)
         try:
             with limited(seconds, self._subject.bytes) as meter:
-                return check_model(self._subject, model, meter) if judge is None else judge(model)
+                return check_model(self._subject, model, meter) if check is None else check(model)
         except BudgetExceeded as e:
             return _undecided(f"the checker exceeded its {e} budget")
 
 
-def _named(subject: Subject) -> list[str]:
-    """Return the names of the sequential models to try for single operations: each class once, and
-    no model for operations that there are not."""
+def _candidate_names(subject: Subject) -> list[str]:
+    """Return the names of the sequential models to try.
+
+    Each class appears once. A model that extends a simpler one is skipped unless the history uses
+    its extra operations.
+    """
     used = {p.invoke.f for p in subject.recorded.pairs}
     kinds = {load("harness.models", name): name for name in names("harness.models")}
     return [
         name
         for kind, name in kinds.items()
-        if kind is not Transactions  # which takes any operation without a value
+        if kind is not Transactions  # it would accept any operation without a value
         and used.intersection(getattr(kind, "beyond", used))
         and (subject.initial is None or named_models.takes_initial(name))
     ]
 
 
 def _closest(subject: Subject) -> str:
-    """Return a clause about the model that has all operation names and gets furthest before it
-    refuses a value; nothing if there is none."""
+    """Return a hint about the model that supports all operation names and fails latest, or ""."""
     candidates = [
-        n for n in _named(subject) if has_operations(named_models.model(n, None), subject.names)
+        n
+        for n in _candidate_names(subject)
+        if has_operations(named_models.model(n, None), subject.names)
     ]
     refused = [(found, name) for name in candidates if (found := misfit(subject, name))]
     if not refused:
@@ -250,41 +267,46 @@ def _undecided(why: str) -> Verdict:
 
 
 def _strongest(found: Verdicts, implied: Callable[[str], Sequence[str]]) -> list[str]:
-    """Return the models that hold, without those that others imply."""
-    held = [name for name, its in found.items() if its.valid is True]
+    """Return the valid models that no other valid model implies."""
+    held = [name for name, result in found.items() if result.valid is True]
     return [n for n in held if not any(n in implied(other) for other in held if other != n)]
 
 
 def _summary(found: Verdicts, holds: Sequence[str], operations: int) -> Verdict:
-    """Return the verdict on all: that on the strongest."""
+    """Combine the verdicts. The overall result is that of the first, strongest model."""
     first = next(iter(found.values()))
     evidence = {
         "operations": operations,
         "holds": list(holds),
-        "models": {name: {"valid": its.valid, "why": its.why} for name, its in found.items()},
+        "models": {
+            name: {"valid": result.valid, "why": result.why} for name, result in found.items()
+        },
     }
-    open_ = [name for name, its in found.items() if its.valid == UNKNOWN]
-    told = "the history is not known to satisfy any of them" if open_ else "none of them holds"
+    undecided = [name for name, result in found.items() if result.valid == UNKNOWN]
+    conclusion = (
+        "the history is not known to satisfy any of them" if undecided else "none of them holds"
+    )
     if holds:
-        verb = "is known to satisfy" if open_ else "satisfies"
-        told = f"the strongest that the history {verb}: {', '.join(holds)}"
+        verb = "is known to satisfy" if undecided else "satisfies"
+        conclusion = f"the strongest that the history {verb}: {', '.join(holds)}"
     why = (
         f"{'1 model applies' if len(found) == 1 else f'{len(found)} models apply'} to this "
-        f"history; {told}"
+        f"history; {conclusion}"
     )
-    if open_:
-        why += f"; not decided: {', '.join(open_)}"
+    if undecided:
+        why += f"; not decided: {', '.join(undecided)}"
     if first.valid is not True:
-        evidence |= {k: v for k, v in first.evidence.items() if k in WITNESSES}
+        evidence |= {k: v for k, v in first.evidence.items() if k in COUNTEREXAMPLE_FIELDS}
     return Verdict(valid=first.valid, why=why, evidence=evidence)
 
 
 def model_lines(verdict: Verdict) -> list[str]:
-    """Return a line for each model that was tried: whether it holds, and why not, if that was not
-    told of the one before."""
-    lines, told = [], ""
-    for name, its in verdict.evidence.get("models", {}).items():
-        why = "" if its["valid"] is True or its["why"] == told else f": {its['why']}"
-        lines.append(f"{WORDS[its['valid']]:8} {name}{why}")
-        told = its["why"]
+    """Return one line per model, with its result and any reason not given on the line before."""
+    lines, previous_why = [], ""
+    for name, result in verdict.evidence.get("models", {}).items():
+        why = (
+            "" if result["valid"] is True or result["why"] == previous_why else f": {result['why']}"
+        )
+        lines.append(f"{WORDS[result['valid']]:8} {name}{why}")
+        previous_why = result["why"]
     return lines

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.isolation.observed import told
+from harness.checkers.isolation.observed import value_text
 from harness.errors import UsageError
 from harness.history.columns import freeze
 from harness.history.operations import Pair
@@ -20,16 +20,21 @@ from harness.registry import load
 
 
 def takes_initial(name: str) -> bool:
-    """Return whether the first value of a model can be given."""
+    """Return whether a model accepts an initial value."""
     return "initial" in inspect.signature(load("harness.models", name)).parameters
 
 
 def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = None) -> Model:
-    """Return a model by its name, with its first value, None for its own. `others`: names that an
-    error lists, too. `key`: the independent key that the model is for, if `initial` is a `PerKey`.
-    Raises `UsageError`."""
+    """Create a model by name. Raises `UsageError`.
+
+    Args:
+        name: The name of a registered model, or `module:Class`.
+        initial: The initial value, a `PerKey`, or None for the model's default.
+        others: Further names to list in the error about an unknown name.
+        key: The independent key that the model is for, if `initial` is a `PerKey`.
+    """
     kind = load("harness.models", name, others)
-    given = {}
+    arguments = {}
     if initial is not None and not takes_initial(name):
         option = "--initial-per-key" if isinstance(initial, PerKey) else "--initial"
         raise UsageError(f"{option}: model {name} does not accept an initial value")
@@ -39,22 +44,22 @@ def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = N
         elif key is not None:
             initial = initial.of_group(key)
     if initial is not None:
-        given["initial"] = initial
-    made: Model = (_guarded(kind, name) if ":" in name else kind)(**given)
-    return made
+        arguments["initial"] = initial
+    instance: Model = (_guarded(kind, name) if ":" in name else kind)(**arguments)
+    return instance
 
 
 def _guarded(kind: type, name: str) -> type:
-    """Return a model of the user's with methods whose errors name the operation."""
+    """Subclass a user's model so that errors in its methods name the failing call."""
 
     def guarded(method: str, call: Callable[..., Any]) -> Callable[..., Any]:
         def guard(self: Any, *args: Any) -> Any:
             try:
                 return call(self, *args)
             except Exception as e:
-                given = ", ".join(map(repr, args))
+                arguments_text = ", ".join(map(repr, args))
                 why = place(e) or said(e)
-                raise UsageError(f"{name}: {method}({given}) failed: {why}") from e
+                raise UsageError(f"{name}: {method}({arguments_text}) failed: {why}") from e
 
         return guard
 
@@ -70,12 +75,12 @@ def _guarded(kind: type, name: str) -> type:
 # history. Only after a checker has failed is the malformed operation located, for the error
 # message.
 
-# What models raise for operations that they don't know.
-UNFIT: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
+# The exceptions that models raise for unsupported or malformed operations.
+MODEL_ERRORS: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
 
 
 class Misfit(NamedTuple):
-    """An operation that a model can't take. `position`: the index of its invocation."""
+    """An operation that a model cannot process. `position` is the index of its invocation."""
 
     position: int
     why: str
@@ -88,7 +93,7 @@ def has_operations(model: Model, names: Iterable[str]) -> bool:
             model.step(model.init(), name, None, False)
         except UnknownOperation:
             return False
-        except UNFIT:  # it needs a value
+        except MODEL_ERRORS:  # it needs a value
             continue
     return True
 
@@ -125,7 +130,7 @@ def first_misfit(
                 after = model.step(states[key], f, value, known) if key in states else after
                 if after is not INCONSISTENT:
                     states[key] = after
-        except UNFIT as e:
+        except MODEL_ERRORS as e:
             return _misfit(pair, value, e)
         if sort_key is not None and incomparable is None:
             try:
@@ -143,4 +148,4 @@ def _misfit(pair: Pair, value: Any, error: Exception) -> Misfit:
         else str(error)
     )
     index = pair.invoke.index
-    return Misfit(index, f"operation {index}, {pair.invoke.f} {told(value)}: {why}")
+    return Misfit(index, f"operation {index}, {pair.invoke.f} {value_text(value)}: {why}")

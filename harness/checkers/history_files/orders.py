@@ -1,7 +1,7 @@
-"""The order that explains a small history, for readers of a valid verdict.
+"""Finds an example order for a small valid history, to show why it is valid.
 
-Checkers decide whether there is one, mostly without making it. This search makes it, for histories
-that a reader can follow; where it finds none in time, the verdict stands without.
+The checkers usually decide that an order exists without constructing one. This search constructs it
+for histories that are small enough to read. If it gives up, the verdict still stands.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from harness.checkers import consistency, convergence
 from harness.checkers.consistency import operations
 from harness.checkers.history_files import named_models
 from harness.checkers.history_files.check import Checked, Subject, is_weak
-from harness.checkers.history_files.named_models import UNFIT
+from harness.checkers.history_files.named_models import MODEL_ERRORS
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.graph import PROCESS, REALTIME
 from harness.checkers.isolation.levels import implied
@@ -28,13 +28,14 @@ from harness.errors import UsageError
 from harness.models.base import INCONSISTENT, Model
 from harness.models.transactions import Transactions
 
-OPERATIONS_MAX: Final = 60  # of a key, or transactions
-KEYS_MAX: Final = 8
-TRIES_MAX: Final = 20_000  # configurations of one search
+MAX_OPERATIONS: Final = 60  # per key, or in a history of transactions
+MAX_KEYS: Final = 8
+MAX_CONFIGURATIONS: Final = 20_000  # per search
 BEGINS, COMMITS, READS = "begins", "commits", ("r", "read", "select")
 SESSIONS: Final = "strong-session-serializable"
-# The level that an order shows, what it keeps, and whether transactions read before they write.
-SHOWN: Final = (
+# The orders to try: (the level that it proves, the order that it preserves, whether transactions
+# are split into a snapshot read and a commit).
+CANDIDATE_ORDERS: Final = (
     ("strict-serializable", REALTIME, False),
     (SESSIONS, PROCESS, False),
     ("serializable", 0, False),
@@ -42,17 +43,19 @@ SHOWN: Final = (
     ("strong-session-snapshot-isolation", PROCESS, True),
     ("snapshot-isolation", 0, True),
 )
-KEPT: Final = {
+ORDER_DESCRIPTIONS: Final = {
     REALTIME: "each operation takes effect between its invocation and its completion",
     PROCESS: "it preserves each client's order, but not real-time order",
     0: "it preserves neither real-time order nor each client's order",
 }
 
 
-class Taken(NamedTuple):
-    """An operation, as the search has it: it is `known` what it returned. One of unknown outcome
-    need not happen, and nothing has to come after it. `part`: of a transaction that reads first,
-    and writes later."""
+class SearchOp(NamedTuple):
+    """An operation in the search for an order.
+
+    If it is not `known`, its outcome is unknown: it may be omitted, and nothing has to follow it.
+    `part` is 1 for the commit of a transaction that was split for snapshot isolation, otherwise 0.
+    """
 
     f: str
     value: Hashable
@@ -64,8 +67,10 @@ class Taken(NamedTuple):
 
 
 def orders(checked: Checked) -> list[Witness]:
-    """Return the order for each key of a valid history, or that of all transactions; nothing where
-    there are too many operations, or too many orders to try."""
+    """Return an example order for each key of a valid history, or one for all its transactions.
+
+    The result is empty if there are too many operations, or too many orders to try.
+    """
     subject, verdict = checked.subject, checked.verdict
     if subject is None or verdict.valid is not True:
         return []
@@ -75,30 +80,32 @@ def orders(checked: Checked) -> list[Witness]:
         return []
     try:
         return _of_transactions(subject, model) if is_weak(model) else _of_keys(subject, model)
-    except (UsageError, *UNFIT):  # what is judged by another model
+    except (UsageError, *MODEL_ERRORS):  # the history was checked with another model
         return []
 
 
 def _of_keys(subject: Subject, name: str) -> list[Witness]:
     """Return a linearization of each key."""
     columns, _ = subject.columns()
-    if len(columns) > OPERATIONS_MAX * KEYS_MAX:
+    if len(columns) > MAX_OPERATIONS * MAX_KEYS:
         return []
     keys = ColumnKeys(columns)
     found = []
     for key, entries in zip(columns.keys or [None], keys.entries, strict=True):
-        its = [_taken(e) for e in entries]
+        ops = [_from_entry(e) for e in entries]
         model = named_models.model(name, subject.initial, key=key)
-        witness = None if len(keys) > KEYS_MAX else _found(its, model, REALTIME, key)
+        witness = None if len(keys) > MAX_KEYS else _find_order(ops, model, REALTIME, key)
         found += [] if witness is None else [witness]
     return found
 
 
 def _of_transactions(subject: Subject, level: str) -> list[Witness]:
-    """Return one order of all transactions, or of operations as such, that keeps what the level
-    asks for. Weak levels hold without one."""
+    """Return one order of all transactions that satisfies the level, if one is found.
+
+    Single operations count as transactions. A weak level may hold without such an order.
+    """
     pairs = [p for p in subject.pairs if p.type != "fail"]
-    if len(pairs) > OPERATIONS_MAX:
+    if len(pairs) > MAX_OPERATIONS:
         return []
     if subject.of_transactions:
         grouped = bool(subject.how.independent)
@@ -106,84 +113,91 @@ def _of_transactions(subject: Subject, level: str) -> list[Witness]:
     else:
         done = operations.transactions(pairs, keyed=subject.keyed)
     model: Model = Table(subject.initial) if subject.has_rows else Transactions(subject.initial)
-    its = [_taken_from(each) for each in done]
-    # Other models than levels are about single operations, and the order of each client.
-    asked = consistency.checker.LEVELS.get(level, level)
-    asked = asked if asked in LEVELS else SESSIONS
-    for shown, kept, snapshots in SHOWN:
-        if asked in implied(shown) and (subject.form.timed or kept != REALTIME):
-            parts = _parted(its) if snapshots else its
-            found = _found(parts, Snapshots(model) if snapshots else model, kept)
+    ops = [_from_transaction(each) for each in done]
+    # Consistency models that are not isolation levels need each client's order.
+    required = consistency.checker.LEVELS.get(level, level)
+    required = required if required in LEVELS else SESSIONS
+    for shown, preserved, snapshots in CANDIDATE_ORDERS:
+        if required in implied(shown) and (subject.form.timed or preserved != REALTIME):
+            parts = _split_transactions(ops) if snapshots else ops
+            found = _find_order(parts, SnapshotIsolation(model) if snapshots else model, preserved)
             if found is not None:
                 return [found]
     return []
 
 
-def _taken(e: Entry) -> Taken:
-    return Taken(e.f, e.value, e.known, e.call, e.ret)
+def _from_entry(e: Entry) -> SearchOp:
+    return SearchOp(e.f, e.value, e.known, e.call, e.ret)
 
 
-def _taken_from(its: Transaction) -> Taken:
-    ret = float("inf") if its.ended is None else its.ended
-    return Taken("txn", its.steps, its.known, its.began, ret, its.process)
+def _from_transaction(txn: Transaction) -> SearchOp:
+    ret = float("inf") if txn.ended is None else txn.ended
+    return SearchOp("txn", txn.steps, txn.known, txn.began, ret, txn.process)
 
 
-def _found(its: Sequence[Taken], model: Model, kept: int, key: Hashable = None) -> Witness | None:
-    """Return an order in which the model allows all operations. `kept`: REALTIME, PROCESS or 0, the
-    order that it must keep."""
-    if not its or len(its) > OPERATIONS_MAX:
+def _find_order(
+    ops: Sequence[SearchOp], model: Model, preserved: int, key: Hashable = None
+) -> Witness | None:
+    """Return a legal order of the operations. `preserved` is REALTIME, PROCESS or 0."""
+    if not ops or len(ops) > MAX_OPERATIONS:
         return None
-    before = [sum(1 << j for j, other in enumerate(its) if _precedes(other, one, kept))
-              for one in its]  # fmt: skip
-    needed = sum(1 << i for i, one in enumerate(its) if one.known)
+    before = [sum(1 << j for j, other in enumerate(ops) if _precedes(other, one, preserved))
+              for one in ops]  # fmt: skip
+    needed = sum(1 << i for i, one in enumerate(ops) if one.known)
 
-    run = _Run(its, model)
-    preferred = sorted(range(len(its)), key=lambda i: (not its[i].known, its[i].ret, its[i].call))
-    found = run.searched(needed, before, preferred)
+    run = _OrderSearch(ops, model)
+    preferred = sorted(range(len(ops)), key=lambda i: (not ops[i].known, ops[i].ret, ops[i].call))
+    found = run.search(needed, before, preferred)
     if not found:
         return None
-    for i in [i for i in found if not its[i].known]:  # it may have come without need
+    # drop unknown operations that the order does not need
+    for i in [i for i in found if not ops[i].known]:
         fewer = [j for j in found if j != i]
         found = fewer if run.states(fewer) else found
     states = run.states(found)
-    texts = [state_text(model, state).removeprefix(f"{operations.ONLY}: ") for state in states]
-    taken = [its[i] for i in found]
-    order = Order(order=[one.call for one in taken], leaves=texts[-1], next=[], words="",
+    texts = [
+        state_text(model, state).removeprefix(f"{operations.DEFAULT_KEY}: ") for state in states
+    ]
+    ordered = [ops[i] for i in found]
+    order = Order(order=[one.call for one in ordered], leaves=texts[-1], next=[], words="",
                   states=texts)  # fmt: skip
-    how = f"explains all replies: {KEPT[_keeps(taken)]}"
-    if isinstance(model, Snapshots):
+    how = f"explains all replies: {ORDER_DESCRIPTIONS[_preserved_order(ordered)]}"
+    if isinstance(model, SnapshotIsolation):
         how = (
             "explains all replies, if each transaction reads from a snapshot and commits its "
             "writes later"
         )
     where = "O" if key is None else f"key {key}: o"
     return Witness(
-        operations=list(dict.fromkeys(one.call for one in its)), orders=[order], key=key,
+        operations=list(dict.fromkeys(one.call for one in ops)), orders=[order], key=key,
         sentence=f"{where}ne order of the operations {how}",
     )  # fmt: skip
 
 
-def _keeps(order: Sequence[Taken]) -> int:
-    """Return the strongest order that one of operations keeps."""
+def _preserved_order(order: Sequence[SearchOp]) -> int:
+    """Return the strongest constraint that an order preserves: REALTIME, PROCESS or 0."""
 
-    def turned(kept: int) -> bool:
-        return any(_precedes(later, one, kept) for one, later in combinations(order, 2))
+    def violates(preserved: int) -> bool:
+        return any(_precedes(later, one, preserved) for one, later in combinations(order, 2))
 
-    return next((kept for kept in (REALTIME, PROCESS) if not turned(kept)), 0)
+    return next((preserved for preserved in (REALTIME, PROCESS) if not violates(preserved)), 0)
 
 
-def _precedes(one: Taken, other: Taken, kept: int) -> bool:
+def _precedes(one: SearchOp, other: SearchOp, preserved: int) -> bool:
     """Return whether an operation must come before another one."""
     if one.call == other.call:
         return one.part < other.part
     if not one.known or one.ret > other.call:
         return False
-    return kept == REALTIME or (kept == PROCESS and one.process == other.process)
+    return preserved == REALTIME or (preserved == PROCESS and one.process == other.process)
 
 
-class Snapshots:
-    """A model of snapshot isolation: a transaction reads at one moment, and writes at a later one
-    if nobody has written the same keys meanwhile. The state has who is between the two."""
+class SnapshotIsolation:
+    """Wraps a sequential model to give it snapshot isolation.
+
+    A transaction reads when it begins and writes when it commits, and two transactions in progress
+    must not write the same key. The state includes the transactions in progress.
+    """
 
     def __init__(self, model: Model) -> None:
         self._model = model
@@ -192,13 +206,13 @@ class Snapshots:
         return self._model.init(), frozenset()
 
     def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        rows, between = state
+        rows, in_progress = state
         own, steps = value
-        keys = frozenset(key for what, key, _ in steps if what not in READS)
+        keys = frozenset(key for kind, key, _ in steps if kind not in READS)
         if f == BEGINS:
             after = self._model.step(rows, f, steps, known)
-            return INCONSISTENT if after is INCONSISTENT else (rows, between | {(own, keys)})
-        others = between - {(own, keys)}
+            return INCONSISTENT if after is INCONSISTENT else (rows, in_progress | {(own, keys)})
+        others = in_progress - {(own, keys)}
         if any(keys & other for _, other in others):
             return INCONSISTENT
         after = self._model.step(rows, f, steps, known and f != COMMITS)
@@ -208,30 +222,30 @@ class Snapshots:
         return state_text(self._model, state[0])
 
 
-def _parted(its: Sequence[Taken]) -> list[Taken]:
-    """Return transactions as `Snapshots` takes them: those that read and write as two parts."""
+def _split_transactions(ops: Sequence[SearchOp]) -> list[SearchOp]:
+    """Split each transaction that both reads and writes into a begin and a commit."""
     found = []
-    for one in its:
+    for one in ops:
         steps: Any = one.value
         whole = one._replace(value=(one.call, steps))
-        if len({what in READS for what, _, _ in steps}) == 1:
+        if len({kind in READS for kind, _, _ in steps}) == 1:
             found.append(whole)
         else:
             found += [whole._replace(f=BEGINS), whole._replace(f=COMMITS, part=1)]
     return found
 
 
-class _Run:
-    """Executes operations on a model."""
+class _OrderSearch:
+    """Replays operations on a model, and searches for a legal order."""
 
-    def __init__(self, its: Sequence[Taken], model: Model) -> None:
-        self._its, self._model = its, model
+    def __init__(self, ops: Sequence[SearchOp], model: Model) -> None:
+        self._ops, self._model = ops, model
 
     def _step(self, state: Any, i: int) -> Any:
-        return self._model.step(state, self._its[i].f, self._its[i].value, self._its[i].known)
+        return self._model.step(state, self._ops[i].f, self._ops[i].value, self._ops[i].known)
 
     def states(self, order: Sequence[int]) -> list[Any]:
-        """Return the state after each operation; none if one of them is not legal."""
+        """Return the state after each operation, or an empty list if the order is illegal."""
         states = [self._model.init()]
         for i in order:
             states.append(self._step(states[-1], i))
@@ -239,17 +253,19 @@ class _Run:
                 return []
         return states[1:]
 
-    def searched(
+    def search(
         self, needed: int, before: Sequence[int], preferred: Sequence[int]
     ) -> list[int] | None:
-        """Return an order of all that is `needed`; None if there is none, or after too many tries.
-        `before`: what must precede each. `preferred`: which to try first."""
+        """Return an order that includes the bit set `needed`, or None if none is found.
+
+        `before` has the bit set of each operation's predecessors, and `preferred` the order to try.
+        """
         stack: list[tuple[int, Any, tuple[Any, ...]]] = [(0, self._model.init(), ())]
         seen: set[tuple[int, Hashable]] = set()
-        while stack and len(seen) < TRIES_MAX:
+        while stack and len(seen) < MAX_CONFIGURATIONS:
             done, state, order = stack.pop()
             if done & needed == needed:
-                return _listed(order)
+                return _unroll(order)
             if (done, state) in seen:
                 continue
             seen.add((done, state))
@@ -261,14 +277,15 @@ class _Run:
                 each = (done | 1 << i, after, (order, i))
                 if after is not INCONSISTENT and after != state:
                     following.append(each)
-                elif after == state and needed >> i & 1:  # it hinders nothing: it may come at once
+                # it changes nothing, so take it without branching
+                elif after == state and needed >> i & 1:
                     following = [each]
                     break
             stack += reversed(following)
         return None
 
 
-def _listed(order: tuple[Any, ...]) -> list[int]:
+def _unroll(order: tuple[Any, ...]) -> list[int]:
     found = []
     while order:
         order, last = order

@@ -1,9 +1,10 @@
-"""Verdicts on the isolation of transactions.
+"""Checks a history of transactions against an isolation level.
 
-The native core decides, and names a few transactions that contradict a level. These are a history
-of their own, which `Judge` checks again and explains: so no history is called invalid by one
-checker alone, and the work to explain does not grow with the history. But only the core knows reads
-that may have seen any of several versions; see `rows`.
+The native checker decides, and reports a few transactions that violate the level. Those form a
+small history of their own, which `ExcerptChecker` checks again and explains. So a violation is
+confirmed by two independent implementations, and the cost of explaining it does not grow with the
+history. The exception is a read of a missing key, which may have seen any of several versions: only
+the native checker handles those (see `rows`).
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from harness.checkers import witness
 from harness.checkers.isolation.graph import DATA, KEYTIME, REALTIME, RW
-from harness.checkers.isolation.judge import Judge, Judged, as_evidence, unexplained
+from harness.checkers.isolation.judge import ExcerptChecker, LevelResult, as_evidence, unexplained
 from harness.checkers.isolation.levels import LEVELS, forbidden, implied
 from harness.checkers.isolation.observed import Observed, Transaction, relate, transaction, with_nil
 from harness.checkers.isolation.rows import Rows
@@ -28,16 +29,18 @@ from harness.native import _core
 
 Part = TypeVar("Part")
 
-# The parts of all tries together: so many, and so many times all. Where every part is needed, as in
-# a long cycle, to try without each would be quadratic.
-TRIED_MAX: Final = 200_000
-ROUNDS_MAX: Final = 8
+# The candidates of one minimization may total BASE_MINIMIZE_WORK parts, plus this many times the
+# input. Without a limit, a long cycle, in which every part is needed, would take quadratic time.
+BASE_MINIMIZE_WORK: Final = 200_000
+MINIMIZE_WORK_PER_PART: Final = 8
 
 
-def fewest(parts: Sequence[Part], suffice: Callable[[Sequence[Part]], bool]) -> Sequence[Part]:
-    """Return some of the parts that suffice, as all do. None of them is there in vain, unless some
-    hundreds are needed."""
-    size, left = len(parts), TRIED_MAX + ROUNDS_MAX * len(parts)
+def minimize(parts: Sequence[Part], suffice: Callable[[Sequence[Part]], bool]) -> Sequence[Part]:
+    """Return a subset of `parts` that still satisfies `suffice`, by delta debugging.
+
+    Every remaining part is needed, unless hundreds remain and the work limit is reached.
+    """
+    size, left = len(parts), BASE_MINIMIZE_WORK + MINIMIZE_WORK_PER_PART * len(parts)
     while size := size // 2:
         for at in range(len(parts) - size, -1, -size):
             fewer = [*parts[:at], *parts[at + size :]]
@@ -50,21 +53,32 @@ def fewest(parts: Sequence[Part], suffice: Callable[[Sequence[Part]], bool]) -> 
 
 
 NO_COMMIT: Final = "no transaction was committed"
-WORK_MAX: Final = 200_000_000  # that a search for an order of versions may take: some seconds
-BRIEF: Final = 2_000_000  # the same for levels that were not asked for
+MAX_WORK: Final = 200_000_000  # limit of a search for a version order: a few seconds
+BRIEF_WORK: Final = 2_000_000  # for levels that the user did not request
 STRICT: Final = "strict-serializable"
-FAIR: Final = 20_000_000  # the same where the order of time leaves few choices
-# Reads that found nothing leave many orders open, but few of them keep that of time or of sessions.
-GUIDES: Final = (STRICT, "strong-snapshot-isolation", "strong-session-serializable")
-# What an execution with stale reads may show, see `_core.Transactions.nearly`.
-STALE: Final = ("strong-snapshot-isolation", "strong-session-snapshot-isolation", "causal")
-SEVERAL: Final = "not decided: reads of missing keys could have observed any of several deletes"
-TOLD_MAX: Final = 10  # anomalies that are no cycles
+REALTIME_WORK: Final = 20_000_000  # for searches in which real time leaves few choices
+# Strong levels to try first. Reads of missing keys leave many version orders open, but few of those
+# respect real time or session order.
+GUIDING_LEVELS: Final = (STRICT, "strong-snapshot-isolation", "strong-session-serializable")
+# The levels that an execution with a few stale reads can prove; see `_core.Transactions.nearly`.
+STALE_READ_LEVELS: Final = (
+    "strong-snapshot-isolation",
+    "strong-session-snapshot-isolation",
+    "causal",
+)
+AMBIGUOUS_DELETES: Final = (
+    "not decided: reads of missing keys could have observed any of several deletes"
+)
+MAX_REPORTED_ANOMALIES: Final = 10  # non-cyclic anomalies in the evidence
 
 
 class Contradiction(NamedTuple):
-    """`transactions`: that contradict a level; none if it holds. `undecided`: why neither is
-    known."""
+    """The result of looking for a violation of one level.
+
+    Attributes:
+        transactions: The transactions that violate the level. Empty if it holds or is undecided.
+        undecided: The reason why the level could not be decided, if so.
+    """
 
     transactions: Sequence[int] = ()
     undecided: str = ""
@@ -74,15 +88,19 @@ class Contradiction(NamedTuple):
         return UNKNOWN if self.undecided else not self.transactions
 
 
-class Limits(NamedTuple):
-    """`holds`: levels that hold, without those that they imply. `broken`: levels that do not,
-    without those that imply them."""
+class LevelBounds(NamedTuple):
+    """The boundary between the levels that a history satisfies and those that it violates.
+
+    Attributes:
+        holds: The strongest levels that hold.
+        broken: The weakest levels that are violated.
+    """
 
     holds: Sequence[str]
     broken: Sequence[str] = ()
 
-    def told(self, level: str) -> str:
-        """Return a clause with the levels. `level`: the one that was judged."""
+    def describe(self, level: str) -> str:
+        """Describe the boundary in a clause. `level` is the level that was checked."""
         if not self.holds:
             return "no isolation level is known to hold"
         strongest = f"the strongest level known to hold is {' and '.join(self.holds)}"
@@ -92,9 +110,10 @@ class Limits(NamedTuple):
 
 
 class Isolation:
-    """The claim that transactions are isolated from each other at a level, one of LEVELS. `timed`:
-    whether the order of events in the history is that of real time. `initial`,
-    `grouped`: see `Levels`."""
+    """Checks that transactions satisfy an isolation level, one of `LEVELS`.
+
+    See `Levels` for `timed`, `initial` and `grouped`.
+    """
 
     def __init__(
         self, level: str, *, timed: bool = True, initial: Hashable = None, grouped: bool = False
@@ -113,12 +132,15 @@ class Isolation:
 
 
 def check(history: History, level: str) -> Verdict:
-    """Return the verdict on a history at one of LEVELS; raises ValueError as `Isolation` does."""
+    """Check a history against one of `LEVELS`.
+
+    Raises ValueError for malformed steps or a value that is written twice.
+    """
     return Isolation(level).check(Recorded(history))
 
 
 class Levels:
-    """Judges the levels of one history."""
+    """Checks one history against any number of isolation levels, and caches the results."""
 
     def __init__(
         self,
@@ -129,26 +151,34 @@ class Levels:
         timed: bool = True,
         core: _core.Transactions | None = None,
     ) -> None:
-        """`initial`: the first value of every register, or a `PerKey`. `grouped`: the values of
-        pairs are [group, steps], and each group has keys of its own. `timed`: whether the order of
-        events in the history is that of real time. `core`: the same transactions, if they are in
-        the core already. Raises ValueError for malformed steps or a value written twice."""
+        """Load a history into the native checker.
+
+        Args:
+            all: The transactions.
+            initial: The initial value of every register, or a `PerKey`.
+            grouped: The values of pairs are [group, steps], and each group has its own keys.
+            timed: The order of events in the history reflects real time.
+            core: The same transactions, if the native checker has already loaded them.
+
+        Raises:
+            ValueError: A step is malformed, or a value is written twice.
+        """
         self._all = all
         self._initial, self._grouped, self._timed = initial, grouped, timed
         self._decoded: dict[int, Transaction] = {}
         if core is None and isinstance(initial, PerKey):
-            core = self._core_of(self._beginning_with_nil())
+            core = self._core_of(self._with_nil_initial_values())
         self._core = core or _core.Transactions(all, grouped, timed, initial, freeze)
         if self._core.malformed:
             self._relate({*self._core.malformed})
             self._relate({*range(len(all))})
-            its = all[self._core.malformed[0]]
-            at = its.invoke.index if isinstance(its, Pair) else its.began
+            malformed = all[self._core.malformed[0]]
+            at = malformed.invoke.index if isinstance(malformed, Pair) else malformed.began
             raise ValueError(f"operation {at} is not a valid list of transaction steps")
         self.transactions, self.committed, self.sessions, self.reads = self._core.counts()
         self._contradictions: dict[str, Contradiction] = {}
-        self._work: dict[str, int] = {}  # that the search for each of these was allowed
-        self._told: dict[str, Judged] = {}
+        self._work: dict[str, int] = {}  # the work limit under which each level was searched
+        self._results: dict[str, LevelResult] = {}
 
     def verdict(self, level: str) -> Verdict:
         """Return the verdict on a level."""
@@ -160,21 +190,21 @@ class Levels:
         }
         if not self.committed:
             return Verdict(valid=UNKNOWN, why=NO_COMMIT, evidence=evidence)
-        judged = self.named(level)
-        valid, why = judged.valid, judged.why
-        if judged.operations:
+        result = self.check_and_name(level)
+        valid, why = result.valid, result.why
+        if result.operations:
             found = witness.Witness(
-                operations=sorted(judged.operations),
+                operations=sorted(result.operations),
                 sentence=why,
-                edges=judged.cycle,
-                diagnosis=judged.diagnosis,
+                edges=result.cycle,
+                diagnosis=result.diagnosis,
             )
             evidence |= witness.as_evidence(found)
-        if judged.reads:
-            evidence["unexplained"] = judged.reads
+        if result.reads:
+            evidence["unexplained"] = result.reads
         anomalies = {each["name"]: each for each in self.anomalies}
-        if judged.name:
-            anomalies = {judged.name: {"name": judged.name, **judged.anomaly}} | anomalies
+        if result.name:
+            anomalies = {result.name: {"name": result.name, **result.anomaly}} | anomalies
         if anomalies:
             evidence["anomalies"] = list(anomalies.values())
         if valid is True:
@@ -182,17 +212,20 @@ class Levels:
         limits = self._known(level) if valid is True else self.limits({level: valid})
         evidence |= limits._asdict()
         if limits.holds != [level]:
-            why += f"; {limits.told(level)}"
+            why += f"; {limits.describe(level)}"
         return Verdict(valid=valid, why=why, evidence=evidence)
 
-    def _known(self, level: str) -> Limits:
-        """Return stronger levels that are known to hold, or one that does. Others were not asked
-        for."""
-        return Limits([each for each in self._executed if level in implied(each)] or [level])
+    def _known(self, level: str) -> LevelBounds:
+        """Return the stronger levels already known to hold, or else `level`, without searching."""
+        return LevelBounds(
+            [each for each in self._serial_levels if level in implied(each)] or [level]
+        )
 
-    def limits(self, known: Mapping[str, Valid] = {}) -> Limits:
-        """Return the levels that are found to hold, and those that are broken. `known`: the
-        verdicts on some levels."""
+    def limits(self, known: Mapping[str, Valid] = {}) -> LevelBounds:
+        """Find the strongest levels that hold and the weakest that are violated.
+
+        `known` has the verdicts that are already available.
+        """
         found: list[str] = []
         broken = [name for name, valid in known.items() if valid is False]
         for name, level in reversed(list(LEVELS.items())):
@@ -201,61 +234,67 @@ class Levels:
                 continue
             if any(name in implied(each) for each in found) or {*broken} & {*weaker}:
                 continue
-            valid = known.get(name) or self.holds(name, FAIR if name == STRICT else BRIEF)
+            valid = known.get(name) or self.holds(
+                name, REALTIME_WORK if name == STRICT else BRIEF_WORK
+            )
             if valid is True:
                 found.append(name)
             elif valid is False:
                 broken.append(name)
-        return Limits(found, [name for name in broken if {*broken} & {*implied(name)} == {name}])
+        return LevelBounds(
+            found, [name for name in broken if {*broken} & {*implied(name)} == {name}]
+        )
 
-    def holds(self, level: str, work: int = WORK_MAX) -> Valid:
-        """Return whether a level holds. `work`: that a search may take."""
+    def holds(self, level: str, work: int = MAX_WORK) -> Valid:
+        """Return whether a level holds, searching with the given work limit."""
         return self._contradiction(level, work).valid
 
-    def named(self, level: str) -> Judged:
-        """Judge a level; the reason has its name, and that of what contradicts it."""
-        judged = self.judge(level)
-        if judged.valid is not False:
-            return judged
-        called = f" ({judged.called})" if judged.name else ""
-        return judged._replace(why=f"not {level}{called}: {judged.why}")
+    def check_and_name(self, level: str) -> LevelResult:
+        """Like `check_level`, but prefix the reason with the names of the level and the anomaly."""
+        result = self.check_level(level)
+        if result.valid is not False:
+            return result
+        called = f" ({result.display_name})" if result.name else ""
+        return result._replace(why=f"not {level}{called}: {result.why}")
 
-    def judge(self, level: str) -> Judged:
-        """Judge a level, and say what contradicts it."""
+    def check_level(self, level: str) -> LevelResult:
+        """Check a level, and explain the violation if there is one."""
         found = self._contradiction(level)
         if found.valid is not False:
-            return Judged(found.valid, found.undecided)
-        if level not in self._told:
-            few = self._few(level, [*found.transactions])
+            return LevelResult(found.valid, found.undecided)
+        if level not in self._results:
+            few = self._small_violation(level, [*found.transactions])
             items = LEVELS[level].items and self.holds("monotonic-atomic-view") is True
-            judge = self._excerpt(few, items=items)
-            judged = judge.judge(level)
-            shown = [t.began for t in judge.observed.transactions[1:]]
-            if judged.valid is not False and (missed := self._missed(level, few)):
-                judged = missed
-            elif judged.valid is True:
+            excerpt = self._excerpt(few, items=items)
+            result = excerpt.check_level(level)
+            shown = [t.began for t in excerpt.observed.transactions[1:]]
+            if result.valid is not False and (missed := self._explain_missing_keys(level, few)):
+                result = missed
+            elif result.valid is True:
                 why = (
                     f"not decided: two internal checkers disagree about operations {shown}; please "
                     "report this bug"
                 )
-                judged = Judged(UNKNOWN, why)
-            elif not judged.name:
-                judged = self._unexplained(level, judge.observed)
-            self._told[level] = judged
-        return self._told[level]
+                result = LevelResult(UNKNOWN, why)
+            elif not result.name:
+                result = self._explain_reads(level, excerpt.observed)
+            self._results[level] = result
+        return self._results[level]
 
     @cached_property
     def anomalies(self) -> Sequence[Mapping[str, Any]]:
-        """One anomaly of each kind that is no cycle: its name, and why."""
-        shown = {t for its in self._core.anomalies().values() for t in its}
+        """One non-cyclic anomaly of each kind, with its name and explanation."""
+        shown = {t for involved in self._core.anomalies().values() for t in involved}
         if not shown:
             return []
         found = {a.name: a for a in reversed(self._excerpt(shown).observed.anomalies)}
-        return [{"name": name, **as_evidence(a)} for name, a in found.items()][:TOLD_MAX]
+        return [{"name": name, **as_evidence(a)} for name, a in found.items()][
+            :MAX_REPORTED_ANOMALIES
+        ]
 
     @cached_property
-    def _executed(self) -> Sequence[str]:
-        """The strongest levels that an execution shows, one transaction after the other."""
+    def _serial_levels(self) -> Sequence[str]:
+        """The strongest levels that a serial execution of the transactions proves."""
         is_whole, keeps_time, keeps_keys = self._core.serial()
         if self._core.anomalies() or not is_whole:
             return ()
@@ -264,20 +303,23 @@ class Levels:
         return ("strong-session-serializable", "strong-partition-serializable")[: 1 + keeps_keys]
 
     @cached_property
-    def _nearly(self) -> Sequence[str]:
-        """Levels that an execution shows in which a few reads are stale, but for anomalies that
-        are no cycles."""
-        if self._executed:
+    def _nearly_serial_levels(self) -> Sequence[str]:
+        """The levels that an execution with a few stale reads proves, as far as cycles go."""
+        if self._serial_levels:
             return ()
-        return [level for level, holds in zip(STALE, self._core.nearly(), strict=True) if holds]
+        return [
+            level
+            for level, holds in zip(STALE_READ_LEVELS, self._core.nearly(), strict=True)
+            if holds
+        ]
 
     @cached_property
     def _suspects(self) -> tuple[Sequence[int], _core.Transactions] | None:
-        """A few transactions that an anomaly is among, also as a history of their own."""
-        found = [] if self._executed else self._core.suspects()
+        """A few transactions that include an anomaly: their indices, and their own history."""
+        found = [] if self._serial_levels else self._core.suspects()
         return (found, self._core.excerpt(found)) if found else None
 
-    def _contradiction(self, level: str, work: int = WORK_MAX) -> Contradiction:
+    def _contradiction(self, level: str, work: int = MAX_WORK) -> Contradiction:
         known = self._contradictions.get(level)
         if known is None or (known.undecided and work > self._work[level]):
             self._contradictions[level] = self._search(level, work)
@@ -285,19 +327,22 @@ class Levels:
         return self._contradictions[level]
 
     def _search(self, level: str, work: int) -> Contradiction:
-        """Look for what contradicts a level, or for a stronger one that holds: the search for that
-        has the order of sessions or of time as a guide."""
-        if any(level in implied(each) for each in self._executed):
+        """Look for a violation of a level, or for a proof of a stronger level.
+
+        The search for a stronger level is often faster, as session order or real time guides it.
+        """
+        if any(level in implied(each) for each in self._serial_levels):
             return Contradiction()
-        is_cyclic = not forbidden(level) & self._core.anomalies().keys()  # if it is broken
-        if is_cyclic and any(level in implied(each) for each in self._nearly):
+        # Whether only a cycle could violate the level.
+        is_cyclic = not forbidden(level) & self._core.anomalies().keys()
+        if is_cyclic and any(level in implied(each) for each in self._nearly_serial_levels):
             return Contradiction()
-        if self._suspects and _is_broken(self._suspects[1], level):
-            return Contradiction(self._fewest(level, self._suspects[0]))
-        brief = min(work, BRIEF)
+        if self._suspects and _is_violated(self._suspects[1], level):
+            return Contradiction(self._minimize(level, self._suspects[0]))
+        brief = min(work, BRIEF_WORK)
         if self._core.is_open and self._is_implied(level, brief):
             return Contradiction()
-        if LEVELS[level].weak:  # what its axiom shows does not depend on `work`
+        if LEVELS[level].weak:  # checking an axiom needs no search, so `work` is irrelevant
             return _contradiction(self._core, level, work)
         guide, found = f"strong-session-{level}", Contradiction()
         for limit in sorted({brief, work}):
@@ -306,104 +351,121 @@ class Levels:
             found = _contradiction(self._core, level, limit)
             if not found.undecided:
                 return found
-            if limit == brief and (in_time := self._mostly_in_time(level, min(work, FAIR))):
+            if limit == brief and (
+                in_time := self._mostly_in_time(level, min(work, REALTIME_WORK))
+            ):
                 return in_time
         return found
 
     def _is_implied(self, level: str, work: int) -> bool:
-        """Return whether a level is known to hold because a stronger one does that is decided
-        sooner."""
+        """Return whether a stronger level that is quicker to decide is found to hold."""
         return any(
-            self.holds(each, FAIR if each == STRICT else work) is True
-            for each in GUIDES
+            self.holds(each, REALTIME_WORK if each == STRICT else work) is True
+            for each in GUIDING_LEVELS
             if each != level
             and level in implied(each)
             and (self._timed or not LEVELS[each].timed)
-            # With snapshots, who deletes nothing writes nothing; the axioms know no such deletes.
+            # Under snapshot isolation, deleting a missing key is not a write. The axioms have no
+            # such exception, so the implication does not carry over.
             and not (LEVELS[each].snapshots and LEVELS[level].weak)
         )
 
     def _mostly_in_time(self, level: str, work: int) -> Contradiction | None:
-        """Decide a level by an execution that keeps real time, but for the transactions that
-        contradict this; or by what contradicts the level even so. None: it is not decided."""
-        its = LEVELS[level]
+        """Try an execution in real-time order, except for the transactions that contradict it.
+
+        Such an execution proves the level, and a failed attempt may reveal a violation. Returns
+        None if the level stays undecided.
+        """
+        definition = LEVELS[level]
         if not self._timed or level == STRICT:
             return None
-        if its.timed:
+        if definition.timed:
             return Contradiction() if self.holds(STRICT, work) is True else None
-        exists, found = self._core.mostly_in_time(its.kinds | REALTIME, its.snapshots, work)
-        if exists is None and level in implied("serializable"):  # each key may have a clock
-            exists, _ = self._core.mostly_in_time(DATA | KEYTIME, False, min(work, BRIEF))
+        exists, found = self._core.mostly_in_time(
+            definition.kinds | REALTIME, definition.snapshots, work
+        )
+        # Each key may follow its own clock.
+        if exists is None and level in implied("serializable"):
+            exists, _ = self._core.mostly_in_time(DATA | KEYTIME, False, min(work, BRIEF_WORK))
         if exists:
             return Contradiction()
-        is_broken = found and _is_broken(self._core.excerpt(found), level)
-        return Contradiction(found) if is_broken else None
+        is_violated = found and _is_violated(self._core.excerpt(found), level)
+        return Contradiction(found) if is_violated else None
 
-    def _unexplained(self, level: str, observed: Observed) -> Judged:
-        """Return which reads no order explains together, while one explains all but any of them."""
-        its = [replace(t, recorded=()) for t in observed.transactions[1:]]
-        known = self._core_of(its).anomalies().keys()
+    def _explain_reads(self, level: str, observed: Observed) -> LevelResult:
+        """Report a minimal set of reads that no order of the transactions explains."""
+        transactions = [replace(t, recorded=()) for t in observed.transactions[1:]]
+        known = self._core_of(transactions).anomalies().keys()
 
-        def only(places: Sequence[tuple[int, int]]) -> list[Transaction]:
-            steps: list[list[Any]] = [[] for _ in its]
-            for i, j in sorted(places):
-                steps[i].append(its[i].steps[j])
-            return [replace(t, steps=tuple(own)) for t, own in zip(its, steps, strict=True)]
+        def only(positions: Sequence[tuple[int, int]]) -> list[Transaction]:
+            steps: list[list[Any]] = [[] for _ in transactions]
+            for i, j in sorted(positions):
+                steps[i].append(transactions[i].steps[j])
+            return [
+                replace(t, steps=tuple(own)) for t, own in zip(transactions, steps, strict=True)
+            ]
 
-        def contradict(places: Sequence[tuple[int, int]]) -> bool:
-            core = self._core_of(only(places))
-            return core.anomalies().keys() <= known and _is_broken(core, level)
+        def contradict(positions: Sequence[tuple[int, int]]) -> bool:
+            core = self._core_of(only(positions))
+            return core.anomalies().keys() <= known and _is_violated(core, level)
 
-        # The last ones are left out first: a write can't be while it is read.
-        places = [(i, j) for i, t in enumerate(its) for j in range(len(t.steps))]
-        places.sort(key=lambda place: its[place[0]].steps[place[1]][0] == "r")
-        return unexplained(observed, only(fewest(places, contradict)))
+        # `minimize` drops from the end, so put reads last: a write must stay while it is read.
+        positions = [(i, j) for i, t in enumerate(transactions) for j in range(len(t.steps))]
+        positions.sort(key=lambda position: transactions[position[0]].steps[position[1]][0] == "r")
+        return unexplained(observed, only(minimize(positions, contradict)))
 
-    def _missed(self, level: str, wanted: Sequence[int]) -> Judged | None:
-        """Return what no order explains of what these did not find; see `rows`."""
+    def _explain_missing_keys(self, level: str, wanted: Sequence[int]) -> LevelResult | None:
+        """Report reads of missing keys that no order explains; see `rows`."""
 
-        def contradicts(its: Sequence[Transaction]) -> bool:
-            core = self._core_of(its)
-            return not core.malformed and _is_broken(core, level)
+        def contradicts(transactions: Sequence[Transaction]) -> bool:
+            core = self._core_of(transactions)
+            return not core.malformed and _is_violated(core, level)
 
         return self._rows({*wanted}, self._core.sources([*wanted])).unexplained(contradicts)
 
-    def _beginning_with_nil(self) -> list[Transaction]:
-        """Return the transactions with nil in place of each key's initial value, because the core
-        supports only one initial value for all keys."""
+    def _with_nil_initial_values(self) -> list[Transaction]:
+        """Return the transactions with nil in place of each key's initial value.
+
+        The native checker supports only one initial value for all keys.
+        """
         found = self._rows(range(len(self._all)), ()).transactions
-        lists = {key for t in found for what, key, _ in t.steps if what == "append"}
+        lists = {key for t in found for kind, key, _ in t.steps if kind == "append"}
         return [replace(t, recorded=()) for t in with_nil(found, self._initial, lists)]
 
     def _core_of(self, transactions: Sequence[Transaction]) -> _core.Transactions:
         return _core.Transactions(transactions, False, self._timed, None, freeze)
 
-    def _few(self, level: str, found: list[int]) -> Sequence[int]:
-        """Return a few transactions that contradict a level, and those that show the order of their
-        lists. `found`: some that contradict it."""
+    def _small_violation(self, level: str, found: list[int]) -> Sequence[int]:
+        """Reduce the violation `found`, and add the readers that reveal its list orders."""
         if len(found) > 2:
-            its = LEVELS[level]
-            pair = self._core.pair(its.kinds | RW, its.snapshots or its.weak)
+            definition = LEVELS[level]
+            pair = self._core.pair(definition.kinds | RW, definition.snapshots or definition.weak)
             shown = self._core.with_readers(pair)
-            if pair and _is_broken(self._core.excerpt(shown), level):
+            if pair and _is_violated(self._core.excerpt(shown), level):
                 return shown
-            return self._fewest(level, self._core.with_readers(found))
+            return self._minimize(level, self._core.with_readers(found))
         return self._core.with_readers(found)
 
-    def _fewest(self, level: str, wanted: Sequence[int]) -> Sequence[int]:
-        """Return some of these transactions that contradict a level, too, none of them in vain."""
-        return fewest(wanted, lambda fewer: _is_broken(self._core.excerpt([*fewer]), level))
+    def _minimize(self, level: str, wanted: Sequence[int]) -> Sequence[int]:
+        """Return a minimal subset of the transactions that still violates the level."""
+        return minimize(wanted, lambda fewer: _is_violated(self._core.excerpt([*fewer]), level))
 
-    def _excerpt(self, wanted: Collection[int], *, items: bool = False) -> Judge:
-        """Return the judge of some transactions, with the writes of those that they read from.
-        `items`: without what selects did not find."""
-        return Judge(self._relate({*wanted}, self._core.sources([*wanted]), items), self._timed)
+    def _excerpt(self, wanted: Collection[int], *, items: bool = False) -> ExcerptChecker:
+        """Return a checker for some transactions, together with the writes that they read.
+
+        With `items`, rows that a select did not return are ignored.
+        """
+        return ExcerptChecker(
+            self._relate({*wanted}, self._core.sources([*wanted]), items), self._timed
+        )
 
     def _relate(
         self, wanted: Collection[int], sources: Collection[int] = (), items: bool = False
     ) -> Observed:
-        """Return what some transactions observed. `sources`: others, of which only the writes
-        count. Raises ValueError as `Levels` does."""
+        """Analyze the `wanted` transactions, together with only the writes of `sources`.
+
+        Raises ValueError as `Levels` does.
+        """
         all = self._rows(wanted, sources).definite(items=items)
         done = [t for t in all if not t.aborted]
         return relate(done, [t for t in all if t.aborted], self._initial)
@@ -411,25 +473,25 @@ class Levels:
     def _rows(self, wanted: Collection[int], sources: Collection[int]) -> Rows:
         found: list[Transaction] = []
         for i in sorted({*wanted, *sources}):
-            its = self._decoded.get(i) or self._all[i]
-            if isinstance(its, Pair):
-                its = self._decoded[i] = transaction(its, grouped=self._grouped)
-            elif its.recorded:
-                its = replace(its, steps=its.recorded, recorded=())
+            txn = self._decoded.get(i) or self._all[i]
+            if isinstance(txn, Pair):
+                txn = self._decoded[i] = transaction(txn, grouped=self._grouped)
+            elif txn.recorded:
+                txn = replace(txn, steps=txn.recorded, recorded=())
             if i not in wanted:
-                writes = tuple(step for step in its.steps if step[0] not in ("r", "select"))
-                its = replace(its, steps=writes, recorded=its.steps)
-            found.append(its)
+                writes = tuple(step for step in txn.steps if step[0] not in ("r", "select"))
+                txn = replace(txn, steps=writes, recorded=txn.steps)
+            found.append(txn)
         return Rows(found, self._initial)
 
 
-def _is_broken(core: _core.Transactions, level: str) -> bool:
-    """Return whether a brief search finds what contradicts a level."""
-    return bool(_contradiction(core, level, BRIEF).transactions)
+def _is_violated(core: _core.Transactions, level: str) -> bool:
+    """Return whether a brief search finds a violation of a level."""
+    return bool(_contradiction(core, level, BRIEF_WORK).transactions)
 
 
 def _contradiction(core: _core.Transactions, level: str, work: int) -> Contradiction:
-    """Return transactions that contradict a level."""
+    """Run the native checker on one level."""
     if LEVELS[level].items and (items := core.items()) is not None:
         found = _contradiction(core, "monotonic-atomic-view", work)
         return _contradiction(items, level, work) if found.valid is True else found
@@ -437,18 +499,22 @@ def _contradiction(core: _core.Transactions, level: str, work: int) -> Contradic
     for name, transactions in core.anomalies().items():
         if name in not_allowed:
             return Contradiction(transactions)
-    its = LEVELS[level]
-    if its.weak:
-        its_own = core.contradiction(level)
-        return Contradiction(undecided=SEVERAL) if its_own is None else Contradiction(its_own)
-    if not its.kinds & RW:
-        return Contradiction(core.cycle(its.kinds, False))
-    exists, transactions, pairs = core.execution(its.kinds, its.snapshots, work)
+    definition = LEVELS[level]
+    if definition.weak:
+        violating = core.contradiction(level)
+        return (
+            Contradiction(undecided=AMBIGUOUS_DELETES)
+            if violating is None
+            else Contradiction(violating)
+        )
+    if not definition.kinds & RW:
+        return Contradiction(core.cycle(definition.kinds, False))
+    exists, transactions, pairs = core.execution(definition.kinds, definition.snapshots, work)
     if exists is None:
         return Contradiction(undecided="not decided: the search reached its limit with the order "
         f"of {pairs} pairs of transactions unresolved")  # fmt: skip
-    if not transactions and its.kinds & KEYTIME and core.is_open:
-        # Who found nothing has no place in the order of a key, but in that of all.
+    if not transactions and definition.kinds & KEYTIME and core.is_open:
+        # A read of a missing key has a position in the global order, but none in the key's order.
         strict = _contradiction(core, STRICT, work)
-        return strict if strict.valid is True else Contradiction(undecided=SEVERAL)
+        return strict if strict.valid is True else Contradiction(undecided=AMBIGUOUS_DELETES)
     return Contradiction(transactions)

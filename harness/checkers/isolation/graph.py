@@ -1,15 +1,19 @@
-"""The dependency graph of transactions.
+"""The dependency graph of transactions, as in Adya 1999 and Elle (Kingsbury & Alvaro 2020).
 
-An edge says why one transaction precedes another: it wrote an earlier version (ww), wrote what the
-other read (wr), read what the other overwrote (rw), its process executed it before the other, or it
-had ended before the other began. Vocabulary: Adya 1999; Kingsbury & Alvaro 2020 (Elle).
+An edge from A to B means that A precedes B, for one of these reasons:
 
-A cycle of edges that a level respects contradicts it. Cycles are looked for inside strongly
-connected components only: a history that has none is decided by one pass.
+- ww: B overwrote a version that A wrote.
+- wr: B read what A wrote.
+- rw: B overwrote a version that A read (an anti-dependency).
+- process: the same client ran A before B.
+- realtime: A ended before B began.
 
-An edge for each pair of which one had ended before the other began would be quadratic, and so would
-be one from each reader of a version to each later writer. Such sets meet at a point instead: a node
-that is no transaction, with an edge from each of the first and to each of the second.
+A level is violated by a cycle among the kinds of edges that it respects. Cycles are sought only
+inside strongly connected components, so an acyclic history is decided in one pass.
+
+Real-time edges for all pairs would be quadratic, as would edges from every reader of a version to
+every later writer. Such sets are joined through a *point* instead: an auxiliary node with an edge
+from each predecessor and an edge to each successor.
 """
 
 from __future__ import annotations
@@ -29,16 +33,16 @@ PROCESS: Final = 8
 REALTIME: Final = 16
 DATA: Final = WW | WR | RW
 ORDERS: Final = (PROCESS, REALTIME)
-IMPLIED: Final = 32  # an order of versions that a level of isolation implies; see `weak`
+IMPLIED: Final = 32  # a version order that an isolation level implies; see `weak`
 KEYTIME: Final = 64  # real time, between transactions that use the same key
 KINDS: Final = {
     WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realtime", IMPLIED: "implied",
     KEYTIME: "realtime",
 }  # fmt: skip
-Successors = list[dict[int, int]]  # the kinds of the edges to each successor, by node
-STARTS_MAX: Final = 200  # transactions from which a cycle is looked for
-VISITS_MAX: Final = 200_000  # nodes that these searches may visit together
-LOST_MAX: Final = 3  # writers that overwrote one version; more show nothing new
+Successors = list[dict[int, int]]  # by node: each successor's bit mask of edge kinds
+MAX_CYCLE_STARTS: Final = 200  # transactions from which a shortest cycle is sought
+MAX_VISITED_NODES: Final = 200_000  # nodes that those searches may visit in total
+MAX_OVERWRITERS: Final = 3  # overwriters of one version; more would show nothing new
 
 
 class Edge(NamedTuple):
@@ -48,47 +52,50 @@ class Edge(NamedTuple):
 
 
 class Graph:
-    """`successors`: of each transaction, and of the nodes behind them, *points*, which save edges
-    where many transactions precede many. A path through points has edges of one kind, and is one
-    dependency."""
+    """A dependency graph whose first nodes are the transactions. The remaining nodes are points.
+
+    A path through points has edges of a single kind, and stands for one dependency.
+    """
 
     def __init__(self, transactions: int) -> None:
-        """`transactions`: their number."""
+        """Create a graph without edges for the given number of transactions."""
         self.transactions = transactions
         self.successors: Successors = [{} for _ in range(transactions)]
 
     def order_by_data(self, observed: Observed) -> None:
-        """Add the dependencies that the data show."""
+        """Add the ww, wr and rw edges."""
         overwriters: dict[tuple[int, Hashable], list[int]] = {}
         for writer, key, overwriter in observed.overwrote:
             overwriters.setdefault((writer, key), []).append(overwriter)
-        readers: dict[Hashable, list[int]] = {}  # of the last version that was read, by key
+        readers: dict[Hashable, list[int]] = {}  # by key: readers of the last version that was read
         for reader, key, writer, value in observed.reads:
             if writer != INITIAL:
                 self.add(writer, reader, WR)
-            its = observed.versions.get(key)
-            if its is not None and its.is_list:
-                place = -1 if value is None else its.place.get(value, len(its.chain))
-                if place + 1 < len(its.chain):
-                    self.add(reader, its.chain[place + 1], RW)
-                elif place < len(its.chain):
+            versions = observed.versions.get(key)
+            if versions is not None and versions.is_list:
+                position = -1 if value is None else versions.place.get(value, len(versions.chain))
+                if position + 1 < len(versions.chain):
+                    self.add(reader, versions.chain[position + 1], RW)
+                elif position < len(versions.chain):
                     readers.setdefault(key, []).append(reader)
-            elif its is not None and writer == INITIAL:
+            elif versions is not None and writer == INITIAL:
                 readers.setdefault(key, []).append(reader)
-            for overwriter in overwriters.get((writer, key), ())[:LOST_MAX]:
+            for overwriter in overwriters.get((writer, key), ())[:MAX_OVERWRITERS]:
                 self.add(reader, overwriter, RW)
-        for key, its in observed.versions.items():
-            if its.is_list:
-                for before, after in pairwise(its.chain):
+        for key, versions in observed.versions.items():
+            if versions.is_list:
+                for before, after in pairwise(versions.chain):
                     self.add(before, after, WW)
-                self.precede(its.chain[-1:], its.rest, WW)
-            self.precede(readers.get(key, ()), its.rest if its.is_list else its.writers(), RW)
+                self.precede(versions.chain[-1:], versions.rest, WW)
+            self.precede(
+                readers.get(key, ()), versions.rest if versions.is_list else versions.writers(), RW
+            )
 
     def add(self, before: int, after: int, kind: int) -> None:
-        """Add an edge, unless it is one from a transaction to itself."""
+        """Add an edge. Self-loops are ignored."""
         if before != after:
-            its = self.successors[before]
-            its[after] = its.get(after, 0) | kind
+            edges = self.successors[before]
+            edges[after] = edges.get(after, 0) | kind
 
     def point(self) -> int:
         """Add a point; return its number."""
@@ -96,7 +103,7 @@ class Graph:
         return len(self.successors) - 1
 
     def precede(self, some: Collection[int], others: Collection[int], kind: int) -> None:
-        """Add edges from each of some transactions to each of some others."""
+        """Add an edge from every transaction in `some` to every transaction in `others`."""
         explicit = some
         if len(some) > 1 and len(others) > 1:
             known, point = set(others), self.point()
@@ -105,7 +112,7 @@ class Graph:
             for before in some:
                 if before not in known:
                     self.add(before, point, kind)
-            explicit = [t for t in some if t in known][:LOST_MAX]
+            explicit = [t for t in some if t in known][:MAX_OVERWRITERS]
         for before in explicit:
             for after in others:
                 self.add(before, after, kind)
@@ -113,49 +120,52 @@ class Graph:
     def copy(self) -> Graph:
         """Return a graph with the same edges."""
         other = copy(self)
-        other.successors = [its.copy() for its in self.successors]
+        other.successors = [edges.copy() for edges in self.successors]
         return other
 
     def cycle(self, kinds: int) -> Sequence[Edge] | None:
-        """Return a short cycle of edges of some kinds, or None."""
+        """Return a short cycle whose edges are in the bit mask `kinds`, or None."""
         for part in components(self.successors, kinds):
-            starts = min(STARTS_MAX, 1 + VISITS_MAX // len(part))
+            starts = min(MAX_CYCLE_STARTS, 1 + MAX_VISITED_NODES // len(part))
             nodes = [t for t in sorted(part) if t < self.transactions][:starts]
             return min((self.path(t, t, kinds) for t in nodes), key=len)
         return None
 
     def path(self, start: int, end: int, kinds: int) -> Sequence[Edge]:
         """Return the edges of a shortest path, which must exist."""
-        came: dict[int, tuple[int, int]] = {}
+        parents: dict[int, tuple[int, int]] = {}
         queue = deque([start])
-        while end not in came:
+        while end not in parents:
             node = queue.popleft()
-            for after, its in self.successors[node].items():
-                if its & kinds and after not in came:
-                    came[after] = node, its & kinds
+            for after, edge_kinds in self.successors[node].items():
+                if edge_kinds & kinds and after not in parents:
+                    parents[after] = node, edge_kinds & kinds
                     (queue.append if node < self.transactions else queue.appendleft)(after)
         edges: list[Edge] = []
         after, node = end, end
         while True:
-            node, kind = came[node]
+            node, kind = parents[node]
             if node < self.transactions:
-                edges.append(Edge(node, after, kind & -kind))  # data before processes and time
+                # The lowest bit prefers data edges to process and real-time edges.
+                edges.append(Edge(node, after, kind & -kind))
                 after = node
                 if node == start:
                     return edges[::-1]
 
     def snapshot_cycle(self, kinds: int, inside: Collection[int]) -> Sequence[Edge] | None:
-        """Return a short cycle without adjacent rw edges, or None. `inside`: nodes that may be in
-        one."""
+        """Return a short cycle without adjacent rw edges among the nodes `inside`, or None."""
         other = copy(self)
         other.successors, other.transactions = self._snapshots(inside), 2 * self.transactions
         edges = other.cycle(DATA | kinds) or ()
         return [Edge(a // 2, b // 2, kind) for a, b, kind in edges if a // 2 != b // 2] or None
 
     def _snapshots(self, inside: Collection[int]) -> Successors:
-        """Return the graph of when transactions begin (2 i) and commit (2 i + 1), for snapshot
-        isolation: one that precedes another by an rw edge begins before that one commits, any
-        other commits before that one begins. So it has the cycles without adjacent rw edges."""
+        """Split each transaction i into its start (2i) and commit (2i + 1).
+
+        An rw edge leads from a start to a commit, and every other edge from a commit to a start.
+        The cycles of the result are those without adjacent rw edges, which snapshot isolation
+        forbids.
+        """
         found: Successors = [{} for _ in range(2 * len(self.successors))]
         for node in inside:
             at_point = node >= self.transactions
@@ -166,13 +176,12 @@ class Graph:
                 if kinds & RW:
                     found[2 * node][2 * after + (not point)] = RW
                 if kinds & ~RW:
-                    its = found[2 * node + (not at_point)]
-                    its[2 * after] = its.get(2 * after, 0) | kinds & ~RW
+                    edges = found[2 * node + (not at_point)]
+                    edges[2 * after] = edges.get(2 * after, 0) | kinds & ~RW
         return found
 
     def order_processes(self, observed: Observed) -> None:
-        """Add the order in which processes executed their transactions. One of unknown outcome may
-        take effect later, so it precedes none."""
+        """Add session order. Unknown outcomes may commit late, so they get no successors."""
         last: dict[Hashable, int] = {}
         for i, t in enumerate(observed.transactions[1:], 1):
             if t.process in last:
@@ -181,40 +190,40 @@ class Graph:
                 last[t.process] = i
 
     def order_by_time(self, observed: Observed) -> None:
-        """Add that transactions precede those that began after they had ended."""
+        """Add real-time edges: each transaction precedes those that began after it ended."""
         every = range(1, len(observed.transactions))
         self._order_in_time(observed, every, every, REALTIME)
 
     def order_keys_by_time(self, observed: Observed) -> None:
-        """Add the same for those that use the same key, unless both only read the same version."""
-        all = observed.transactions
+        """Add real-time edges between users of one key, unless both only read the same version."""
+        transactions = observed.transactions
         read: dict[Hashable, dict[int, Any]] = {}  # the version that each transaction read, by key
         for reader, key, _, value in observed.reads:
             read.setdefault(key, {}).setdefault(reader, value)
-        for key, its in observed.versions.items():
-            writers = its.writers()
+        for key, versions in observed.versions.items():
+            writers = versions.writers()
             only = {t: version for t, version in read.get(key, {}).items() if t not in writers}
             self._order_in_time(observed, writers, [*writers, *only], KEYTIME)
             self._order_in_time(observed, only, writers, KEYTIME)
-            ends = {t: ended for t in only if (ended := all[t].ended) is not None}
+            ends = {t: ended for t in only if (ended := transactions[t].ended) is not None}
             for a, b in product(ends, only):
-                if only[a] != only[b] and ends[a] < all[b].began:
+                if only[a] != only[b] and ends[a] < transactions[b].began:
                     self.add(a, b, KEYTIME)
 
     def _order_in_time(
         self, observed: Observed, some: Iterable[int], others: Iterable[int], kind: int
     ) -> None:
-        """Add that some transactions precede those of others that began after they had ended."""
-        all = observed.transactions
-        events = [(all[i].began, False, i) for i in others]
-        events += [(ended, True, i) for i in some if (ended := all[i].ended) is not None]
+        """Add edges from each of `some` to each of `others` that began after it ended."""
+        transactions = observed.transactions
+        events = [(transactions[i].began, False, i) for i in others]
+        events += [(ended, True, i) for i in some if (ended := transactions[i].ended) is not None]
         point, used = self.point(), False
         for _, ends, i in sorted(events):
             if not ends:
                 self.add(point, i, kind)
                 used = True
                 continue
-            if used:  # those that have begun do not follow what ends now
+            if used:  # transactions that have already begun must not follow this one
                 before, point, used = point, self.point(), False
                 self.add(before, point, kind)
             self.add(i, point, kind)
@@ -223,8 +232,10 @@ class Graph:
 def components(
     successors: Successors, kinds: int, inside: Iterable[int] | None = None
 ) -> list[list[int]]:
-    """Return the strongly connected components of more than one node, by edges of some kinds, which
-    are those with cycles (Tarjan 1972). `inside`: the nodes to look at."""
+    """Return the strongly connected components with more than one node (Tarjan 1972).
+
+    Only edges in the bit mask `kinds` count, and only the nodes `inside`, if that is passed.
+    """
     within = None if inside is None else set(inside)
     index: dict[int, int] = {}
     low: dict[int, int] = {}
@@ -260,14 +271,14 @@ def components(
                     members = stack[at:]
                     del stack[at:]
                     for member in members:
-                        low[member] = -1  # it is in a component
+                        low[member] = -1  # assigned to a component
                     if len(members) > 1:
                         found.append(members)
     return found
 
 
 def merged(edges: Sequence[Edge]) -> Sequence[Edge]:
-    """Return a cycle with one edge for several in a row that are of one process, or of time."""
+    """Collapse consecutive process edges, or consecutive real-time edges, of a cycle into one."""
     begin = next((i for i, edge in enumerate(edges) if edge.kind not in ORDERS), 0)
     found: list[Edge] = []
     for edge in (*edges[begin:], *edges[:begin]):

@@ -1,8 +1,9 @@
-"""Judges and explains the isolation of a few transactions.
+"""Checks a small excerpt of a history against an isolation level, and explains violations.
 
-Whole histories are judged by `checker`, which finds the transactions that contradict a level. What
-facts contradict is told by them. Where none do, versions may have an order that reads do not show:
-then it is searched for, and what has none is said to have none.
+`checker` handles whole histories, and passes the transactions that violate a level to this module.
+If possible, the explanation is a cycle of facts that the history shows (see `facts`). Otherwise the
+violation depends on a version order that no read reveals. Then `search` looks for a valid order,
+and the explanation is that there is none.
 """
 
 from __future__ import annotations
@@ -13,21 +14,34 @@ from typing import Any, Literal, NamedTuple
 
 from harness.checkers import witness
 from harness.checkers.isolation import orders, sentences
-from harness.checkers.isolation.facts import FACTS_MAX, Fact, Facts, along, name_of
+from harness.checkers.isolation.facts import (
+    MAX_FACT_TRANSACTIONS,
+    Fact,
+    Facts,
+    cycle_name,
+    facts_along_cycle,
+)
 from harness.checkers.isolation.graph import KEYTIME, KINDS, RW, WW, Graph, components
 from harness.checkers.isolation.levels import LEVELS, forbidden, implied
 from harness.checkers.isolation.observed import INITIAL, Anomaly, Observed, Transaction, plain_value
-from harness.checkers.isolation.weak import Weak
+from harness.checkers.isolation.weak import AxiomChecker
 from harness.checkers.verdict import UNKNOWN, Valid
 
 Undecided = Literal["undecided"]
 
 
-class Judged(NamedTuple):
-    """The verdict on a level. `name`: of the anomaly that contradicts it, which `operations` show,
-    by the index of their invocation; empty where only the lack of an order does. `cycle`: why each
-    precedes the next, if they are in a cycle. `anomaly`: what evidence has of it. `reads`: what no
-    order explains, as in evidence."""
+class LevelResult(NamedTuple):
+    """The result of checking one isolation level.
+
+    Attributes:
+        valid: Whether the level holds.
+        why: The explanation of a violation, or the reason for an unknown result.
+        name: The name of the anomaly. Empty if all that is known is that no order exists.
+        operations: The transactions that show the anomaly, by the index of their invocation.
+        cycle: The edges between those transactions, if they form a cycle.
+        anomaly: The anomaly, in the format of the evidence.
+        reads: The reads that no order explains, in the format of the evidence.
+    """
 
     valid: Valid
     why: str = ""
@@ -38,9 +52,9 @@ class Judged(NamedTuple):
     reads: Sequence[Mapping[str, Any]] = ()
 
     @property
-    def called(self) -> str:
-        """The name of the anomaly, with the common one of those of two transactions."""
-        common = sentences.COMMON.get(self.name) if len(self.cycle) in (0, 2) else None
+    def display_name(self) -> str:
+        """The name of the anomaly, plus its common name if at most two transactions cause it."""
+        common = sentences.COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None
         if self.name == "G2-item" and any(edge.because for edge in self.cycle):
             common = None  # more than two transactions take part
         return f"{self.name}, {common}" if common else self.name
@@ -49,93 +63,99 @@ class Judged(NamedTuple):
     def diagnosis(self) -> witness.Diagnosis:
         keys = [edge.key for edge in self.cycle] or [self.anomaly.get("key")]
         keys = [key for key in dict.fromkeys(keys) if key is not None]
-        return witness.diagnosis_of_anomaly(self.called, keys, len(self.cycle))
+        return witness.diagnosis_of_anomaly(self.display_name, keys, len(self.cycle))
 
 
-class Judge:
-    """Judges the levels of one history. `timed`: whether the order of its events is that of real
-    time."""
+class ExcerptChecker:
+    """Checks isolation levels on a small history, in Python.
+
+    `timed` means that the order of its events reflects real time.
+    """
 
     def __init__(self, observed: Observed, timed: bool) -> None:
         self.observed = observed
         self._timed = timed
-        self._judged: dict[str, Judged] = {}
+        self._results: dict[str, LevelResult] = {}
 
-    def judge(self, name: str) -> Judged:
-        """Judge a level."""
-        if name not in self._judged:
-            self._judged[name] = self._judge(name)
-        return self._judged[name]
+    def check_level(self, name: str) -> LevelResult:
+        """Check the level with this name. The result is cached."""
+        if name not in self._results:
+            self._results[name] = self._check_level(name)
+        return self._results[name]
 
-    def _judge(self, name: str) -> Judged:
+    def _check_level(self, name: str) -> LevelResult:
         not_allowed = forbidden(name)
         for anomaly in self.observed.anomalies:
             if anomaly.name in not_allowed:
-                its = as_evidence(anomaly)
-                return Judged(False, its["why"], anomaly.name, its["operations"], anomaly=its)
-        everybody = range(1, len(self.observed.transactions))
-        if len(everybody) <= FACTS_MAX and (facts := self._facts(name, everybody)):
-            return self._told(facts, name)
+                evidence = as_evidence(anomaly)
+                return LevelResult(
+                    False, evidence["why"], anomaly.name, evidence["operations"], anomaly=evidence
+                )
+        all_nodes = range(1, len(self.observed.transactions))
+        if len(all_nodes) <= MAX_FACT_TRANSACTIONS and (facts := self._facts(name, all_nodes)):
+            return self._cycle_result(facts, name)
         found = self._contradiction(name)
         if found == "undecided":
-            return Judged(
+            return LevelResult(
                 UNKNOWN,
                 "not decided: there are too many possible orders of the writes (version orders) to "
                 "search",
             )
         if found is None:
-            return Judged(True)
-        if facts := self._facts(name, self._around(found)) or along(
+            return LevelResult(True)
+        if facts := self._facts(name, self._with_context(found)) or facts_along_cycle(
             self.observed, found, LEVELS[name]
         ):
-            return self._told(facts, name)
-        return Judged(
+            return self._cycle_result(facts, name)
+        return LevelResult(
             False,
             "no order of the transactions explains their reads",
-            operations=self._shown(found),
+            operations=self._invocation_indices(found),
         )
 
-    def _around(self, found: Sequence[int]) -> Sequence[int]:
-        """Return transactions with those that read, and those that wrote what was read."""
+    def _with_context(self, found: Sequence[int]) -> Sequence[int]:
+        """Extend `found` with the readers, and the writers of the keys read, up to the limit."""
         reads, versions = self.observed.reads, self.observed.versions
         keys = dict.fromkeys(read.key for read in reads if read.key in versions)
         writers = [t for key in keys for t in versions[key].writers() if t != INITIAL]
-        return [*dict.fromkeys([*found, *(read.reader for read in reads), *writers])][:FACTS_MAX]
+        return [*dict.fromkeys([*found, *(read.reader for read in reads), *writers])][
+            :MAX_FACT_TRANSACTIONS
+        ]
 
     def _facts(self, level: str, nodes: Iterable[int]) -> Sequence[Fact]:
         return Facts(self.observed, nodes).contradiction(LEVELS[level])
 
-    def _told(self, facts: Sequence[Fact], level: str) -> Judged:
+    def _cycle_result(self, facts: Sequence[Fact], level: str) -> LevelResult:
         edges = [self._edge(fact) for fact in facts]
         every = [each for fact in facts for each in fact.all()]
         shown = {t for fact in every for t in (fact.before, fact.after)}
         shown |= {self.observed.versions[fact.key].reader for fact in every if fact.kind == WW}
-        operations = self._shown(shown)
+        operations = self._invocation_indices(shown)
         name, why = (
-            name_of(facts, snapshots=LEVELS[level].snapshots),
+            cycle_name(facts, snapshots=LEVELS[level].snapshots),
             sentences.cycle(self.observed, facts),
         )
         anomaly = {"why": why, "operations": operations}
-        return Judged(False, why, name, operations, edges, anomaly)
+        return LevelResult(False, why, name, operations, edges, anomaly)
 
     def _edge(self, fact: Fact) -> witness.Edge:
-        its = self.observed.transactions
+        transactions = self.observed.transactions
         return witness.Edge(
-            before=its[fact.before].name,
-            after=its[fact.after].name,
+            before=transactions[fact.before].name,
+            after=transactions[fact.after].name,
             why=sentences.why(self.observed, fact),
             kind=KINDS[fact.kind],
-            operations=(its[fact.before].began, its[fact.after].began),
+            operations=(transactions[fact.before].began, transactions[fact.after].began),
             key=fact.key,
             value=plain_value(fact.value),
             later=plain_value(fact.later),
             because=[self._edge(each) for each in fact.because],
         )
 
-    def _shown(self, transactions: Iterable[int]) -> Sequence[int]:
+    def _invocation_indices(self, transactions: Iterable[int]) -> Sequence[int]:
         return sorted({self.observed.transactions[t].began for t in transactions if t != INITIAL})
 
-    # --- orders that reads do not show
+    # --- version orders that reads do not reveal
 
     @cached_property
     def _graph(self) -> Graph:
@@ -154,7 +174,7 @@ class Judge:
         return graph
 
     def _contradiction(self, name: str) -> Sequence[int] | Undecided | None:
-        """Return transactions that contradict a level, or None if it holds."""
+        """Return transactions that violate a level, `"undecided"`, or None if the level holds."""
         level = LEVELS[name]
         graph = self._graph_of_keys if level.kinds & KEYTIME else self._graph
         if level.weak:
@@ -165,26 +185,32 @@ class Judge:
             if (edges := find(level.kinds)) is not None:
                 return [edge.before for edge in edges]
         versions = self.observed.versions.values()
-        known = not level.kinds & RW or all(its.is_list or not its.rest for its in versions)
-        if not cyclic and (known or orders.are_serial(self.observed, graph, level.kinds)):
+        known = not level.kinds & RW or all(
+            of_key.is_list or not of_key.rest for of_key in versions
+        )
+        if not cyclic and (known or orders.finds_serial_order(self.observed, graph, level.kinds)):
             return None
         inside = range(1, graph.transactions) if not known else cyclic
         searched = [t for t in inside if t < graph.transactions]
-        from harness.checkers.isolation.search import Search  # its library takes 0.2 s to load
+        from harness.checkers.isolation.search import (
+            VersionOrderSearch,  # NetworkX takes 0.2 s to import.
+        )
 
-        found = Search(self.observed, graph, level.kinds, searched, level.snapshots).find()
-        if found == "undecided":  # but a weaker level may be broken, too
+        found = VersionOrderSearch(
+            self.observed, graph, level.kinds, searched, level.snapshots
+        ).find()
+        if found == "undecided":  # a weaker level may still be violated
             weaker = [each for each in implied(name) if LEVELS[each].weak]
             return next(filter(None, map(self._weak_contradiction, weaker)), found)
         return None if found is None else [edge.before for edge in found]
 
     def _weak_contradiction(self, name: str) -> Sequence[int] | None:
-        edges = Weak(self.observed, self._graph).contradiction(name)
+        edges = AxiomChecker(self.observed, self._graph).contradiction(name)
         return None if edges is None else [edge.before for edge in edges]
 
 
 def as_evidence(anomaly: Anomaly) -> dict[str, Any]:
-    """Return an anomaly as it stands in evidence, without its name."""
+    """Return an anomaly in the format of the evidence, without its name."""
     return {
         "why": sentences.anomaly(anomaly),
         "operations": sorted({t.began for t in anomaly.transactions} - {-1}),
@@ -193,18 +219,20 @@ def as_evidence(anomaly: Anomaly) -> dict[str, Any]:
     }
 
 
-def unexplained(observed: Observed, its: Sequence[Transaction]) -> Judged:
-    """Return that no order explains what transactions read. `its`: those that took effect, each
-    with the steps that matter."""
+def unexplained(observed: Observed, transactions: Sequence[Transaction]) -> LevelResult:
+    """Report that no order explains the reads of some transactions.
+
+    `transactions` took effect, and have only their relevant steps.
+    """
     reads = []
-    for t in its:
-        for what, key, value in t.steps:
-            if what == "r":
+    for t in transactions:
+        for kind, key, value in t.steps:
+            if kind == "r":
                 of_list = key in observed.versions and observed.versions[key].is_list
                 reads.append((t, key, observed.recorded(value, key, of_list=of_list)))
-    return Judged(
+    return LevelResult(
         False,
         sentences.unexplained(reads),
-        operations=[t.began for t in its if t.steps],
+        operations=[t.began for t in transactions if t.steps],
         reads=[{"operation": t.began, "key": key, "value": value} for t, key, value in reads],
     )

@@ -1,7 +1,7 @@
-"""The levels of isolation: what each promises and forbids, and which ones it implies.
+"""The isolation levels: what each one guarantees, forbids and implies.
 
-They are defined by cycles of dependencies that there must not be, as Elle has them (Kingsbury &
-Alvaro 2020), and the weak ones by axioms, too: see `weak`.
+As in Elle (Kingsbury & Alvaro 2020), a level is defined by the dependency cycles that it forbids.
+The weak levels also have an axiom about visibility; see `weak`.
 """
 
 from __future__ import annotations
@@ -13,11 +13,20 @@ from harness.checkers.isolation.graph import DATA, KEYTIME, PROCESS, REALTIME, W
 
 
 class Level(NamedTuple):
-    """`promises`, `source`: for readers. `kinds`: of the edges that must have no cycle.
-    `implies`: levels. `forbids`: anomalies that are no cycles, beside those that the implied levels
-    forbid. `snapshots`: cycles in which two rw edges follow each other are allowed. `sees`: the
-    axiom, where there is one: of a key, no read returns a version older than these transactions
-    wrote. `items`: selects may miss what others wrote."""
+    """The definition of an isolation level.
+
+    Attributes:
+        name: The name that users pass.
+        promises: The guarantee, for documentation.
+        source: The paper that defines the level.
+        kinds: A bit mask of the edge kinds that must not form a cycle.
+        implies: The levels directly below this one.
+        forbids: Non-cyclic anomalies that it forbids, in addition to those of implied levels.
+        snapshots: Whether cycles with two adjacent rw edges are allowed.
+        sees: The visibility axiom, if any: no read returns a version of a key that is older than
+            one written by the transactions described here.
+        items: Whether selects may miss other transactions' writes (phantoms).
+    """
 
     name: str
     promises: str
@@ -31,12 +40,12 @@ class Level(NamedTuple):
 
     @property
     def weak(self) -> bool:
-        """Whether the level has an axiom."""
+        """Whether the level is defined by a visibility axiom."""
         return bool(self.sees)
 
     @property
     def timed(self) -> bool:
-        """Whether the level is about real time."""
+        """Whether the level constrains real-time order."""
         return bool(self.kinds & (REALTIME | KEYTIME))
 
 
@@ -137,7 +146,7 @@ LEVELS: Final[Mapping[str, Level]] = {level.name: level for level in _ALL}  # th
 
 
 def implied(name: str) -> list[str]:
-    """Return a level and all that it implies."""
+    """Return a level and all levels that it implies, transitively."""
     found = {name: None}
     for each in LEVELS[name].implies:
         found |= dict.fromkeys(implied(each))
@@ -145,5 +154,5 @@ def implied(name: str) -> list[str]:
 
 
 def forbidden(name: str) -> frozenset[str]:
-    """Return the anomalies that are no cycles which a level forbids."""
+    """Return the non-cyclic anomalies that a level forbids."""
     return frozenset(each for level in implied(name) for each in LEVELS[level].forbids)

@@ -1,8 +1,8 @@
-"""Orders of versions that reads do not show.
+"""A fast heuristic for finding a version order that reads do not reveal.
 
-Whether some order explains a history is NP-complete in general (Papadimitriou 1979; Biswas & Enea
-2019). So an order is tried first that histories of correct databases mostly have; where it does not
-fit, few transactions are searched.
+Deciding whether any order explains a history is NP-complete (Papadimitriou 1979; Biswas & Enea
+2019). This module tries the one order that histories of correct databases usually have. If that
+fails, `search` takes over.
 """
 
 from __future__ import annotations
@@ -17,34 +17,36 @@ from harness.checkers.isolation.graph import (
 from harness.checkers.isolation.observed import INITIAL, Observed, Read
 
 
-def are_serial(observed: Observed, graph: Graph, kinds: int) -> bool:
-    """Return whether a serial execution was found that has all edges of some kinds. Transactions
-    are executed in the order in which they ended, but one that overwrites a register waits for all
-    readers of the version before."""
-    needs = [0] * len(graph.successors)
+def finds_serial_order(observed: Observed, graph: Graph, kinds: int) -> bool:
+    """Return whether the heuristic finds a serial execution that respects the edges in `kinds`.
+
+    Transactions run in order of completion, except that the writer of a register waits for all
+    readers of the current version.
+    """
+    in_degree = [0] * len(graph.successors)
     for successors in graph.successors:
         for after, edges in successors.items():
-            needs[after] += bool(edges & kinds)
-    readers: Counter[tuple[Hashable, int]] = Counter()  # that are left, by key and writer
+            in_degree[after] += bool(edges & kinds)
+    readers: Counter[tuple[Hashable, int]] = Counter()  # pending reads, by (key, writer)
     reads: dict[int, list[Read]] = {}
     for read in observed.reads:
         if read.key in observed.versions and not observed.versions[read.key].is_list:
             reads.setdefault(read.reader, []).append(read)
             readers[read.key, read.writer] += 1
     writes: dict[int, list[Hashable]] = {}
-    for key, its in observed.versions.items():
-        for writer in () if its.is_list else its.writers():
+    for key, of_key in observed.versions.items():
+        for writer in () if of_key.is_list else of_key.writers():
             writes.setdefault(writer, []).append(key)
     current: dict[Hashable, int] = {}
-    waiting: dict[tuple[Hashable, int], list[int]] = {}  # for the last reader of a version
+    waiting: dict[tuple[Hashable, int], list[int]] = {}  # writers blocked on a version's readers
 
-    def when(node: int) -> int:
+    def priority(node: int) -> int:
         if node >= graph.transactions:
             return -1
         t = observed.transactions[node]
         return t.began if t.ended is None else t.ended
 
-    ready = [(when(node), node) for node, count in enumerate(needs) if not count]
+    ready = [(priority(node), node) for node, count in enumerate(in_degree) if not count]
     heapq.heapify(ready)
     done = 0
     while ready:
@@ -61,10 +63,10 @@ def are_serial(observed: Observed, graph: Graph, kinds: int) -> bool:
         for version, count in own.items():
             readers[version] -= count
             for other in waiting.pop(version, ()):
-                heapq.heappush(ready, (when(other), other))
+                heapq.heappush(ready, (priority(other), other))
         current.update(dict.fromkeys(writes.get(node, ()), node))
         for after, edges in graph.successors[node].items():
-            needs[after] -= bool(edges & kinds)
-            if edges & kinds and not needs[after]:
-                heapq.heappush(ready, (when(after), after))
+            in_degree[after] -= bool(edges & kinds)
+            if edges & kinds and not in_degree[after]:
+                heapq.heappush(ready, (priority(after), after))
     return done == len(graph.successors)

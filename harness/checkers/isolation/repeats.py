@@ -23,31 +23,38 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any, NamedTuple
 
-from harness.checkers.isolation.checker import Contradiction, Levels, Limits
+from harness.checkers.isolation.checker import Contradiction, LevelBounds, Levels
 from harness.checkers.isolation.copies import Copy
 from harness.checkers.isolation.observed import Transaction
 from harness.checkers.isolation.selects import Step
 from harness.models.initial import initial_of
 
 
-class Unique(NamedTuple):
-    """The two histories with unique values. `guessed` is None if there are selects, because a range
-    of values can't be compared with a `Copy`."""
+class UniqueHistories(NamedTuple):
+    """The two histories with unique values.
+
+    `guessed` is None if there are selects, because a range cannot be compared with a `Copy`.
+    """
 
     certain: Sequence[Transaction]
     guessed: Sequence[Transaction] | None
 
 
 class _Write(NamedTuple):
-    """A write of a repeated value. `ended`: when its transaction committed; infinite if that is
-    unknown. `writer`: the index of the transaction, -1 for the initial state."""
+    """A write of a repeated value.
+
+    Attributes:
+        ended: The position of its transaction's completion; infinite if the outcome is unknown.
+        writer: The index of the transaction, or -1 for the initial state.
+        value: The unique value that replaces the recorded one.
+    """
 
     ended: float
     writer: int
     value: Hashable
 
 
-def made_unique(transactions: Sequence[Transaction], initial: Any) -> Unique:
+def make_unique(transactions: Sequence[Transaction], initial: Any) -> UniqueHistories:
     """Return the certain and the guessed history. `initial`: as for `Levels`."""
     renaming = _Renaming(transactions, initial)
     certain, guessed = [], []
@@ -56,7 +63,7 @@ def made_unique(transactions: Sequence[Transaction], initial: Any) -> Unique:
         certain.append(replace(t, steps=tuple(step for step, is_sure in steps if is_sure)))
         guessed.append(replace(t, steps=tuple(step for step, _ in steps)))
     has_selects = any(step[0] == "select" for t in transactions for step in t.steps)
-    return Unique(certain, None if has_selects else guessed)
+    return UniqueHistories(certain, None if has_selects else guessed)
 
 
 class _Renaming:
@@ -66,15 +73,15 @@ class _Renaming:
         writes: dict[tuple[Hashable, Hashable], list[_Write]] = {}
         self._lists: set[Hashable] = set()
         for number, t in enumerate(transactions):
-            for position, (what, key, value) in enumerate(() if t.aborted else t.steps):
-                if what not in ("w", "append") or value is None:
-                    continue  # the core distinguishes deletes itself
+            for position, (kind, key, value) in enumerate(() if t.aborted else t.steps):
+                if kind not in ("w", "append") or value is None:
+                    continue  # the native checker distinguishes deletes itself
                 same = writes.setdefault((key, value), [])
-                if what == "append":
+                if kind == "append":
                     self._lists.add(key)
                 elif not same and value == initial_of(initial, key):
                     same.append(_Write(-1, -1, value))
-                if what == "w" and same and same[-1].writer == number:
+                if kind == "w" and same and same[-1].writer == number:
                     same[-1] = same[-1]._replace(writer=-2)  # overwritten by its own transaction
                 ended = math.inf if t.ended is None else t.ended
                 same.append(_Write(ended, number, Copy(value, t.began << 32 | position)))
@@ -87,15 +94,15 @@ class _Renaming:
     def steps(self, number: int, t: Transaction) -> Iterator[tuple[Step, bool]]:
         """Yield each step with unique values, and whether it is certain."""
         own: dict[Hashable, tuple[Hashable, Hashable]] = {}  # the last write: recorded, renamed
-        for position, (what, key, value) in enumerate(t.steps):
-            if what == "select":  # only the rows that it found are kept
+        for position, (kind, key, value) in enumerate(t.steps):
+            if kind == "select":  # only the rows that it found are kept
                 yield from (self._read(number, t, row, seen, own) for row, seen in value)
-            elif what == "r":
+            elif kind == "r":
                 yield self._read(number, t, key, value, own)
             else:
                 repeats = not t.aborted and (key, value) in self._writes
                 own[key] = value, Copy(value, t.began << 32 | position) if repeats else value
-                yield (what, key, own[key][1]), True
+                yield (kind, key, own[key][1]), True
 
     def _read(
         self, number: int, t: Transaction, key: Hashable, seen: Any, own: dict[Hashable, Any]
@@ -132,7 +139,7 @@ class RepeatedLevels(Levels):
     """Checks the levels of a history with repeated values. Counterexamples come from the certain
     history."""
 
-    def __init__(self, unique: Unique, initial: Any, *, timed: bool, why: str) -> None:
+    def __init__(self, unique: UniqueHistories, initial: Any, *, timed: bool, why: str) -> None:
         """`why`: names a repeated value, as the reason for an unknown verdict."""
         super().__init__(unique.certain, initial, timed=timed)
         self._certain = Levels(unique.certain, initial, timed=timed, core=self._core)
@@ -152,5 +159,5 @@ class RepeatedLevels(Levels):
             return Contradiction()
         return Contradiction(undecided=f"not decided: {self._why}")
 
-    def _known(self, level: str) -> Limits:
-        return Limits([level]) if self._guessed is None else self._guessed._known(level)
+    def _known(self, level: str) -> LevelBounds:
+        return LevelBounds([level]) if self._guessed is None else self._guessed._known(level)

@@ -1,8 +1,8 @@
-"""Transactions that delete keys, or select them by ranges.
+"""Supports transactions that delete keys or select them by range.
 
-Who finds nothing may have seen any of several versions. The core tries them all. The judge that
-explains knows one version for each read, so such reads are left out for it, and all others are told
-in the steps that it knows.
+A read that finds no row may have seen the initial state or any of several deletes. The native
+checker tries them all. `ExcerptChecker` needs exactly one version per read, so this module drops
+the ambiguous reads and rewrites everything else as plain reads and writes.
 """
 
 from __future__ import annotations
@@ -12,71 +12,77 @@ from dataclasses import replace
 from typing import Any
 
 from harness.checkers.isolation import sentences
-from harness.checkers.isolation.judge import Judged
+from harness.checkers.isolation.judge import LevelResult
 from harness.checkers.isolation.observed import Transaction, plain_value
 from harness.checkers.isolation.selects import ALL, Between, Step
 from harness.history.columns import Marker
 from harness.models.initial import initial_of
 
-Contradicts = Callable[[Sequence[Transaction]], bool]  # whether transactions break a level
+Contradicts = Callable[[Sequence[Transaction]], bool]  # whether the transactions violate a level
 
 
 class Rows:
-    """The rows of some transactions, of which none is missing that wrote what they read."""
+    """Transactions with deletes and selects. They must include the writer of every value read."""
 
     def __init__(self, transactions: Sequence[Transaction], initial: Hashable) -> None:
-        """`initial`: what keys begin with. Raises ValueError where they can't be missing, and where
-        a select found a list."""
+        """`initial` is the initial value of every key.
+
+        Raises ValueError if deletes or selects are used with an initial value, or if a select
+        returned a list.
+        """
         self.transactions = transactions
         for t in transactions if initial is not None else ():
             if any(
-                what == "select" or (what == "w" and value is None) for what, _, value in t.steps
+                kind == "select" or (kind == "w" and value is None) for kind, _, value in t.steps
             ):
                 raise ValueError(
                     "delete and select steps are not supported when keys have an initial value "
                     f"({initial}): see {t.name}"
                 )
-        lists = {key for t in transactions for what, key, _ in t.steps if what == "append"}
+        lists = {key for t in transactions for kind, key, _ in t.steps if kind == "append"}
         for t in transactions if lists else ():
-            for key in (key for what, _, rows in t.steps if what == "select" for key, _ in rows):
+            for key in (key for kind, _, rows in t.steps if kind == "select" for key, _ in rows):
                 if key in lists:
                     raise ValueError(
                         f"a select step returned the list {key!r}, but select supports only "
                         f"registers: see {t.name}"
                     )
-        # Keys of which an empty list that was read is no other word for nil.
+        # Keys for which a read of the empty list is a real value, rather than a synonym for nil.
         self._empty = lists | {
-            key for t in transactions if not t.aborted for what, key, value in t.steps
-            if what == "w" and value == ()
+            key for t in transactions if not t.aborted for kind, key, value in t.steps
+            if kind == "w" and value == ()
         }  # fmt: skip
         self._initial = initial
-        self._values: dict[Hashable, list[Any]] = {}  # that others may have read, by key
+        # by key: the versions that others may have read
+        self._values: dict[Hashable, list[Any]] = {}
         for t in transactions:
             for key, value in () if t.aborted else _written(t).items():
                 self._values.setdefault(key, []).append(value)
 
     def definite(self, *, items: bool) -> list[Transaction]:
-        """Return the transactions with the reads that may have seen one version only. `items`: what
-        selects did not find does not count."""
-        made = []
+        """Return the transactions with only the reads whose version is unambiguous.
+
+        With `items`, rows that a select did not return are ignored.
+        """
+        rewritten = []
         for t in self.transactions:
             steps = tuple(self._steps(t, items=items))
             same = steps == t.steps
-            made.append(t if same else replace(t, steps=steps, recorded=t.recorded or t.steps))
-        return made
+            rewritten.append(t if same else replace(t, steps=steps, recorded=t.recorded or t.steps))
+        return rewritten
 
-    def unexplained(self, contradicts: Contradicts) -> Judged | None:
-        """Return what no order explains, if some of it is that keys were not found."""
-        its = _fewest(self.transactions, contradicts)
-        missed = [each for t in its for each in _missed(t, its)]
-        found = [(t, *each) for t in its for each in _found(t)]
+    def unexplained(self, contradicts: Contradicts) -> LevelResult | None:
+        """Report the reads that no order explains, or None if no missing key is among them."""
+        reduced = _minimize(self.transactions, contradicts)
+        missed = [each for t in reduced for each in _missed(t, reduced)]
+        found = [(t, *each) for t in reduced for each in _found(t)]
         if not missed:
             return None
         reads = [*((t, key, None) for t, key, *_ in missed), *found]
         keys = {key for _, key, _ in reads}
-        shown = [t.began for t in its if not keys.isdisjoint(_written(t))]
+        shown = [t.began for t in reduced if not keys.isdisjoint(_written(t))]
         shown += [t.began for t, _, _ in reads]
-        return Judged(
+        return LevelResult(
             False,
             sentences.missed(missed, found),
             operations=sorted({*shown}),
@@ -87,112 +93,117 @@ class Rows:
         )
 
     def _steps(self, t: Transaction, *, items: bool) -> Iterator[Step]:
-        """Yield the steps that may have seen one version only."""
+        """Yield a transaction's steps as plain reads and writes, without the ambiguous reads."""
         own: dict[Hashable, Any] = {}
-        for what, key, value in t.steps:
-            if what == "select":
+        for kind, key, value in t.steps:
+            if kind == "select":
                 rows = dict(value)
                 yield from (("r", k, v) for k, v in rows.items())
                 for each in () if items else self._values:
                     if key.has_key(each) and each not in rows:
-                        yield from self._nothing(each, key.values, own)
-            elif what == "r" and self._is_nil(key, value):
-                yield from self._nothing(key, ALL, own)
-            elif what == "w" and value is None:
+                        yield from self._missing_row(each, key.values, own)
+            elif kind == "r" and self._is_nil(key, value):
+                yield from self._missing_row(key, ALL, own)
+            elif kind == "w" and value is None:
                 own[key] = None
-                yield what, key, Marker("nil")  # each delete is a version of its own
+                yield kind, key, Marker("nil")  # each delete is a distinct version
             else:
-                if what == "w":
+                if kind == "w":
                     own[key] = value
-                yield what, key, value
+                yield kind, key, value
 
     def _is_nil(self, key: Hashable, seen: Any) -> bool:
         is_empty = seen == () and key not in self._empty
         return seen is None or (is_empty and initial_of(self._initial, key) is None)
 
-    def _nothing(self, key: Hashable, where: Between, own: dict[Hashable, Any]) -> Iterator[Step]:
-        """Yield a read of the initial state, unless some version has no such value."""
+    def _missing_row(
+        self, key: Hashable, where: Between, own: dict[Hashable, Any]
+    ) -> Iterator[Step]:
+        """Yield a read of the initial state, if no other version explains the missing row."""
         known = [own[key]] if key in own else self._values.get(key, ())
         if all(map(where.has, known)):
             yield "r", key, None
 
 
-def _fewest(transactions: Sequence[Transaction], contradicts: Contradicts) -> list[Transaction]:
-    """Return transactions without the reads that a contradiction does not need, and then without
-    what nobody has read."""
-    its = [replace(t, recorded=()) for t in transactions]
+def _minimize(transactions: Sequence[Transaction], contradicts: Contradicts) -> list[Transaction]:
+    """Drop the reads that the violation does not need, and then the unread writes."""
+    reduced = [replace(t, recorded=()) for t in transactions]
 
-    def holds(places: Collection[tuple[int, int]]) -> bool:
-        return contradicts([_recorded(t) for t in _without(its, places)])
+    def still_violates(positions: Collection[tuple[int, int]]) -> bool:
+        return contradicts([_recorded(t) for t in _without(reduced, positions)])
 
-    if not holds(()):
-        return its
+    if not still_violates(()):
+        return reduced
     for kinds in (("r", "select"), ("w",)):
-        seen = {(key, value) for t in its for key, value in _found(t)}
+        seen = {(key, value) for t in reduced for key, value in _found(t)}
         left = [
             (i, j)
-            for i, t in enumerate(its)
-            for j, (what, key, value) in enumerate(t.steps)
-            if what in kinds and (what != "w" or (value is not None and (key, value) not in seen))
+            for i, t in enumerate(reduced)
+            for j, (kind, key, value) in enumerate(t.steps)
+            if kind in kinds and (kind != "w" or (value is not None and (key, value) not in seen))
         ]
-        gone: set[tuple[int, int]] = set()
+        dropped: set[tuple[int, int]] = set()
         size = len(left)
         while size:
             for at in range(len(left) - size, -1, -size):
-                some = left[at : at + size]
-                if holds(gone.union(some)):
-                    gone.update(some)
+                batch = left[at : at + size]
+                if still_violates(dropped.union(batch)):
+                    dropped.update(batch)
                     del left[at : at + size]
             size //= 2
-        its = _without(its, gone)
-    return its
+        reduced = _without(reduced, dropped)
+    return reduced
 
 
 def _without(
-    transactions: Sequence[Transaction], places: Collection[tuple[int, int]]
+    transactions: Sequence[Transaction], positions: Collection[tuple[int, int]]
 ) -> list[Transaction]:
-    """Return transactions without some steps. `places`: (transaction, step)."""
+    """Return the transactions without the steps at the (transaction, step) `positions`."""
     return [
-        replace(t, steps=tuple(step for j, step in enumerate(t.steps) if (i, j) not in places))
+        replace(t, steps=tuple(step for j, step in enumerate(t.steps) if (i, j) not in positions))
         for i, t in enumerate(transactions)
     ]
 
 
 def _recorded(t: Transaction) -> Transaction:
-    """Return a transaction as the core reads it."""
+    """Convert a transaction to the form that the native checker reads."""
     steps = [
-        (what, key.recorded() if what == "select" else key, value) for what, key, value in t.steps
+        (kind, key.recorded() if kind == "select" else key, value) for kind, key, value in t.steps
     ]
     return replace(t, steps=tuple(steps))
 
 
 def _found(t: Transaction) -> Iterator[tuple[Hashable, Any]]:
     """Yield the keys that a transaction found, with their values."""
-    for what, key, value in t.steps if t.known else ():
-        if what == "select":
+    for kind, key, value in t.steps if t.known else ():
+        if kind == "select":
             yield from value
-        elif what == "r" and value is not None:
+        elif kind == "r" and value is not None:
             yield key, value
 
 
 def _missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sentences.Missed]:
-    """Yield the keys that a transaction did not find, with one that had set each to what it looked
-    for."""
+    """Yield each key that a transaction did not find, although another wrote a match."""
     own: set[Hashable] = set()
-    for what, key, value in t.steps if t.known else ():
-        if what == "w":
+    for kind, key, value in t.steps if t.known else ():
+        if kind == "w":
             own.add(key)
-        if what not in ("r", "select") or (what == "r" and value is not None):
+        if kind not in ("r", "select") or (kind == "r" and value is not None):
             continue
-        told = {*own, *(dict(value) if what == "select" else ())}
+        accounted_for = {*own, *(dict(value) if kind == "select" else ())}
         for other in others:
             for each, wrote in _written(other).items() if other is not t else ():
-                asked = key.has_key(each) if what == "select" else key == each
-                where = key.values if what == "select" else ALL
-                if asked and each not in told and not other.aborted and where.has(wrote):
-                    told.add(each)
+                in_range = key.has_key(each) if kind == "select" else key == each
+                where = key.values if kind == "select" else ALL
+                if (
+                    in_range
+                    and each not in accounted_for
+                    and not other.aborted
+                    and where.has(wrote)
+                ):
+                    accounted_for.add(each)
                     yield sentences.Missed(t, each, other, wrote)
 
 
 def _written(t: Transaction) -> dict[Hashable, Any]:
-    return {key: value for what, key, value in t.steps if what == "w"}
+    return {key: value for kind, key, value in t.steps if kind == "w"}

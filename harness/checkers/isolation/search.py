@@ -1,4 +1,23 @@
-"""Searches for an order of versions that reads do not show."""
+"""Searches for a version order that makes the dependency graph acyclic.
+
+Reads of registers leave the order of many writes open. The search alternates between two steps:
+
+1. *Saturate*: add the edges that are forced. If one writer of a key reaches another, its version is
+   earlier. If a writer reaches a reader of the key, its version precedes the one that was read. A
+   reader of a version precedes the writers of later versions (rw).
+2. *Branch*: if a topological sort does not complete the order without a cycle, pick two unordered
+   writers of one key and try both orders.
+
+Example, for serializability:
+
+    T1: w x 1, w y 1
+    T2: w x 2, w y 2
+    T3: r x 1, r y 2
+
+The only known edges are T1 -> T3 and T2 -> T3 (wr). T2 wrote x and precedes T3, which read T1's x,
+so T2 -> T1. By the same argument on y, T1 -> T2. Saturation has found a cycle, so no version order
+exists, and no branching was needed.
+"""
 
 from __future__ import annotations
 
@@ -10,61 +29,72 @@ import networkx as nx
 
 from harness.checkers.isolation.graph import (
     IMPLIED,
+    MAX_CYCLE_STARTS,
     RW,
-    STARTS_MAX,
     Edge,
     Graph,
 )
 from harness.checkers.isolation.observed import Observed
 
-GUESSES_MAX: Final = 20
-PAIRS_MAX: Final = 20_000  # of writers of one key
-TRANSACTIONS_MAX: Final = 1_000  # that are searched
+MAX_GUESSES: Final = 20
+MAX_WRITER_PAIRS: Final = 20_000  # pairs of writers of the same key
+MAX_TRANSACTIONS: Final = 1_000
 
-Because = dict[tuple[int, int], int]  # the kind of each edge
-Found = Sequence[Edge] | Literal["undecided"] | None  # None: there is an order
+EdgeKinds = dict[tuple[int, int], int]  # the kind of each (before, after) edge
+SearchResult = (
+    Sequence[Edge] | Literal["undecided"] | None
+)  # a cycle, or None if a valid order exists
 
 
-class Search:
-    """Searches for an order of the versions of every key. All branches of the search share one
-    limit of guesses."""
+class VersionOrderSearch:
+    """A search for the version order of every key. All branches share one limit on guesses."""
 
     def __init__(
         self, observed: Observed, graph: Graph, kinds: int, inside: Collection[int], snapshots: bool
     ) -> None:
-        """`kinds`: of the edges that the order must have. `inside`: the transactions that are
-        searched; the others are in no cycle with them. `snapshots`: for snapshot isolation."""
+        """Prepare a search.
+
+        Args:
+            observed: The reads and the known version orders.
+            graph: The known dependencies.
+            kinds: A bit mask of the edge kinds that the order must respect.
+            inside: The transactions to search. No other transaction is in a cycle with them.
+            snapshots: Allow cycles with adjacent rw edges, as snapshot isolation does.
+        """
         self._nodes = sorted(inside)
         self._number = {node: i for i, node in enumerate(self._nodes)}
         self._snapshots = snapshots
-        self._guesses = GUESSES_MAX
+        self._guesses = MAX_GUESSES
         self._reads = [r for r in observed.reads if r.reader in self._number]
         self._writers = {
-            key: [w for w in its.writers() if w in self._number]
-            for key, its in observed.versions.items()
+            key: [w for w in versions.writers() if w in self._number]
+            for key, versions in observed.versions.items()
         }
         self._graph = graph
         self._kinds = kinds
-        self._overwritten: list[tuple[int, int]] = []  # readers, and who wrote next
+        self._overwritten: list[tuple[int, int]] = []  # the known rw edges
 
-    def find(self) -> Found:
-        """Return a cycle that every order has, or None."""
+    def find(self) -> SearchResult:
+        """Return None if a valid order exists, a cycle if none does, or `"undecided"`.
+
+        After branching, the cycle is that of the last branch.
+        """
         pairs = sum(len(writers) ** 2 for writers in self._writers.values())
-        if pairs > PAIRS_MAX or len(self._nodes) > TRANSACTIONS_MAX:
+        if pairs > MAX_WRITER_PAIRS or len(self._nodes) > MAX_TRANSACTIONS:
             return "undecided"
         self._overwritten = list(self._edges_between(self._graph, RW))
         return self._find(self._edges_between(self._graph, self._kinds & ~RW))
 
-    def _edges_between(self, graph: Graph, kinds: int) -> Because:
-        """Return the edges between the transactions, those through points included."""
-        found: Because = {}
+    def _edges_between(self, graph: Graph, kinds: int) -> EdgeKinds:
+        """Return the edges between the searched transactions, including paths through points."""
+        found: EdgeKinds = {}
         for start in self._nodes:
             todo = [(start, kinds)]
             seen = {start}
             while todo:
                 node, allowed = todo.pop()
-                for after, its in graph.successors[node].items():
-                    kind = its & allowed
+                for after, edge_kinds in graph.successors[node].items():
+                    kind = edge_kinds & allowed
                     if not kind or after in seen:
                         continue
                     if after >= graph.transactions:
@@ -74,60 +104,62 @@ class Search:
                         found.setdefault((start, after), kind & -kind)
         return found
 
-    def _find(self, because: Because) -> Found:
-        found: Found = self._saturate(because)
+    def _find(self, known: EdgeKinds) -> SearchResult:
+        found: SearchResult = self._saturate(known)
         if found is not None:
             return found
-        undecided = self._undecided(because)
-        if undecided is None or self._is_order(because):
+        undecided = self._unordered_writers(known)
+        if undecided is None or self._completes_acyclically(known):
             return None
         if self._guesses <= 0:
             return "undecided"
         self._guesses -= 1
         a, b = undecided
         for edge in ((a, b), (b, a)):
-            found = self._find({**because, edge: IMPLIED})
+            found = self._find({**known, edge: IMPLIED})
             if found is None or found == "undecided":
                 return found
         return found
 
-    def _undecided(self, because: Because) -> tuple[int, int] | None:
+    def _unordered_writers(self, known: EdgeKinds) -> tuple[int, int] | None:
         return next(
             (
                 (a, b)
                 for writers in self._writers.values()
                 for a, b in combinations(writers, 2)
-                if (a, b) not in because and (b, a) not in because
+                if (a, b) not in known and (b, a) not in known
             ),
             None,
         )
 
-    def _is_order(self, because: Because) -> bool:
-        """Return whether completing all orders by a topological sort leaves no cycle."""
+    def _completes_acyclically(self, known: EdgeKinds) -> bool:
+        """Return whether ordering the remaining writers by a topological sort leaves no cycle."""
         graph = nx.DiGraph()
         graph.add_nodes_from(self._nodes)
-        graph.add_edges_from(self._with_rw(because)[0])
+        graph.add_edges_from(self._with_rw(known)[0])
         position = {t: i for i, t in enumerate(nx.lexicographical_topological_sort(graph))}
-        guessed = dict(because)
+        guessed = dict(known)
         for writers in self._writers.values():
             for a, b in combinations(sorted(writers, key=position.__getitem__), 2):
                 guessed.setdefault((a, b), IMPLIED)
         return self._cycle(guessed) is None
 
-    def _with_rw(self, because: Because) -> tuple[Because, dict[tuple[int, int], int]]:
-        """Return the edges with rw edges added: a reader of a version precedes the writer of a
-        later one. For snapshot isolation, the predecessors of the reader do; it is returned, too,
-        by edge."""
-        edges = dict(because)
+    def _with_rw(self, known: EdgeKinds) -> tuple[EdgeKinds, dict[tuple[int, int], int]]:
+        """Return the edges plus the rw edges, from each reader to the writers of later versions.
+
+        For snapshot isolation, each rw edge starts at the reader's predecessors instead, so that
+        two rw edges never chain. The second result maps each such edge to its reader.
+        """
+        edges = dict(known)
         through: dict[tuple[int, int], int] = {}
         before: dict[int, list[int]] = {}
-        for a, b in because if self._snapshots else ():
+        for a, b in known if self._snapshots else ():
             before.setdefault(b, []).append(a)
         implied = [
             (read.reader, writer)
             for read in self._reads
             for writer in self._writers.get(read.key, ())
-            if writer != read.reader and (read.writer, writer) in because
+            if writer != read.reader and (read.writer, writer) in known
         ]
         for reader, writer in (*self._overwritten, *implied):
             if not self._snapshots:
@@ -138,43 +170,43 @@ class Search:
                     through[earlier, writer] = reader
         return edges, through
 
-    def _cycle(self, because: Because) -> Sequence[Edge] | None:
+    def _cycle(self, known: EdgeKinds) -> Sequence[Edge] | None:
         """Return a short cycle, or None."""
-        edges, through = self._with_rw(because)
+        edges, through = self._with_rw(known)
         graph = nx.DiGraph(list(edges))
         for component in nx.strongly_connected_components(graph):
             node = next(iter(component))
             if len(component) == 1 and not graph.has_edge(node, node):
                 continue
             inside = graph.subgraph(sorted(component))
-            starts = list(inside.edges)[:STARTS_MAX]
+            starts = list(inside.edges)[:MAX_CYCLE_STARTS]
             nodes = min((nx.shortest_path(inside, b, a) for a, b in starts), key=len)
             found: list[Edge] = []
             for a, b in pairwise([nodes[-1], *nodes]):
                 if (reader := through.get((a, b))) is None:
                     found.append(Edge(a, b, edges[a, b]))
                 else:
-                    found += [Edge(a, reader, because[a, reader]), Edge(reader, b, RW)]
+                    found += [Edge(a, reader, known[a, reader]), Edge(reader, b, RW)]
             return found
         return None
 
-    def _saturate(self, because: Because) -> Sequence[Edge] | None:
-        """Add to `because` the edges that it implies; return a cycle if there is one."""
+    def _saturate(self, known: EdgeKinds) -> Sequence[Edge] | None:
+        """Add all forced edges to `known`. Return a cycle if one appears."""
         while True:
-            cycle = self._cycle(because)
+            cycle = self._cycle(known)
             if cycle is not None:
                 return cycle
-            size = len(because)
-            edges, _ = self._with_rw(because)
-            reached, before = self._reached(edges)
+            size = len(known)
+            edges, _ = self._with_rw(known)
+            reached, before = self._reachability(edges)
             for writers in self._writers.values():
                 for a, b in permutations(writers, 2):
-                    if reached[a] >> self._number[b] & 1 and (a, b) not in because:
-                        because[a, b] = IMPLIED
+                    if reached[a] >> self._number[b] & 1 and (a, b) not in known:
+                        known[a, b] = IMPLIED
             visible = before
             if self._snapshots:
                 visible = dict.fromkeys(self._nodes, 0)
-                for a, b in because:
+                for a, b in known:
                     visible[b] |= before[a] | 1 << self._number[a]
             for read in self._reads:
                 for writer in self._writers.get(read.key, ()):
@@ -183,14 +215,16 @@ class Search:
                         visible[read.reader] >> self._number[writer] & 1
                         and writer not in (read.writer, read.reader)
                         and read.writer in self._number
-                        and edge not in because
+                        and edge not in known
                     ):
-                        because[edge] = IMPLIED
-            if len(because) == size:
+                        known[edge] = IMPLIED
+            if len(known) == size:
                 return None
 
-    def _reached(self, edges: Iterable[tuple[int, int]]) -> tuple[dict[int, int], dict[int, int]]:
-        """Return what each node of an acyclic graph reaches, and what reaches it, as bit sets."""
+    def _reachability(
+        self, edges: Iterable[tuple[int, int]]
+    ) -> tuple[dict[int, int], dict[int, int]]:
+        """Return each node's descendants and ancestors in an acyclic graph, as bit sets."""
         graph = nx.DiGraph()
         graph.add_nodes_from(self._nodes)
         graph.add_edges_from(edges)

@@ -1,4 +1,4 @@
-"""Reads by ranges of keys and values."""
+"""Parses `select` steps: predicate reads over ranges of keys and values."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Number = int | float | Decimal
 
 
 class Between(NamedTuple):
-    """Numbers between two bounds, which belong to them; None: open."""
+    """An inclusive range of numbers. A bound of None is unlimited."""
 
     low: Number | None = None
     high: Number | None = None
@@ -23,7 +23,7 @@ class Between(NamedTuple):
         return " to ".join("…" if bound is None else str(bound) for bound in self)
 
     def has(self, value: Any) -> bool:
-        """Return whether a value is inside. Without bounds, every value is."""
+        """Return whether a value is in the range. The unbounded range has every value but None."""
         if value is None or self == ALL:
             return value is not None
         if not is_number(value):
@@ -34,19 +34,19 @@ class Between(NamedTuple):
 ALL: Final = Between()
 
 
-class Asked(NamedTuple):
-    """What a select asked for. `group`: what stands before its keys."""
+class Predicate(NamedTuple):
+    """The ranges of a select. `group` is the prefix of its keys, if keys are grouped."""
 
     keys: Between
     values: Between
     group: str = ""
 
     def has_key(self, key: Hashable) -> bool:
-        """Return whether it asked for a key."""
+        """Return whether a key is in the select's group and range."""
         if self.group:
             if not isinstance(key, str) or not key.startswith(self.group):
                 return False
-            key = _read(key.removeprefix(self.group))
+            key = _parse_number(key.removeprefix(self.group))
         return self.keys.has(key)
 
     def recorded(self) -> dict[str, Any]:
@@ -55,19 +55,23 @@ class Asked(NamedTuple):
 
     def __str__(self) -> str:
         ranges = ("keys", self.keys), ("values", self.values)
-        return " with ".join(f"{name} {its}" for name, its in ranges if its != ALL) or "all"
+        return (
+            " with ".join(f"{name} {bounds}" for name, bounds in ranges if bounds != ALL) or "all"
+        )
 
 
-def selected(asked: Any, rows: Any, group: str, *, known: bool) -> Step:
-    """Return a select. `group`: what stands before its keys. `known`: whether it has rows. Raises
-    ValueError where it is none."""
-    ranges = asked if isinstance(asked, dict) else {"": asked}
-    for name, its in ranges.items():
-        if name not in ("keys", "values") or not _is_range(its):
+def parse_select(query: Any, rows: Any, group: str, *, known: bool) -> Step:
+    """Parse a select step. Raises ValueError if it is malformed.
+
+    `group` is the prefix of its keys, and `known` is whether its result is known.
+    """
+    ranges = query if isinstance(query, dict) else {"": query}
+    for name, bounds in ranges.items():
+        if name not in ("keys", "values") or not _is_range(bounds):
             raise ValueError(
-                f"{its!r} is not a valid range of keys or values; expected [first, last]"
+                f"{bounds!r} is not a valid range of keys or values; expected [first, last]"
             )
-    where = Asked(Between(*(ranges.get("keys") or ())), Between(*(ranges.get("values") or ())))
+    where = Predicate(Between(*(ranges.get("keys") or ())), Between(*(ranges.get("values") or ())))
     if not known:
         return "select", where._replace(group=group), ()
     if not _is_list(rows) or not all(_is_list(row) and len(row) == 2 for row in rows):
@@ -85,36 +89,35 @@ def selected(asked: Any, rows: Any, group: str, *, known: bool) -> Step:
 
 
 def is_number(value: Any) -> bool:
-    """Return whether a value has a place among the numbers."""
+    """Return whether a value can be compared with a range: a number, but not a boolean or NaN."""
     return isinstance(value, Number) and not isinstance(value, bool) and value == value
 
 
 def in_group(group: str, key: Hashable) -> Hashable:
-    """Return the name of a key in a group. `group`: what stands before it, empty where there are no
-    groups."""
-    return f"{group}{spelled(key)}" if group else key
+    """Prefix a key with its group. `group` is empty if keys are not grouped."""
+    return f"{group}{canonical_name(key)}" if group else key
 
 
-def spelled(value: Any) -> str:
-    """Return the name of a key or a group: 1 and 1.0 have the same, the text "1" has another."""
-    if isinstance(value, str) and not isinstance(_read(value), str):
+def canonical_name(value: Any) -> str:
+    """Return the canonical name of a key or group: 1 and 1.0 share one, and "1" has another."""
+    if isinstance(value, str) and not isinstance(_parse_number(value), str):
         return f'"{value}"'
     return str(int(value) if isinstance(value, float) and value.is_integer() else value)
 
 
-def _read(text: str) -> Number | str:
-    """Return the number that a text is, or the text."""
+def _parse_number(text: str) -> Number | str:
+    """Parse a string as a number, or return it unchanged."""
     for kind in (int, float):
         with suppress(ValueError):
             return kind(text)
     return text
 
 
-def _is_list(its: object) -> bool:
-    return isinstance(its, list | tuple)
+def _is_list(value: object) -> bool:
+    return isinstance(value, list | tuple)
 
 
-def _is_range(its: Any) -> bool:
-    return its is None or (
-        _is_list(its) and len(its) == 2 and all(b is None or is_number(b) for b in its)
+def _is_range(bounds: Any) -> bool:
+    return bounds is None or (
+        _is_list(bounds) and len(bounds) == 2 and all(b is None or is_number(b) for b in bounds)
     )

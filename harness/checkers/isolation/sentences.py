@@ -1,7 +1,7 @@
-"""What is said of transactions that contradict a level.
+"""Explains isolation anomalies in English.
 
-Each clause tells one fact, with the client, the event and the values, so that it can be looked up
-in the history. Of a long list only the elements that matter are told.
+Each clause states one fact with its client, event and values, so that the reader can verify it in
+the history. Only the relevant elements of a long list are mentioned.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from harness.checkers.isolation.observed import (
     Anomaly,
     Observed,
     Transaction,
-    in_words,
     is_delete,
-    told,
-    told_key,
+    key_text,
+    value_or_nothing,
+    value_text,
 )
 from harness.history.names import client_name
 
-SENTENCE_MAX: Final = 228  # characters, if the values are short
+MAX_SENTENCE_CHARS: Final = 228  # can be exceeded if the values are long
 
-# What cycles of two transactions are called beside their names.
-COMMON: Final[Mapping[str, str]] = {
+# Common names for anomalies that involve two transactions.
+COMMON_NAMES: Final[Mapping[str, str]] = {
     "G0": "dirty write",
     "G1a": "aborted read",
     "G1b": "intermediate read",
@@ -41,14 +41,16 @@ Naming = Callable[[Transaction], str]
 
 
 def naming(*, timed: bool = True) -> Naming:
-    """Return what names transactions: by client and event. `timed`: the first mention of each
-    has its time, too."""
+    """Return a function that names a transaction by its client and event.
+
+    With `timed`, the first mention of each transaction includes its time.
+    """
     known: set[int] = set()
 
-    def name(its: Transaction) -> str:
-        is_new = its.began not in known
-        known.add(its.began)
-        return its.who if timed and is_new else f"{client_name(its.process)} (event {its.began})"
+    def name(txn: Transaction) -> str:
+        is_new = txn.began not in known
+        known.add(txn.began)
+        return txn.who if timed and is_new else f"{client_name(txn.process)} (event {txn.began})"
 
     return name
 
@@ -57,10 +59,10 @@ def naming(*, timed: bool = True) -> Naming:
 
 
 def cycle(observed: Observed, facts: Sequence[Fact]) -> str:
-    """Return why the transactions of a cycle contradict each other."""
+    """Explain a cycle in one sentence."""
     begin = next((i for i, fact in enumerate(facts) if fact.kind == RW), 0)
     facts = [*facts[begin:], *facts[:begin]]
-    return _fitting(lambda name: _of_cycle(observed, facts, name))
+    return _join_clauses(lambda name: _of_cycle(observed, facts, name))
 
 
 def _of_cycle(observed: Observed, facts: Sequence[Fact], name: Naming) -> list[str]:
@@ -69,30 +71,33 @@ def _of_cycle(observed: Observed, facts: Sequence[Fact], name: Naming) -> list[s
     if is_stale and not is_delete(back.value):
         return [_stale(observed, facts[0], facts[1], name), *_because(observed, facts[0], name)]
     if len(facts) == 2 and facts[0].reader is not None and facts[0].reader == facts[1].reader:
-        return [_mixed(observed, facts[0], facts[1], name)]
+        return [_fractured_read(observed, facts[0], facts[1], name)]
     return [each for fact in facts for each in _clauses(observed, fact, name)]
 
 
-def _mixed(observed: Observed, one: Fact, other: Fact, name: Naming) -> str:
-    """Return that a transaction read from two others that wrote the same keys. `one`, `other`: for
-    each key, that it read the later value."""
-    who, first, second = (
+def _fractured_read(observed: Observed, one: Fact, other: Fact, name: Naming) -> str:
+    """Describe a fractured read: one key from each of two transactions that both wrote both keys.
+
+    `one` and `other` are the ww facts that the read implies for the two keys.
+    """
+    reader, first, second = (
         observed.transactions[t] for t in (one.reader or 0, one.before, one.after)
     )
-    seen = f"{in_words(other.later)} from {told_key(other.key)}"
-    seen += f" and {_later(one)} from {told_key(one.key)}"
+    seen = f"{value_or_nothing(other.later)} from {key_text(other.key)}"
+    seen += f" and {_later(one)} from {key_text(one.key)}"
     return (
-        f"{name(who)} read {seen}, but {name(first)} set them to {in_words(other.later)} and "
-        f"{in_words(one.value)}, and {name(second)} to {in_words(other.value)} and {_later(one)}"
+        f"{name(reader)} read {seen}, but {name(first)} set them to "
+        f"{value_or_nothing(other.later)} and {value_or_nothing(one.value)}, and "
+        f"{name(second)} to {value_or_nothing(other.value)} and {_later(one)}"
     )
 
 
 def why(observed: Observed, fact: Fact) -> str:
-    """Return why one transaction precedes another, without their names."""
+    """Explain one edge, calling its two transactions `it` and `the second`."""
     name = naming()
     one, other = observed.transactions[fact.before], observed.transactions[fact.after]
     names = {one.began: "it", other.began: "the second"}
-    return "; ".join(_clauses(observed, fact, lambda its: names.get(its.began) or name(its)))
+    return "; ".join(_clauses(observed, fact, lambda txn: names.get(txn.began) or name(txn)))
 
 
 def _clauses(observed: Observed, fact: Fact, name: Naming) -> list[str]:
@@ -100,21 +105,21 @@ def _clauses(observed: Observed, fact: Fact, name: Naming) -> list[str]:
 
 
 def _clause(observed: Observed, fact: Fact, name: Naming) -> str:
-    """Return a fact in words, without those that it follows from."""
+    """Describe a fact without its premises."""
     one, other = observed.transactions[fact.before], observed.transactions[fact.after]
-    who = observed.transactions[fact.reader or INITIAL]
+    reader = observed.transactions[fact.reader or INITIAL]
     if fact.kind == REALTIME:
         return f"{name(one)} had ended before {name(other)} began"
     if fact.kind == KEYTIME:
-        both = f"both used {told_key(fact.key)}"
+        both = f"both used {key_text(fact.key)}"
         return f"{name(one)} had ended before {name(other)} began, and {both}"
     if fact.kind == PROCESS:
         return f"{name(one)} came before {name(other)} in the same session"
     if fact.kind == RW:
         return f"{_missed(observed, fact, name)}, which {name(other)} {_changed(observed, fact)}"
-    key, value = told_key(fact.key), in_words(fact.value)
+    key, value = key_text(fact.key), value_or_nothing(fact.value)
     if fact.reader is not None:
-        read = f"{name(other)} wrote {_later(fact)}, which {name(who)} read"
+        read = f"{name(other)} wrote {_later(fact)}, which {name(reader)} read"
         return f"{name(one)} wrote {value} to {key} before {read}"
     if fact.kind == WW and fact.because:
         return f"{name(one)} and {name(other)} both wrote {key}"
@@ -127,14 +132,14 @@ def _clause(observed: Observed, fact: Fact, name: Naming) -> str:
 
 
 def _stale(observed: Observed, stale: Fact, back: Fact, name: Naming) -> str:
-    """Return that a transaction misses a write of another one, and why that precedes it."""
+    """Describe a read that missed the write of a transaction that precedes it."""
     reader, writer = observed.transactions[stale.before], observed.transactions[stale.after]
     missed, changed = _missed(observed, stale, name), _changed(observed, stale)
     if back.kind == PROCESS:
         return f"{missed}, which the same client had {changed} before, at event {writer.began}"
     if back.kind in (REALTIME, KEYTIME):
         return f"{missed}, which {name(writer)} had {changed} before {name(reader)} began"
-    value, key = in_words(back.value), told_key(back.key)
+    value, key = value_or_nothing(back.value), key_text(back.key)
     return (
         f"{missed}, which {name(writer)} {changed}, but also read that transaction's {value} from "
         f"{key}"
@@ -142,10 +147,10 @@ def _stale(observed: Observed, stale: Fact, back: Fact, name: Naming) -> str:
 
 
 def _missed(observed: Observed, fact: Fact, name: Naming) -> str:
-    who = name(observed.transactions[fact.before])
+    reader = name(observed.transactions[fact.before])
     if _is_list(observed, fact):
-        return f"{who} read {told_key(fact.key)} without {_later(fact)}"
-    return f"{who} read {in_words(fact.value)} from {told_key(fact.key)}"
+        return f"{reader} read {key_text(fact.key)} without {_later(fact)}"
+    return f"{reader} read {value_or_nothing(fact.value)} from {key_text(fact.key)}"
 
 
 def _changed(observed: Observed, fact: Fact) -> str:
@@ -155,7 +160,7 @@ def _changed(observed: Observed, fact: Fact) -> str:
 
 
 def _later(fact: Fact) -> str:
-    return in_words(fact.later)
+    return value_or_nothing(fact.later)
 
 
 def _is_list(observed: Observed, fact: Fact) -> bool:
@@ -164,40 +169,42 @@ def _is_list(observed: Observed, fact: Fact) -> bool:
 
 
 def _because(observed: Observed, fact: Fact, name: Naming) -> list[str]:
-    """Return why a version is later than the one that was read."""
+    """Return clauses that explain why a version is later than the one that was read."""
     if not fact.because:
         return []
     if fact.kind == WW:
-        ways = fact.because if fact.reader is None else fact.because[:-1]
-        return [each for more in ways for each in _clauses(observed, more, name)]
+        premises = fact.because if fact.reader is None else fact.because[:-1]
+        return [each for premise in premises for each in _clauses(observed, premise, name)]
     first = fact.because[0]
     source = observed.transactions[first.before]
 
-    did = "deleted it" if is_delete(fact.value) else f"wrote {in_words(fact.value)}"
+    did = "deleted it" if is_delete(fact.value) else f"wrote {value_or_nothing(fact.value)}"
 
-    def author(its: Transaction) -> str:
-        return f"{name(its)}, which {did}," if its is source else name(its)
+    def author(txn: Transaction) -> str:
+        return f"{name(txn)}, which {did}," if txn is source else name(txn)
 
-    is_told = (first.kind, first.key, first.value) == (WR, fact.key, fact.value)
-    found = [_clause(observed, first, name if is_told else author)]
+    mentions_write = (first.kind, first.key, first.value) == (WR, fact.key, fact.value)
+    found = [_clause(observed, first, name if mentions_write else author)]
     found += _because(observed, first, name)
-    return found + [each for more in fact.because[1:] for each in _clauses(observed, more, name)]
+    return found + [
+        each for premise in fact.because[1:] for each in _clauses(observed, premise, name)
+    ]
 
 
-def _fitting(tell: Callable[[Naming], Sequence[str]]) -> str:
-    """Return clauses as a sentence. One that gets too long lacks the times, then the last ones."""
-    clauses = tell(naming())
-    if len("; ".join(clauses)) > SENTENCE_MAX:
-        clauses = tell(naming(timed=False))
+def _join_clauses(make_clauses: Callable[[Naming], Sequence[str]]) -> str:
+    """Join clauses to a sentence. If it is too long, drop the times, and then the last clauses."""
+    clauses = make_clauses(naming())
+    if len("; ".join(clauses)) > MAX_SENTENCE_CHARS:
+        clauses = make_clauses(naming(timed=False))
     text = "; ".join(clauses)
-    for count in range(min(len(clauses) - 1, SENTENCE_MAX), 1, -1):
-        if len(text) <= SENTENCE_MAX:
+    for count in range(min(len(clauses) - 1, MAX_SENTENCE_CHARS), 1, -1):
+        if len(text) <= MAX_SENTENCE_CHARS:
             break
         text = f"{'; '.join(clauses[:count])}; and {len(clauses) - count} more"
     return text
 
 
-# --- what is no cycle
+# --- non-cyclic anomalies
 
 
 class Missed(NamedTuple):
@@ -210,75 +217,75 @@ class Missed(NamedTuple):
 
 
 def unexplained(reads: Sequence[tuple[Transaction, Hashable, Any]]) -> str:
-    """Return that no order explains some reads. `reads`: (transaction, key, value)."""
-    return f"no transaction order explains that {_fitting(lambda name: _reads(reads, name))}"
+    """State that no order explains some reads, each a (transaction, key, value)."""
+    return f"no transaction order explains that {_join_clauses(lambda name: _reads(reads, name))}"
 
 
 def missed(missing: Sequence[Missed], reads: Sequence[tuple[Transaction, Hashable, Any]]) -> str:
-    """Return that no order explains what was not found, together with some reads."""
+    """State that no order explains some missing keys together with some reads."""
     if len(missing) == 1 and not reads:
-        (its,) = missing
+        (miss,) = missing
         name = naming()
         return (
-            f"{name(its.reader)} did not find {told_key(its.key)}, which {name(its.writer)} set to "
-            f"{in_words(its.value)}: no delete or transaction order explains that"
+            f"{name(miss.reader)} did not find {key_text(miss.key)}, which {name(miss.writer)} "
+            f"set to {value_or_nothing(miss.value)}: no delete or transaction order explains that"
         )
 
-    def tell(name: Naming) -> list[str]:
+    def make_clauses(name: Naming) -> list[str]:
         return [
-            *(f"{name(its.reader)} did not find {told_key(its.key)}" for its in missing),
+            *(f"{name(miss.reader)} did not find {key_text(miss.key)}" for miss in missing),
             *_reads(reads, name),
         ]
 
-    return f"no transaction order explains that {_fitting(tell)}"
+    return f"no transaction order explains that {_join_clauses(make_clauses)}"
 
 
 def _reads(reads: Sequence[tuple[Transaction, Hashable, Any]], name: Naming) -> list[str]:
-    by_reader = [list(its) for _, its in groupby(reads, key=lambda read: read[0].began)]
+    by_reader = [list(group) for _, group in groupby(reads, key=lambda read: read[0].began)]
     return [
-        f"{name(its[0][0])} read "
-        + " and ".join(f"{_seen(value)} from {told_key(key)}" for _, key, value in its)
-        for its in by_reader
+        f"{name(group[0][0])} read "
+        + " and ".join(f"{_seen(value)} from {key_text(key)}" for _, key, value in group)
+        for group in by_reader
     ]
 
 
 def _seen(value: Any) -> str:
-    """Return what was read; of a list, its last element."""
+    """Describe the result of a read. A list is identified by its last element."""
     return (
-        f"a list ending in {in_words(value[-1])}"
+        f"a list ending in {value_or_nothing(value[-1])}"
         if isinstance(value, tuple) and value
-        else in_words(value)
+        else value_or_nothing(value)
     )
 
 
-def anomaly(its: Anomaly) -> str:
-    """Return what an anomaly is."""
+def anomaly(found: Anomaly) -> str:
+    """Explain a non-cyclic anomaly in one sentence."""
     name = naming()
-    who, *others = [name(each) for each in its.transactions]
+    who, *others = [name(each) for each in found.transactions]
     # Here nil is an element of a list, not the absence of a value.
-    is_element = its.of_list and its.name in ("internal", "thin-air", "duplicate-elements")
-    shown = [told(value) if is_element else in_words(value) for value in its.values]
-    return _said(its).format(*shown, who=who, other="".join(others), key=told_key(its.key))
+    is_element = found.of_list and found.name in ("internal", "thin-air", "duplicate-elements")
+    shown = [value_text(value) if is_element else value_or_nothing(value) for value in found.values]
+    return _template(found).format(*shown, who=who, other="".join(others), key=key_text(found.key))
 
 
-def _said(its: Anomaly) -> str:
-    if its.name in _OF_DELETES and any(map(is_delete, its.values)):
-        return _OF_DELETES[its.name]
-    if not its.of_list or its.name not in _OF_LISTS:
-        return _SAID[its.name]
-    if its.name == "internal" and len(its.values) == 1:
+def _template(found: Anomaly) -> str:
+    if found.name in _DELETE_TEMPLATES and any(map(is_delete, found.values)):
+        return _DELETE_TEMPLATES[found.name]
+    if not found.of_list or found.name not in _LIST_TEMPLATES:
+        return _TEMPLATES[found.name]
+    if found.name == "internal" and len(found.values) == 1:
         return "{who} read {key} without {0}, which it had appended before"
-    if its.name == "non-repeatable-read" and None in its.values:
-        grows = its.values[0] is None
+    if found.name == "non-repeatable-read" and None in found.values:
+        grows = found.values[0] is None
         return (
             "{who} read {key} first "
             + ("without {1}" if grows else "with {0}")
             + (", and then with it" if grows else ", and then without it")
         )
-    return _OF_LISTS[its.name]
+    return _LIST_TEMPLATES[found.name]
 
 
-_SAID: Final[Mapping[str, str]] = {
+_TEMPLATES: Final[Mapping[str, str]] = {
     "thin-air": "{who} read {0} from {key}, which was never written",
     "duplicate-elements": "{who} read {key} with {0} in it twice",
     "cyclic-versions": "{who} appended {0} to {key} before {1}, but {other} read {1} there without "
@@ -293,11 +300,11 @@ _SAID: Final[Mapping[str, str]] = {
     "non-repeatable-read": "{who} read {0} and then {1} from {key}, which it had not changed",
     "lost-update": "{who} and {other} both read {0} from {key}, and set it to {1} and {2}",
 }
-_OF_DELETES: Final[Mapping[str, str]] = {
+_DELETE_TEMPLATES: Final[Mapping[str, str]] = {
     "G1b": "{who} read {0} from {key}, which {other} wrote before it deleted it",
     "internal": "{who} read {1} from {key} after it had deleted it",
 }
-_OF_LISTS: Final[Mapping[str, str]] = {
+_LIST_TEMPLATES: Final[Mapping[str, str]] = {
     "internal": "{who} read {key} with {1} directly after its own {0}, although it had not "
     "appended {1} there",
     "non-repeatable-read": "{who} read {key} first with {0}, and then with {1} in its place",

@@ -1,7 +1,7 @@
-"""The rows of a table, as a model: transactions take effect one after the other.
+"""A sequential model of a table, for checking transactions with the linearizability search.
 
-Where a value is written twice, a read does not tell which write it saw, but an order of all
-transactions may explain them all the same.
+If a value is written twice, a read does not identify its write, but a serial order of all
+transactions may still explain the history.
 """
 
 from __future__ import annotations
@@ -10,19 +10,18 @@ from collections.abc import Hashable
 from functools import lru_cache
 from typing import Any
 
-from harness.checkers.isolation.selects import Step, selected
+from harness.checkers.isolation.selects import Step, parse_select
 from harness.models.base import INCONSISTENT
-from harness.models.transactions import rows_told
+from harness.models.transactions import rows_text
 
 
 class Table:
-    """Operations of any `f`, each a list of the steps that isolation levels know: see `observed`.
-    Keys begin without a value."""
+    """A table whose keys start absent. Each operation is a list of steps; see `observed`."""
 
-    cost = 20  # of a step, which is made here, relative to one of the core
+    cost = 20  # of a step in Python, relative to a native step
 
     def __init__(self, initial: Hashable = None) -> None:
-        """Raises ValueError where keys begin with a value."""
+        """Raises ValueError if there is an initial value, which this model does not support."""
         if initial is not None:
             raise ValueError(
                 "delete and select steps are not supported when keys have an initial value "
@@ -34,30 +33,30 @@ class Table:
 
     def step(self, state: frozenset[Any], f: str, value: Any, known: bool) -> Any:
         rows = dict(state)
-        for what, key, each in value or ():
-            if what == "append":
+        for kind, key, each in value or ():
+            if kind == "append":
                 rows[key] = (*rows.get(key, ()), each)
-            elif what == "delete" or (what in ("w", "write") and each is None):
+            elif kind == "delete" or (kind in ("w", "write") and each is None):
                 rows.pop(key, None)
-            elif what in ("w", "write"):
+            elif kind in ("w", "write"):
                 rows[key] = each
-            elif known and not _has_seen(rows, what, key, each):
+            elif known and not _read_matches(rows, kind, key, each):
                 return INCONSISTENT
         return frozenset(rows.items())
 
     def told(self, state: frozenset[Any]) -> str:
-        return rows_told(state)
+        return rows_text(state)
 
 
-def _has_seen(rows: dict[Any, Any], what: str, key: Any, value: Any) -> bool:
-    """Return whether a read or a select returns a value."""
-    if what != "select":
+def _read_matches(rows: dict[Any, Any], kind: str, key: Any, value: Any) -> bool:
+    """Return whether a read or select of `rows` would return `value`."""
+    if kind != "select":
         return bool(rows.get(key) == value or (key not in rows and value == ()))
-    _, asked, found = _select(key, value)
-    its = {k: v for k, v in rows.items() if asked.has_key(k) and asked.values.has(v)}
-    return its == dict(found)
+    _, predicate, found = _select(key, value)
+    matching = {k: v for k, v in rows.items() if predicate.has_key(k) and predicate.values.has(v)}
+    return matching == dict(found)
 
 
-@lru_cache(maxsize=4096)  # a search asks again and again
-def _select(asked: Any, rows: Any) -> Step:
-    return selected(dict(asked), rows, "", known=True)
+@lru_cache(maxsize=4096)  # the search evaluates the same select many times
+def _select(query: Any, rows: Any) -> Step:
+    return parse_select(dict(query), rows, "", known=True)

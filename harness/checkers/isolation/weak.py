@@ -1,10 +1,15 @@
-"""Levels by axioms, whose check needs no guesses: monotonic atomic view, the same with sessions
-(read committed, as Biswas & Enea call it), read atomic and causal.
+"""Checks the isolation levels that are defined by a visibility axiom, which needs no search.
 
-The axioms are those of Biswas & Enea 2019: if a transaction reads a version of a key, and another
-version is visible to it, then that one is earlier. Each level says what is visible: what the
-transaction has read before; all that it reads, and what its process wrote; or all that precedes it.
-It holds if the orders that follow have no cycle. Who reads a list sees all appends in it.
+The axioms are those of Biswas & Enea 2019: if a transaction reads one version of a key while
+another version is visible to it, the other version is earlier. A level holds if the resulting
+orders have no cycle. The levels differ in which transactions are visible:
+
+- Monotonic atomic view: those that the transaction has already read from. Adding session order
+  gives `strong-session-read-committed`, which Biswas & Enea call read committed.
+- Read atomic: all that it reads from, and the earlier ones of its process.
+- Causal: all that precede it.
+
+Reading a list counts as reading from every transaction that appended to that version.
 """
 
 from __future__ import annotations
@@ -18,31 +23,37 @@ from harness.checkers.isolation.graph import IMPLIED, RW, Edge, Graph
 from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.isolation.observed import INITIAL, Observed, Read
 
-UNREAD: Final = 1 << 60  # the place of versions of a list that nobody read
+UNREAD: Final = 1 << 60  # the position of list versions that no read returned
 
 
 class Visible(NamedTuple):
-    """The version that `writer` wrote of the key that was read is visible to the reader."""
+    """The version of `read.key` that `writer` installed is visible to the reader."""
 
     read: Read
     writer: int
 
 
-class Weak:
-    """Finds what contradicts a level. `why`: the read that implies an order of two versions."""
+class AxiomChecker:
+    """Finds violations of the levels that have a visibility axiom.
+
+    Attributes:
+        why: For each implied edge between two writers, the read that implies it.
+    """
 
     def __init__(self, observed: Observed, graph: Graph) -> None:
         self.why: dict[tuple[int, int], Read] = {}
         self._observed = observed
         self._graph = graph
-        self._places: dict[tuple[int, Hashable], int] = {}  # of a writer's last version of a key
+        self._positions: dict[
+            tuple[int, Hashable], int
+        ] = {}  # of each writer's last version of a key
         self._writes: list[dict[Hashable, None]] = [{} for _ in observed.transactions]
-        for key, its in observed.versions.items():
-            for writer in its.writers():
+        for key, of_key in observed.versions.items():
+            for writer in of_key.writers():
                 self._writes[writer][key] = None
-            self._places |= {(writer, key): i for i, writer in enumerate(its.chain)}
-            if its.is_list:
-                self._places |= {(writer, key): UNREAD for writer in its.rest}
+            self._positions |= {(writer, key): i for i, writer in enumerate(of_key.chain)}
+            if of_key.is_list:
+                self._positions |= {(writer, key): UNREAD for writer in of_key.rest}
         self._reads: dict[int, list[Read]] = {}
         for read in observed.reads:
             self._reads.setdefault(read.reader, []).append(read)
@@ -74,11 +85,11 @@ class Weak:
         """Return whether a writer's version is known to be later than the one that was read."""
         if read.writer == INITIAL:
             return True
-        its = self._observed.versions[read.key]
-        known = its.place.get(read.value, UNREAD)
-        return self._places.get((writer, read.key), -1) > known
+        of_key = self._observed.versions[read.key]
+        known = of_key.place.get(read.value, UNREAD)
+        return self._positions.get((writer, read.key), -1) > known
 
-    # --- what is visible
+    # --- visibility
 
     def _read_before(self) -> Iterator[Visible]:
         yield from self._read_from(later_only=True)
@@ -96,12 +107,14 @@ class Weak:
                 last.update(dict.fromkeys(((t.process, key) for key in self._writes[i]), i))
 
     def _read_from(self, *, later_only: bool) -> Iterator[Visible]:
-        """Yield what is visible because something else of its writer was read. `later_only`: only
-        to reads after that one."""
+        """Yield the writes that are visible because their transaction was read from.
+
+        With `later_only`, they are visible only to the reads that follow.
+        """
         for reads in self._reads.values():
             keys = dict.fromkeys(read.key for read in reads).keys()
             first: dict[int, int] = {}  # the first read from each writer
-            writers: dict[Hashable, list[int]] = {}  # these, by key
+            writers: dict[Hashable, list[int]] = {}  # those writers, by the keys they wrote
             for i, read in enumerate(reads):
                 if first.setdefault(read.writer, i) == i:
                     for key in keys & self._writes[read.writer].keys():
@@ -112,31 +125,35 @@ class Weak:
                         yield Visible(read, writer)
 
     def _in_lists(self, *, later_only: bool) -> Iterator[Visible]:
-        """Yield what is visible because an append of its writer is in a list that was read.
-        `later_only`: only to reads after that one."""
-        readers: dict[Hashable, list[tuple[int, int, int]]] = {}  # (place, reader, index of read)
+        """Yield the writes that are visible because their transaction appended to a list that was
+        read.
+
+        With `later_only`, they are visible only to the reads that follow.
+        """
+        # Each item is (position in the list, reader, index of the read).
+        readers: dict[Hashable, list[tuple[int, int, int]]] = {}
         for reader, reads in self._reads.items():
             for i, read in enumerate(reads if len(reads) > 1 else ()):
-                its = self._observed.versions.get(read.key)
-                if its is not None and its.is_list and read.writer != INITIAL:
-                    place = its.place.get(read.value)
-                    if place is not None:
-                        readers.setdefault(read.key, []).append((place, reader, i))
-        for key, places in readers.items():
+                of_key = self._observed.versions.get(read.key)
+                if of_key is not None and of_key.is_list and read.writer != INITIAL:
+                    position = of_key.place.get(read.value)
+                    if position is not None:
+                        readers.setdefault(read.key, []).append((position, reader, i))
+        for key, positions in readers.items():
             chain = self._observed.versions[key].chain
-            latest: dict[Hashable, int] = {}  # of lists: the writer of the latest version
+            latest: dict[Hashable, int] = {}  # by list: the writer of the latest visible version
             registers: dict[Hashable, list[int]] = {}
             done = 0
-            for place, reader, i in sorted(places):
-                for writer in chain[done : place + 1]:
+            for position, reader, i in sorted(positions):
+                for writer in chain[done : position + 1]:
                     for other in self._writes[writer]:
                         if not self._observed.versions[other].is_list:
                             registers.setdefault(other, []).append(writer)
-                        elif self._places[writer, other] >= self._places.get(
+                        elif self._positions[writer, other] >= self._positions.get(
                             (latest.get(other, INITIAL), other), -1
                         ):
                             latest[other] = writer
-                done = place + 1
+                done = position + 1
                 for j, read in enumerate(self._reads[reader]):
                     if j > i or not later_only:
                         if read.key in latest:
@@ -145,34 +162,38 @@ class Weak:
                             yield Visible(read, writer)
 
     def _preceding(self) -> Iterator[Visible]:
-        """Clocks say how many transactions of each process precede a transaction."""
+        """Yield the writes that causally precede each read, using vector clocks."""
         numbers: dict[Hashable, int] = {}  # of processes
-        place: list[tuple[int, int]] = []  # the process and the position of each transaction
+        session_positions: list[
+            tuple[int, int]
+        ] = []  # the process and the position of each transaction
         counts: list[int] = []
         for i, t in enumerate(self._observed.transactions):
             process = (
                 t.process if t.ended is not None else ("unknown", i)
-            )  # it precedes no other of its process
+            )  # it precedes no later transaction of its process
             number = numbers.setdefault(process, len(numbers))
             if number == len(counts):
                 counts.append(0)
-            place.append((number, counts[number]))
+            session_positions.append((number, counts[number]))
             counts[number] += 1
         writers: dict[Hashable, dict[int, list[int]]] = {}  # by key and process
         for i, keys in enumerate(self._writes):
             for key in keys:
-                writers.setdefault(key, {}).setdefault(place[i][0], []).append(i)
-        for node, clock in self._clocks(place, len(counts)):
+                writers.setdefault(key, {}).setdefault(session_positions[i][0], []).append(i)
+        for node, clock in self._clocks(session_positions, len(counts)):
             for read in self._reads.get(node, ()):
-                for process, its in writers.get(read.key, {}).items():
-                    before = bisect_left(its, clock[process], key=lambda i: place[i][1])
+                for process, of_process in writers.get(read.key, {}).items():
+                    before = bisect_left(
+                        of_process, clock[process], key=lambda i: session_positions[i][1]
+                    )
                     if before:
-                        yield Visible(read, its[before - 1])
+                        yield Visible(read, of_process[before - 1])
 
     def _clocks(
-        self, place: Sequence[tuple[int, int]], processes: int
+        self, session_positions: Sequence[tuple[int, int]], processes: int
     ) -> Iterator[tuple[int, Sequence[int]]]:
-        """Yield (transaction, how many of each process precede it), in an order of causality."""
+        """Yield each transaction with its vector clock, in causal order."""
         versions = self._observed.versions
         before: dict[object, list[object]] = {}
         last: dict[Hashable, int] = {}
@@ -185,30 +206,30 @@ class Weak:
             for read in self._reads.get(i, ()):
                 if read.writer == INITIAL:
                     continue
-                its = versions[read.key]
-                if its.is_list and read.value in its.place:
-                    needs.append((read.key, its.place[read.value]))
+                of_key = versions[read.key]
+                if of_key.is_list and read.value in of_key.place:
+                    needs.append((read.key, of_key.place[read.value]))
                 else:
                     needs.append(read.writer)
-        for key, its in versions.items():
-            for at, writer in enumerate(its.chain if its.is_list else ()):
+        for key, of_key in versions.items():
+            for at, writer in enumerate(of_key.chain if of_key.is_list else ()):
                 before[key, at] = [writer, (key, at - 1)] if at else [writer]
-        left = dict.fromkeys(before, 0)  # how many still need a clock
+        dependents = dict.fromkeys(before, 0)  # successors that still need each clock
         for needs in before.values():
             for node in needs:
-                left[node] += 1
+                dependents[node] += 1
         clocks: dict[object, list[int]] = {}
         for node in TopologicalSorter(before).static_order():
             clock = [0] * processes
             for other in before[node]:
                 clock = list(map(max, clock, clocks[other]))
-                left[other] -= 1
-                if not left[other]:
+                dependents[other] -= 1
+                if not dependents[other]:
                     del clocks[other]
             if isinstance(node, int):
                 yield node, clock
-                number, position = place[node]
+                number, position = session_positions[node]
                 clock = clock.copy()
                 clock[number] = max(clock[number], position + 1)
-            if left[node]:
+            if dependents[node]:
                 clocks[node] = clock

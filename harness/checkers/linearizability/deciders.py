@@ -32,7 +32,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
-from harness.checkers.isolation.observed import plain
+from harness.checkers.isolation.observed import normalize_steps
 from harness.checkers.linearizability import dependencies, queues, snapshots
 from harness.checkers.linearizability.counters import as_register
 from harness.checkers.linearizability.entry import Entry
@@ -152,7 +152,7 @@ def _by_short_search(problem: Problem) -> OutcomesByKey:
     budget = replace(problem.budget, configurations=limit)
 
     def linearize(entries: Sequence[Entry]) -> Outcome | None:
-        steps = [step for e in entries for step in plain(cast(Any, e.value) or ())]
+        steps = [step for e in entries for step in normalize_steps(cast(Any, e.value) or ())]
         if not any(kind in WRITES for kind, _, _ in steps):
             return None
         remaining = [entries[i] for i in dependencies.relevant_indices(entries)]

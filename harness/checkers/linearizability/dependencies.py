@@ -12,8 +12,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.judge import Judged
-from harness.checkers.isolation.observed import Transaction, plain, when
+from harness.checkers.isolation.judge import LevelResult
+from harness.checkers.isolation.observed import Transaction, normalize_steps, when
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Outcome
 from harness.checkers.verdict import UNKNOWN
@@ -29,7 +29,7 @@ def decide(entries: Sequence[Entry], model: Transactions) -> Outcome | None:
     That happens if a value was written twice, or if registers leave too many version orders open.
     """
     try:
-        result = _levels(entries, model).judge(STRICT)
+        result = _levels(entries, model).check_level(STRICT)
     except ValueError:
         return None
     if result.valid == UNKNOWN:
@@ -45,7 +45,7 @@ def relevant_indices(entries: Sequence[Entry]) -> list[int]:
     Any other transaction can be assumed not to have happened. If a value was written twice, reads
     do not identify their writer, and all indices are returned.
     """
-    steps = [plain(e.value or ()) for e in entries]  # type: ignore[arg-type]
+    steps = [normalize_steps(e.value or ()) for e in entries]  # type: ignore[arg-type]
     seen = {
         (key, each)
         for e, own_steps in zip(entries, steps, strict=True)
@@ -63,7 +63,7 @@ def relevant_indices(entries: Sequence[Entry]) -> list[int]:
     ]
 
 
-def contradicting(entries: Sequence[Entry], model: Transactions) -> tuple[list[Entry], Judged]:
+def contradicting(entries: Sequence[Entry], model: Transactions) -> tuple[list[Entry], LevelResult]:
     """Return a few transactions that contradict each other, and the anomaly that they show.
 
     `entries` must be non-linearizable and have their pairs. In the anomaly, keys are prefixed with
@@ -75,7 +75,7 @@ def contradicting(entries: Sequence[Entry], model: Transactions) -> tuple[list[E
         else e
         for e in entries
     ]
-    result = _levels(named, model).named(STRICT)
+    result = _levels(named, model).check_and_name(STRICT)
     return [e for e in entries if e.call in result.operations], result
 
 
@@ -87,5 +87,7 @@ def _levels(entries: Sequence[Entry], model: Transactions) -> Levels:
         process, at = (i, "") if e.pair is None else (e.pair.invoke.process, when(e.pair.invoke))
         returned = e.ret != OPEN
         ended = e.ret if returned else None
-        transactions.append(Transaction(process, plain(steps), returned, e.call, ended, at))
+        transactions.append(
+            Transaction(process, normalize_steps(steps), returned, e.call, ended, at)
+        )
     return Levels(transactions, model.initial)

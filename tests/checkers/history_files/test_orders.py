@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from harness.checkers.history_files.check import Checked, Reading, check_file
-from harness.checkers.history_files.orders import BEGINS, COMMITS, Snapshots, orders
+from harness.checkers.history_files.orders import BEGINS, COMMITS, SnapshotIsolation, orders
 from harness.models.base import INCONSISTENT
 from harness.models.transactions import Transactions
 from tests.support.exploration import seeds
@@ -120,7 +120,7 @@ def test_a_write_skew_is_explained_by_snapshots(tmp_path: Path) -> None:
 
 
 def test_snapshots_do_not_explain_a_lost_update() -> None:
-    model = Snapshots(Transactions())
+    model = SnapshotIsolation(Transactions())
     steps = (("r", "x", None), ("w", "x", 1)), (("r", "x", None), ("w", "x", 2))
     state = model.init()
     for i, its in enumerate(steps):

@@ -45,7 +45,7 @@ def hot_rows(count: int) -> History:
 @pytest.mark.parametrize("level", ["causal", "read-atomic", "snapshot-isolation", "serializable"])
 def test_a_level_holds_where_a_stronger_one_is_shown_sooner(level: str) -> None:
     levels = Levels(hot_rows(amount(600, 3000)).pairs())
-    assert not levels._executed
+    assert not levels._serial_levels
     assert levels.holds(level) is True
     assert levels.holds("strict-serializable") is True
 
@@ -62,8 +62,8 @@ def test_the_order_of_time_helps_to_decide_levels_without_it(
         return decide(core, level, work)
 
     monkeypatch.setattr(checker, "_contradiction", limited)
-    monkeypatch.setattr(Levels, "_executed", ())
-    monkeypatch.setattr(Levels, "_nearly", ())
+    monkeypatch.setattr(Levels, "_serial_levels", ())
+    monkeypatch.setattr(Levels, "_nearly_serial_levels", ())
     monkeypatch.setattr(Levels, "_suspects", None)
     found = Counter[object]()
     for seed in seeds(300):

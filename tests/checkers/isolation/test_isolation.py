@@ -347,7 +347,7 @@ def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) 
 
     decide = checker._contradiction
     monkeypatch.setattr(checker, "_contradiction", limited)
-    monkeypatch.setattr(Levels, "_executed", ())
+    monkeypatch.setattr(Levels, "_serial_levels", ())
     reverse = at_once((1, 2, [(W, "x", 1)]), (3, 4, [(W, "y", 1)]),
                       (0, 5, [(R, "y", 1), (R, "x", None)]))  # fmt: skip
     assert Levels(reverse.pairs()).holds("serializable") is True
@@ -382,7 +382,7 @@ def test_a_verdict_tells_the_strongest_levels_that_hold_and_the_weakest_that_do_
 def test_single_operations_are_linearizable_where_each_key_keeps_real_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Levels, "_executed", ())  # which would tell for both
+    monkeypatch.setattr(Levels, "_serial_levels", ())  # which would tell for both
     verdicts: Counter[bool] = Counter()
     for seed in seeds(200):
         history = registers(random.Random(seed))

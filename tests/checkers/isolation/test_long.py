@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from harness.checkers.isolation import LEVELS, checker
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.judge import Judge
+from harness.checkers.isolation.judge import ExcerptChecker
 from harness.checkers.isolation.observed import observe
 from harness.history import History, Op
 from harness.history.columns import freeze
@@ -78,7 +78,10 @@ def test_both_checkers_agree_about_reads_that_are_far_behind() -> None:
         core, judge = _core.Transactions(pairs, False, True, None, freeze), observe(pairs)
         for level in WEAK:
             holds = core.contradiction(level) == []
-            assert holds is (Judge(judge, False)._contradiction(level) is None), (seed, level)
+            assert holds is (ExcerptChecker(judge, False)._contradiction(level) is None), (
+                seed,
+                level,
+            )
             verdicts[level, holds] += 1
     assert len(verdicts) == 2 * len(WEAK)
 
@@ -108,7 +111,9 @@ def test_both_checkers_agree_about_what_precedes_a_read(sessions: int) -> None:
     for seed in seeds(40):
         pairs = gossiping(random.Random(seed), sessions).pairs()
         holds = _core.Transactions(pairs, False, True, None, freeze).contradiction("causal") == []
-        assert holds is (Judge(observe(pairs), False)._contradiction("causal") is None), seed
+        assert holds is (ExcerptChecker(observe(pairs), False)._contradiction("causal") is None), (
+            seed
+        )
         verdicts[holds] += 1
     assert len(verdicts) == 2
 
@@ -163,7 +168,7 @@ def replaced(count: int) -> Events:
 )
 def test_a_long_cycle_is_named_and_told(events: Events, level: str, name: str) -> None:
     made = history(events)
-    judged = Levels(made.pairs()).named(level)
+    judged = Levels(made.pairs()).check_and_name(level)
     assert judged.name == name, judged.why
     assert len(judged.cycle) >= 50
     Clauses(made).check(judged.why.partition(": ")[2])
@@ -179,8 +184,8 @@ def test_to_leave_out_what_is_in_vain_is_not_quadratic(count: int, needed: int) 
         tried.append(len(parts))
         return wanted <= {*parts}
 
-    assert {*checker.fewest(range(count), suffice)} == wanted
-    assert sum(tried) <= checker.TRIED_MAX + checker.ROUNDS_MAX * count
+    assert {*checker.minimize(range(count), suffice)} == wanted
+    assert sum(tried) <= checker.BASE_MINIMIZE_WORK + checker.MINIMIZE_WORK_PER_PART * count
 
 
 KEYS = range(3000)
@@ -222,13 +227,13 @@ def test_many_steps_on_one_key_or_in_one_transaction(shape: str) -> None:
     core = _core.Transactions(history(events).pairs(), False, True, None, freeze)
     assert core.serial()[0]
     assert [core.contradiction(level) for level in WEAK] == [[]] * len(WEAK)
-    assert Levels(history(events + SKEW).pairs()).judge("serializable").name == "G2-item"
+    assert Levels(history(events + SKEW).pairs()).check_level("serializable").name == "G2-item"
 
 
 def test_many_intermediate_reads_of_one_transaction_are_told() -> None:
     writer = [[W, key, value] for key in KEYS for value in (1, 2, 3)]
     made = history(in_turn((0, writer), (1, [[R, key, 2] for key in KEYS])))
-    why = Levels(made.pairs()).named("read-committed").why
+    why = Levels(made.pairs()).check_and_name("read-committed").why
     assert why.endswith(
         "read 2 from key 0, an intermediate value that client 0 (event 0) wrote before 3"
     )

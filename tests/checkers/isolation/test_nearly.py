@@ -22,7 +22,7 @@ def test_an_execution_with_stale_reads_shows_what_holds(seeds: range) -> None:
         pairs = History(stores.busy(random.Random(seed))).pairs()
         levels, others = Levels(pairs), Levels(pairs)
         vars(others).update(_nearly=(), _suspects=None)  # judged on all transactions
-        shown.update(levels._nearly)
+        shown.update(levels._nearly_serial_levels)
         shown["suspects"] += levels._suspects is not None
         # Where reads of a list contradict each other, its versions have no order to judge by.
         ordered = "incompatible-order" not in levels._core.anomalies()

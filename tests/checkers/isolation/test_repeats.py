@@ -18,7 +18,7 @@ from harness.checkers.consistency.checker import RepeatedSessions, Sessions
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.levels import forbidden
 from harness.checkers.isolation.observed import transaction
-from harness.checkers.isolation.repeats import RepeatedLevels, made_unique
+from harness.checkers.isolation.repeats import RepeatedLevels, make_unique
 from harness.checkers.verdict import UNKNOWN
 from harness.cli import run_command
 from harness.history.recorded import Recorded
@@ -71,7 +71,7 @@ def compare_with_brute_force(seeds: range) -> Counter[Any]:
             for t in unique
         ]
         recorded = [transaction(p, grouped=False) for p in Recorded(history(repeated)).pairs]
-        both = made_unique(recorded, None)
+        both = make_unique(recorded, None)
         levels = RepeatedLevels(both, None, timed=True, why="repeated")
         for level in rng.sample(ORACLE_LEVELS, 3):
             verdict = levels.verdict(level)

@@ -189,7 +189,7 @@ def test_reads_that_no_order_explains_contradict_alone(level: str) -> None:
     for seed in seeds(400):
         ops = rows.generate(random.Random(seed), selects=False)
         levels = Levels(History(ops).pairs())
-        judged = levels.judge(level) if levels.committed else None
+        judged = levels.check_level(level) if levels.committed else None
         if judged is None or not judged.reads:
             continue
         told = [(read["operation"], read["key"], read["value"]) for read in judged.reads]
@@ -206,7 +206,7 @@ def test_reads_that_no_order_explains_contradict_alone(level: str) -> None:
 def test_a_reason_is_found_among_many_deletes() -> None:
     deletes = [[6, ["delete", "y", None]] for _ in range(40)]
     its = [3, ["w", "x", 1]], [1, ["r", "y", None], ["w", "x", 2]], [2, ["r", "x", 1]]
-    judged = Levels(sessions(*deletes, *its).pairs()).judge("strict-serializable")
+    judged = Levels(sessions(*deletes, *its).pairs()).check_level("strict-serializable")
     assert "client 2 (event 84) read 1 from x, which client 1 (event 82) had set" in judged.why
 
 

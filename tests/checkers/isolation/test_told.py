@@ -43,7 +43,7 @@ def test_each_clause_holds_and_each_cycle_contradicts(seeds: range) -> None:
         history = History(HISTORIES[seed % 4](rng))
         levels, words = Levels(history.pairs()), Clauses(history)
         for level in LEVELS if levels.committed else ():
-            judged = levels.named(level)
+            judged = levels.check_and_name(level)
             if judged.valid is False:
                 assert len(judged.why) <= 300
                 words.check(judged.why.partition(": ")[2])
@@ -81,7 +81,7 @@ def test_two_transactions_are_told_before_a_longer_cycle(
     events = [(kind, i, steps) for kind in ("invoke", "ok") for i, steps in enumerate(RING)]
     events += [(kind, 5, steps) for steps in (*others, *pair) for kind in ("invoke", "ok")]
     history = History(Op(i, i, kind, who, "txn", its) for i, (kind, who, its) in enumerate(events))
-    found = Levels(history.pairs()).named(level)
+    found = Levels(history.pairs()).check_and_name(level)
     assert len(found.cycle) == 2, found.why
     shown = {at for edge in found.cycle for at in edge.operations}
     assert shown == {len(events) - 4, len(events) - 2}

@@ -78,7 +78,7 @@ def test_guaranteed_models_decide_the_verdict() -> None:
 
 
 def test_an_undecided_guarantee_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("harness.checkers.consistency.sessions.APPENDS_MAX", 1)
+    monkeypatch.setattr("harness.checkers.consistency.sessions.MAX_WRITES", 1)
     rows = (*APPENDS, (2, "read", "n2", [1]), (0, "read", "n2", [1]))
     assert ModelsByNode(prefixes=True).check(recorded(*rows)).valid == "unknown"
 
