@@ -30,8 +30,13 @@ class Database:
     They raise `HarnessError`."""
 
     def __init__(self, spec: Spec, folder: Path, *, password: str | None = None) -> None:
-        """`spec`: its target, environment, nodes, binary and options count. `folder`: for logs and
-        data. `password`: of the servers."""
+        """Prepare a database, which starts when the `with` block is entered.
+
+        Args:
+            spec: Only its target, environment, nodes, binary and options are used.
+            folder: The folder for logs and data.
+            password: The password of the servers.
+        """
         self._nodes: Sequence[str] = ()
         self._api: tuple[str, str] | None = None  # URL and token, while the database runs
         self._daemon = Daemon(
@@ -99,10 +104,12 @@ class Database:
 
     @contextmanager
     def fault(self, name: str, **arguments: Any) -> Iterator[dict[str, Any]]:
-        """Inject a fault, and heal it at the end of the `with` block. `arguments`: of the fault,
-        see docs/faults.md; those that are left out are drawn. Yields what was done; on healing,
-        `effect` is added to it. Raises `UsageError` if it is not possible here, or now, or does not
-        take these arguments."""
+        """Inject a fault, and heal it at the end of the `with` block.
+
+        `arguments` are those of the fault (see docs/faults.md); omitted ones are chosen at random.
+        Yields a description of the injected fault, to which healing adds `effect`. Raises
+        `UsageError` if the fault is unsupported, currently impossible, or given invalid arguments.
+        """
         fault = self._request("POST", "/faults", {**arguments, "fault": name})
         try:
             yield fault["did"]

@@ -32,9 +32,15 @@ def parse_fault(
     system: System[Any, Any],
     commands: Mapping[str, str] = catalogue.NO_COMMANDS,
 ) -> tuple[Fault, Arguments]:
-    """Return a fault and its arguments; omitted arguments are chosen at random. `text`: the fault's
-    name, optionally followed by its victim. `given`: other arguments, possibly as text. `commands`:
-    user-defined faults. Raises `UsageError`, or `Skipped` if the fault is not possible now."""
+    """Return a fault and its arguments; omitted arguments are chosen at random.
+
+    Raises `UsageError`, or `Skipped` if the fault is currently impossible.
+
+    Args:
+        text: The fault's name, optionally followed by its victim.
+        given: Other arguments, possibly as strings.
+        commands: User-defined faults.
+    """
     name, _, victim = (text, "", "") if text in commands else text.strip().partition(" ")
     arguments = dict(given)
     if name == "partition" and f"partition-{victim}" in names(catalogue.GROUP):
@@ -65,8 +71,10 @@ def _acted_on(fault: Fault) -> str:
 
 
 def _role(text: str, system: System[Any, Any]) -> str:
-    """Return a victim as faults name it. Raises `UsageError` if there is none of this name, and
-    `NoPrimary` for a primary that is down."""
+    """Normalize a victim's name for the faults.
+
+    Raises `UsageError` for an unknown name, and `NoPrimary` for a primary that is down.
+    """
     victim = _UNNUMBERED.sub(r"\1 1", text.strip())
     victims.check(victim, system)
     if victim.startswith("primary") and victims.shard_of(victim, system).primary not in system.up:

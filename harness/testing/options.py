@@ -1,8 +1,8 @@
-"""A specification from options by name, as markers of pytest give them.
+"""Builds a `Spec` from named options, as pytest markers pass them.
 
-A name is that of the command line (`time_limit`, `env`, `command`) or of the field (`time_limit_s`,
-`environment`, `program`), and a text is read as it is there: `time_limit="30s"`,
-`nodes="redis://:password@db1"`.
+An option has its command-line name (`time_limit`, `env`, `command`) or its field name
+(`time_limit_s`, `environment`, `program`). Strings are parsed as on the command line:
+`time_limit="30s"`, `nodes="redis://:password@db1"`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ NAMES: Mapping[str, str] = {
 
 
 def spec_of(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
-    """Return the specification, and the password, which is no part of it. Raises `UsageError`."""
+    """Return the spec and, separately, the password. Raises `UsageError`."""
     fields: dict[str, Any] = {}
     for name, value in options.items():
         if name not in NAMES:
@@ -59,7 +59,7 @@ def spec_of(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
 
 
 def _value(field: str, value: Any, name: str) -> Any:
-    """Return a value that was typed as the type that its field has."""
+    """Convert an option's value to the type of its field."""
     several = isinstance(value, list | tuple)
     if isinstance(value, str) and field.endswith("_s"):
         return seconds(value, name)
@@ -80,7 +80,7 @@ def _value(field: str, value: Any, name: str) -> Any:
 
 
 def _take_login(fields: dict[str, Any]) -> str | None:
-    """Take the password out of the fields and their addresses, and return it."""
+    """Remove the password from the fields and their addresses, and return it."""
     password: str | None = fields.pop("password", None)
     for name in ("nodes", "addresses"):
         text = fields.get(name)

@@ -1,4 +1,4 @@
-"""Pages of every kind, for the tests that look at all of them in a browser."""
+"""Fixtures with every kind of page, for the browser tests."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def page(browser: Chrome) -> Iterator[Page]:
 
 @pytest.fixture(scope="session")
 def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The results of some simulated runs, with pages about all of them."""
+    """A results folder with some simulated runs and their pages."""
     folder = tmp_path_factory.mktemp("results")
     for workload, fails in RUNS.items():
         words = ["run", "--env", "simulated", "--target", "redis-model", "--workload", workload,

@@ -1,4 +1,4 @@
-"""The time axis of a run: what it tells, how one zooms, and what other parts of the page hear."""
+"""The time axis of a run: its lanes, zooming, and the events it sends to other views."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def lanes(told: Axis) -> dict[str, list[tuple[float, float, str]]]:
     }
 
 
-def test_what_happened_beside_the_operations() -> None:
+def test_lanes_show_losses_outages_faults_and_roles() -> None:
     history = made(600)
     told = axis(Recorded(history), ["n1", "n2", "n3"], results(history, [402, 2]))
     assert lanes(told) == {
@@ -106,7 +106,7 @@ def test_what_happened_beside_the_operations() -> None:
 
 
 def seen(*said: tuple[str | None, str]) -> list[tuple[str, float, float]]:
-    """Return what the lane of n1, the primary until 4 s, shows of what it said every second."""
+    """Return n1's lane, given the roles that it reported each second. It is primary until 4 s."""
     changes = [NodeRole(since=i * SECOND, node="n1", role=role, history=history)
                for i, (role, history) in enumerate(said)]  # fmt: skip
     history = made(800)
@@ -117,8 +117,8 @@ def seen(*said: tuple[str | None, str]) -> list[tuple[str, float, float]]:
     return [(each.kind, each.begin / 1e6, each.end / 1e6) for each in periods]
 
 
-def test_while_a_run_goes_on_answers_tell_who_is_the_primary() -> None:
-    """Its history names the primaries at the end."""
+def test_a_live_run_infers_the_primary_from_replies() -> None:
+    """The routing is recorded only at the end of a run."""
     history = History()
     for i, (at, node, role) in enumerate(
         [(0, "n1", "primary"), (200, "n1", "primary"), (900, "n2", "replica"),
@@ -133,12 +133,12 @@ def test_while_a_run_goes_on_answers_tell_who_is_the_primary() -> None:
 
 
 def test_a_restart_of_the_primary_is_shown() -> None:
-    """But neither a promotion nor an answer that did not come."""
+    """A promotion or a missing reply is not shown as a restart."""
     shown = seen(("primary", "a"), (None, ""), ("primary", "a"), ("primary", "b"), ("replica", "c"))
     assert shown == [("primary", 0, 4), ("restart", 3, 3)]
 
 
-def test_a_node_that_goes_on_as_a_primary_is_shown() -> None:
+def test_a_stale_primary_is_shown() -> None:
     shown = seen(("primary", "a"), *[("primary", "a")] * 4, ("primary", "a"), ("replica", "c"))
     assert shown == [("primary", 0, 4), ("claims", 4, 6)]
 
@@ -169,7 +169,7 @@ def heard(page: Page, name: str) -> list[dict[str, float]]:
 
 
 def seconds(page: Page) -> tuple[float, float]:
-    """Return what the axis shows, as it told other parts of the page."""
+    """Return the visible range, from the event that the axis sent."""
     detail = heard(page, "range")[-1]
     return round(detail["from"] / 1e6, 2), round(detail["to"] / 1e6, 2)
 
@@ -235,7 +235,7 @@ def test_keys_and_buttons_zoom(drawn: Page) -> None:
         assert seconds(drawn) == pytest.approx(expected, abs=0.01), name
 
 
-def test_what_is_under_the_pointer_is_told(drawn: Page) -> None:
+def test_hovering_describes_the_item_under_the_pointer(drawn: Page) -> None:
     def point(time_s: float, row: str) -> str:
         x, y = place(drawn, time_s, row)
         ActionChains(drawn.browser).move_to_element_with_offset(plot(drawn), x, y).perform()
@@ -351,7 +351,7 @@ next(0);
 
 
 def cpu_s(page: Page) -> float:
-    """Return for how long the page has used a processor: others may use it, too."""
+    """Return the page's CPU time, which unlike wall time does not depend on other processes."""
     metrics = page.tell("Performance.getMetrics")["metrics"]
     return next(each["value"] for each in metrics if each["name"] == "TaskDuration")
 
@@ -369,9 +369,7 @@ def test_frames_of_1e5_operations_are_short(page: Page, tmp_path: Path) -> None:
     assert 0 < took < 0.05
 
 
-def test_a_still_picture_is_for_paper_and_for_readers_without_scripts(
-    page: Page, run: Path
-) -> None:
+def test_a_static_chart_is_shown_in_print_and_without_scripts(page: Page, run: Path) -> None:
     def visible() -> list[str]:
         return page.run("""
             return [...document.querySelectorAll(".axis-view, .axis-still")]

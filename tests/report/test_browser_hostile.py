@@ -1,4 +1,4 @@
-"""Texts of others on every page, in a browser: all are shown, and nothing of them happens."""
+"""Untrusted text is displayed on every page, and never interpreted as markup or script."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.browsing import Page
 
 pytestmark = pytest.mark.real
 
-# Of markup that is obeyed: its elements, and the attributes that would run a script.
+# Finds injected markup: its elements, and attributes that would run a script.
 HAPPENED = """
 const obeyed = "x-evil, [onerror], [onload], [onmouseover], [onfocus]";
 const made = [...document.querySelectorAll(obeyed)].map(each => each.outerHTML.slice(0, 99));
@@ -41,7 +41,7 @@ def run(results: Path) -> Path:
 
 
 def look(page: Page, address: Path | str, text: str) -> None:
-    """Open a page, which must show a text, and do nothing else."""
+    """Open a page, and check that it displays a text without interpreting it."""
     page.open(address)
     page.unfold()
     assert page.run(HAPPENED) == []
@@ -53,7 +53,7 @@ def look(page: Page, address: Path | str, text: str) -> None:
 
 @given(hostile.texts)
 @settings(max_examples=3, phases=[Phase.generate])
-def test_texts_of_others_are_shown_and_never_obeyed(
+def test_untrusted_text_is_shown_and_never_executed(
     page: Page, run: Path, tmp_path_factory: pytest.TempPathFactory, text: str
 ) -> None:
     folder = tmp_path_factory.mktemp("hostile")

@@ -1,4 +1,4 @@
-"""Every kind of page, in a browser: for all readers, on every screen, on paper and off line."""
+"""Every kind of page in a browser: accessibility, screen sizes, printing and offline use."""
 
 from __future__ import annotations
 
@@ -61,12 +61,12 @@ def shown(request: pytest.FixtureRequest, page: Page, results: Path, served: str
     return name
 
 
-def test_it_asks_for_nothing_and_says_nothing_to_the_console(page: Page, shown: str) -> None:
+def test_a_page_makes_no_requests_and_logs_nothing(page: Page, shown: str) -> None:
     assert page.complaints() == []
     assert len(page.requests()) == 1, "the page itself"
 
 
-def test_everybody_can_use_it(page: Page, shown: str) -> None:
+def test_a_page_is_accessible(page: Page, shown: str) -> None:
     page.unfold()
     found = page.barriers()
     page.look(width=NARROW, dark=True)
@@ -74,7 +74,7 @@ def test_everybody_can_use_it(page: Page, shown: str) -> None:
     assert not found, "\n".join(map(str, found))
 
 
-def test_it_fits_every_screen(page: Page, shown: str) -> None:
+def test_a_page_fits_every_screen(page: Page, shown: str) -> None:
     page.unfold()
     for width in WIDTHS:
         page.look(width=width)
@@ -82,7 +82,7 @@ def test_it_fits_every_screen(page: Page, shown: str) -> None:
         assert page.run(SMALL, SMALLEST) == [], width
 
 
-def test_it_can_be_printed(page: Page, shown: str) -> None:
+def test_a_page_can_be_printed(page: Page, shown: str) -> None:
     page.look(width=718, dark=True, media="print")
     on_paper = page.run(ON_PAPER)
     assert on_paper["controls"] == 0
@@ -92,7 +92,7 @@ def test_it_can_be_printed(page: Page, shown: str) -> None:
     assert len(page.tell("Page.printToPDF")["data"]) > 10_000
 
 
-def test_without_scripts_it_says_the_same(page: Page, shown: str) -> None:
+def test_a_page_has_the_same_content_without_scripts(page: Page, shown: str) -> None:
     said = (
         "return [document.querySelector('h1').innerText, document.querySelectorAll('svg').length]"
     )

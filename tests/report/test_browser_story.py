@@ -10,7 +10,7 @@ from tests.support.browsing import Keys, Page
 
 pytestmark = pytest.mark.real
 
-# All that can be focused, in the order of the page, and what was focused, with how one sees that.
+# Finds the focusable elements in page order, and the focused element with its focus style.
 FOCUS = """
 const wanted = 'a[href], button, input, select, summary, [tabindex="0"]';
 window.controls = [...document.querySelectorAll(wanted)].filter(
@@ -42,7 +42,7 @@ def report(page: Page, results: Path) -> Page:
     return page
 
 
-def test_every_control_is_reached_in_order_and_seen(report: Page) -> None:
+def test_every_control_gets_a_visible_focus_in_order(report: Page) -> None:
     count = report.run(FOCUS)
     report.press(Keys.TAB * count)
     focused = report.run("return focused")
@@ -51,7 +51,7 @@ def test_every_control_is_reached_in_order_and_seen(report: Page) -> None:
     assert report.run(NAMELESS) == []
 
 
-def test_the_theme_is_chosen_by_key_and_lasts(report: Page) -> None:
+def test_the_theme_is_toggled_by_keyboard_and_persists(report: Page) -> None:
     colour = "return getComputedStyle(document.body).backgroundColor"
     light = report.run(colour)
     report.press(Keys.TAB, Keys.ENTER)

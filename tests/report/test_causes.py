@@ -14,7 +14,7 @@ from tests.report.test_page import RECORD
 MS = 1_000_000
 
 
-def test_what_came_after_a_value_was_last_seen_explains_its_loss() -> None:
+def test_a_loss_is_explained_by_events_after_the_value_was_last_read() -> None:
     """Another promotion, after which the value was still there, explains nothing."""
     rows = [
         (10, 1, "write", 7, "n1"), (20, NEMESIS, "failover", "n2", ""),

@@ -1,4 +1,4 @@
-"""Tables of many things in a browser: sorted, searched, filtered, unfolded."""
+"""Tables of files in a browser: sorting, searching, filtering and expanding."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from harness.report.history_page import CheckedHistory, shortened, write_histori
 
 
 def shown(name: str, reads: int, wrong: bool = False) -> CheckedHistory:
-    """Return a judged history of a write and some reads, of which the last may be wrong."""
+    """Return a checked history of a write and some reads, the last of which may be wrong."""
     rows = [("write", 1), *[("read", 1)] * (reads - 1), ("read", 9 if wrong else 1)]
     history = History()
     for f, value in rows:
@@ -98,7 +98,7 @@ def test_many_files_fit(browser: Chrome, tmp_path: Path) -> None:
     assert wide == room
 
 
-def test_long_names_lose_their_middle() -> None:
+def test_long_names_are_elided_in_the_middle() -> None:
     assert shortened("short") == "short"
     cut = shortened("a" * 30 + "b" * 40, 50)
     assert len(cut) == 50

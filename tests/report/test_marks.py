@@ -1,4 +1,4 @@
-"""Which faults a picture names: those that explain the last of its operations."""
+"""A drawing marks only the faults that explain its last operation."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def healed(at: int, name: str, number: int) -> list[tuple[int, str, str, Any]]:
 
 
 def marks(events: list[tuple[int, str, str, Any]], routed: Primaries | None = None) -> list[str]:
-    """Return what is told of a write from 10 to 11 ms, and a read from 90 to 91 ms."""
+    """Return the marks for a write from 10 to 11 ms and a read from 90 to 91 ms."""
     clients = [(10, "invoke", "write", 1), (11, "ok", "write", 1),
                (90, "invoke", "read", None), (91, "ok", "read", None)]  # fmt: skip
     rows = [(at, 0, its) for at, *its in clients] + [(at, NEMESIS, its) for at, *its in events]
@@ -44,8 +44,8 @@ CUT = {"kind": "one", "primaries": ["n1"],
        "grudge": {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}}  # fmt: skip
 
 
-def test_the_promotion_that_lost_a_write_is_told_with_what_stood_then() -> None:
-    """And neither what was over, nor later promotions."""
+def test_the_promotion_that_lost_a_write_is_marked_with_the_active_faults() -> None:
+    """Faults that were already healed, and later promotions, are omitted."""
     told = marks([
         *fault(1, "kill", 1, {"node": "n3"}), *healed(3, "kill", 1),
         *fault(5, "partition", 2, CUT),
@@ -56,14 +56,14 @@ def test_the_promotion_that_lost_a_write_is_told_with_what_stood_then() -> None:
     assert told == ["5 n1 was partitioned from n2 and n3", "21 n2 was promoted"]
 
 
-def test_without_a_promotion_what_began_since_is_told() -> None:
+def test_without_a_promotion_new_faults_are_marked() -> None:
     cut = fault(5, "partition", 1, CUT)
     assert marks([*cut, *fault(20, "kill", 2, {"node": "n1"})]) == ["20 n1 was killed"]
     assert marks(cut) == ["5 n1 was partitioned from n2 and n3"]
     assert marks([]) == []
 
 
-def test_a_primary_that_nobody_promoted_is_told_once() -> None:
+def test_an_elected_primary_is_marked_once() -> None:
     routed = Primaries(changes=[(0, "s1", "n1"), (22 * MS, "s1", "n2"), (60 * MS, "s1", "n3")])
     assert marks([], routed) == ["22 n2 became the primary"]
     promoted = fault(20, "failover", 1, {"old": "n1", "new": "n2"})

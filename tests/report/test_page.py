@@ -109,7 +109,7 @@ def test_after_an_outage_comes_a_command_that_fails_over_sooner(target: str, tmp
     assert "WAIT" not in [each.text for each in others]
 
 
-def test_what_an_application_has_lost_comes_first() -> None:
+def test_lost_writes_of_an_application_come_first() -> None:
     keys, first = ["order:1", "order:2"], "SET <a>"
     kinds = [
         KeyGroup(name="order:*", count=3, keys=keys, writes=4, first=first, effect="missing"),
@@ -132,7 +132,7 @@ def test_what_an_application_has_lost_comes_first() -> None:
     assert "Lost writes" not in text_of(page())
 
 
-def test_violations_are_told_by_kind() -> None:
+def test_violations_are_grouped_by_kind() -> None:
     row = {"begin_s": 1.5, "end_s": None, "who": "client 3 at n1 (primary)", "what": "add <7>",
            "outcome": "outcome unknown"}  # fmt: skip
     findings = [{"kind": kind, "sentence": f"7 is {kind}", "rows": [row]}
@@ -151,7 +151,7 @@ def test_violations_are_told_by_kind() -> None:
     assert "findings" not in text
 
 
-def test_programs_of_earlier_releases_find_what_they_read() -> None:
+def test_the_document_keeps_the_fields_of_earlier_releases() -> None:
     made = history(2)
     row = {"begin_s": 0, "end_s": 1, "who": "client 0", "what": "wrote 1", "index": 0}
     finding = {"kind": "lost", "sentence": "1 is lost", "rows": [row]}

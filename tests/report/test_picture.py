@@ -52,7 +52,7 @@ def test_arrows_say_why_transactions_precede_each_other(tmp_path: Path) -> None:
 
 
 def test_operations_that_contradict_a_level_are_drawn(tmp_path: Path) -> None:
-    """And not shown as the source of a drawing."""
+    """The SVG is rendered, not shown as source text."""
     value = [["append", "x", 1], ["r", "x", []]]
     text = checked(tmp_path, "serializable", [
         {"type": kind, "process": 0, "f": "txn", "value": value} for kind in ("invoke", "ok")
@@ -83,5 +83,7 @@ def test_operations_that_contradict_a_level_are_drawn(tmp_path: Path) -> None:
          ["SUBSCRIBE a received 4", "SUBSCRIBE b received nothing"]),
     ],
 )  # fmt: skip
-def test_what_a_bar_says(f: str, value: Any, outcome: str, lines: list[str]) -> None:
+def test_bars_are_labelled_with_their_operations(
+    f: str, value: Any, outcome: str, lines: list[str]
+) -> None:
     assert lines_of({"f": f, "value": value, "outcome": outcome}) == lines

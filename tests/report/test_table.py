@@ -58,12 +58,12 @@ def write(value, outcome="ok", error=None):
 @pytest.mark.parametrize(
     "value", ["\0", "\u2028\u202e", "</script>", "é", 2**70, float("nan"), "a\ud800"]
 )
-def test_odd_values_are_as_they_were(value) -> None:
+def test_unusual_values_survive_packing(value) -> None:
     made = history(write(value), write([value, None]))
     assert [repr(json.loads(line)) for line in values(made)] == [repr(value), repr([value, None])]
 
 
-def test_long_values_are_cut_with_a_mark() -> None:
+def test_long_values_are_truncated_and_marked() -> None:
     short, long = values(history(write("é" * 900), write("é" * 1_000_000)))
     assert json.loads(short) == "é" * 900
     assert long.startswith("…")
@@ -101,7 +101,7 @@ def logged(folder: Path, began: str = RECORD.clients_began, **files: str) -> tup
         "[2026-12-23 05:00:01,250]",
     ],
 )
-def test_lines_of_logs_are_put_on_the_axis_of_the_history(tmp_path, time) -> None:
+def test_log_lines_are_aligned_with_the_history(tmp_path, time) -> None:
     found, lines = logged(tmp_path, n1=f"{time} here\n  and there\n", guard="nothing with a time\n")
     assert lines == [f"750000\t1\t{time} here", "750000\t1\t  and there"]
     assert [(f.name, f.lines, f.told) for f in found.files] == [
@@ -119,7 +119,7 @@ def test_logs_of_earlier_releases_are_only_named(tmp_path) -> None:
     assert (found.files[0].told, lines) == (0, [])
 
 
-def test_of_long_logs_the_lines_near_what_happened_are_told(tmp_path) -> None:
+def test_long_logs_keep_the_lines_closest_to_events(tmp_path) -> None:
     """The history has no events, so all lines are equally far, and the page has the first ones."""
     found, lines = logged(
         tmp_path, n1="".join(f"1797998401.{i:06} n1 {'x' * 90}\n" for i in range(20000))
@@ -147,7 +147,7 @@ def table(browser: Chrome, tmp_path: Path):
 
 
 def settled(browser: Chrome) -> None:
-    """Wait until the table shows what was asked for, and has been drawn."""
+    """Wait until the table has applied the filters and has been drawn."""
     browser.set_script_timeout(20)
     browser.execute_async_script("""
         const done = arguments[0];
@@ -161,13 +161,13 @@ def settled(browser: Chrome) -> None:
 
 
 def column(browser: Chrome, name: str) -> list[str]:
-    """Return the texts of a column, of the rows in sight."""
+    """Return the texts of a column in the visible rows."""
     cells = f"[...document.querySelectorAll('.table-body .{name}')]"
     return browser.execute_script(f"return {cells}.map((cell) => cell.textContent)")
 
 
 def ask(browser: Chrome, name: str, text: str) -> None:
-    """Ask for a text, or anything, in one of the controls."""
+    """Set or clear one of the filter controls."""
     control = browser.find_element(By.XPATH, f"//label[contains(., '{name}')]/*[1]")
     if control.tag_name == "select":
         Select(control).select_by_visible_text(text or "all")
@@ -178,7 +178,7 @@ def ask(browser: Chrome, name: str, text: str) -> None:
     settled(browser)
 
 
-def test_the_table_says_what_was_done(table) -> None:
+def test_the_table_describes_each_operation(table) -> None:
     did = {
         "write 1": write(1),
         "read nothing": ("read", [1, None], "ok", None),
@@ -197,7 +197,7 @@ def test_the_table_says_what_was_done(table) -> None:
     assert column(browser, "outcome")[2] == "unknown: timed out"
 
 
-def test_the_table_says_it_as_the_pictures_do(table) -> None:
+def test_the_table_and_the_drawings_use_the_same_labels(table) -> None:
     calls = [
         ("read", None, "ok"), ("read", None, "info"), ("read", [1, 2, 3], "ok"),
         ("read", list(range(9)), "ok"), ("write", 3, "fail"), ("cas", [1, 2, 1], "ok"),
@@ -300,13 +300,13 @@ def test_ten_thousand_clients(table) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 1])
-def test_a_table_of_few(table, count) -> None:
+def test_a_table_with_at_most_one_row(table, count) -> None:
     browser = table(history(*[write(n) for n in range(count)]))
     assert column(browser, "what") == ["write 0"][:count]
     assert not [each for each in browser.get_log("browser") if each["level"] == "SEVERE"]
 
 
-def test_details_have_what_nodes_logged_then(table, tmp_path) -> None:
+def test_details_show_the_nearby_log_lines(table, tmp_path) -> None:
     lines = [f"7:M 23 Dec 2026 05:00:00.{500 + n} * <i>{n}</i>" for n in range(0, 400, 10)]
     logged(tmp_path, n1="\n".join(lines) + "\n")
     browser = table(history(*[write(n) for n in range(20)]))

@@ -1,4 +1,4 @@
-"""The time line at the head of a page."""
+"""The summary timeline at the top of a report."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MS = 1_000_000
     [("kill", {"node": "n1"}, 2), ("power", {"nodes": ["n2", "n1"]}, 2),
      ("kill", {"node": "n2"}, 1), ("pause", {"node": "n1"}, 1)],
 )  # fmt: skip
-def test_a_node_is_no_primary_while_its_process_is_down(
+def test_a_node_is_not_primary_while_its_process_is_down(
     fault: str, did: dict[str, object], terms: int
 ) -> None:
     made = History([

@@ -58,7 +58,7 @@ def page(browser: Chrome, tmp_path: Path) -> Iterator[Any]:
 
 
 def classes(browser: Chrome, name: str) -> list[str]:
-    """Return which operations of the picture in sight have a class."""
+    """Return the operations in the visible drawing that have a CSS class."""
     return browser.execute_script(
         "return [...document.querySelectorAll(`.picture .op.${arguments[0]}`)]"
         ".filter((e) => e.getBoundingClientRect().width).map((e) => e.dataset.op)", name,
@@ -85,7 +85,7 @@ def test_the_arrow_keys_go_through_the_steps(page: Any) -> None:
     assert classes(browser, "now") == []
 
 
-def test_a_value_lights_up_who_wrote_and_read_it(page: Any) -> None:
+def test_a_value_highlights_its_writer_and_readers(page: Any) -> None:
     browser = page("register")
     browser.find_element(By.CSS_SELECTOR, ".steps [tabindex]").send_keys("")
     assert classes(browser, "lit") == ["0", "4"]
@@ -103,7 +103,7 @@ def test_a_valid_history_has_the_order_that_explains_it(page: Any) -> None:
 
 
 def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) -> None:
-    """Those that are not explained, too; each leads to its operation."""
+    """Unexplained violations are listed too, each with a link to its operation."""
     count = MAX_DETAILED_FINDINGS + 5
     made = History(op for i in range(count) for op in (
         Op(2 * i, 2 * i * 10**6, "invoke", 0, "add", ["k", i]),
@@ -139,7 +139,7 @@ texts |= st.text("mwMW08 :eE", min_size=1, max_size=60)  # whose widths are know
 
 @st.composite
 def witnesses(draw: st.DrawFn) -> tuple[list[Operation], list[Mark]]:
-    """Draw operations of some clients, each of which does one after the other."""
+    """Generate operations for several sequential clients."""
     count = draw(st.integers(1, 9))
     busy: dict[int, tuple[int, int]] = {}
     found, position = [], 0
@@ -147,7 +147,7 @@ def witnesses(draw: st.DrawFn) -> tuple[list[Operation], list[Mark]]:
         process = draw(st.integers(0, 3))
         position += 1
         busy[call] = (process, position)
-        # Those under way end in any order, but a client's last one ends before its next begins.
+        # Operations in flight complete in any order, but each client has at most one.
         ending = [i for i, (by, _) in busy.items() if by == process and i != call]
         ending += [i for i in busy if i not in ending and i != call and draw(st.booleans())]
         for i in ending:

@@ -46,7 +46,7 @@ def press(browser: webdriver.Chrome, button: str) -> None:
 
 
 def rows(browser: webdriver.Chrome, count: int) -> list[str]:
-    """Return the lines of the list, as soon as there are so many."""
+    """Wait until the list has the expected number of lines, and return them."""
     script = "return [...document.querySelectorAll('tr:has(td)')].map(row => row.innerText)"
     found: list[str] = WebDriverWait(browser, 20).until(
         lambda _: len(lines := browser.execute_script(script)) == count and lines
@@ -54,7 +54,7 @@ def rows(browser: webdriver.Chrome, count: int) -> list[str]:
     return found
 
 
-def test_runs_are_found_by_words_and_by_verdict(browser: webdriver.Chrome, address: str) -> None:
+def test_runs_are_found_by_text_and_by_verdict(browser: webdriver.Chrome, address: str) -> None:
     browser.get(address)
     rows(browser, 3)
     browser.find_element(By.NAME, "q").send_keys("LOST")
@@ -83,7 +83,7 @@ def test_ticked_runs_are_compared(browser: webdriver.Chrome, address: str) -> No
 def test_a_run_in_progress_is_followed(
     browser: webdriver.Chrome, address: str, results: Path
 ) -> None:
-    """Nobody reloads the page: it shows how the run grows, and then its verdict, by itself."""
+    """The page shows new operations, and then the verdict, without a manual reload."""
     run = subprocess.Popen(
         [sys.executable, "-m", "harness", "run", "--target", "redis-model", "--workload", "set",
          "--time-limit", "60", "--results", str(results)], stdout=subprocess.DEVNULL,

@@ -1,4 +1,4 @@
-"""The pages of runs that are not judged yet, that were killed, or that another release reported."""
+"""The pages of runs that are in progress, were killed, or were reported by another release."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ def news(client: TestClient, since: int) -> dict:
     return client.get(f"/live/test/run?since={since}").json()
 
 
-def test_only_what_is_new_is_told(client: TestClient, run: Run, whole: Run) -> None:
-    """And all faults, which are few; of operations, those that had not ended, too."""
+def test_an_update_has_only_new_operations(client: TestClient, run: Run, whole: Run) -> None:
+    """An update also has all faults, which are few, and the operations that were in flight."""
     lines = whole.history.read_bytes().splitlines(keepends=True)
     ops = [msgspec.json.decode(line) for line in lines]
     assert news(client, 0)["table"]["count"] == 0
@@ -89,8 +89,10 @@ def test_a_run_without_a_verdict_has_a_page(client: TestClient, run: Run, whole:
     assert client.get("/runs/test/run/report.html").status_code == 404
 
 
-def test_a_report_of_another_release_is_made_anew(client: TestClient, run: Run, whole: Run) -> None:
-    """With the verdict that it has, and without a change of the file."""
+def test_a_report_of_another_release_is_regenerated(
+    client: TestClient, run: Run, whole: Run
+) -> None:
+    """The stored verdict is kept, and the file is not changed."""
     foreign = f"<title>old</title>{EVIL}"
     run.report.write_text(foreign)
     results = whole.read_results()
@@ -113,7 +115,7 @@ def test_a_report_of_this_release_is_sent_as_it_is(
     assert client.get("/runs/test/run/report.html").content == whole.report.read_bytes()
 
 
-def test_a_report_that_is_made_anew_says_the_same(whole: Run) -> None:
+def test_a_regenerated_report_has_the_same_content(whole: Run) -> None:
     data = '<template id="document"'  # integers of results.json may be floats there
     there = whole.report.read_text()
     root = whole.path.parents[1]
@@ -146,7 +148,7 @@ def address(run: Run) -> Iterator[str]:
 
 
 @pytest.mark.real
-def test_the_page_follows_a_run_until_it_is_judged(
+def test_the_page_follows_a_run_until_it_has_a_verdict(
     browser: Chrome, address: str, run: Run, whole: Run
 ) -> None:
     lines = whole.history.read_bytes().splitlines(keepends=True)

@@ -77,7 +77,7 @@ def test_runs_are_listed_searched_filtered_and_sorted(client: TestClient) -> Non
     assert client.get(f"/?page={'9' * 5000}").status_code == 200
 
 
-def test_runs_that_fail_alike_are_one_line(results: Path, client: TestClient) -> None:
+def test_runs_with_the_same_failure_share_a_line(results: Path, client: TestClient) -> None:
     for i in range(60):
         add(results, f"run{i + 10}", valid=False, why=f"lost {i}", workload="queue")
     page = client.get("/").text
@@ -95,7 +95,7 @@ def test_runs_are_a_grid_too(client: TestClient) -> None:
 
 
 def test_keys_and_values_are_found_in_histories(results: Path, client: TestClient) -> None:
-    """But not in times, indices or names of nodes."""
+    """Times, indices and node names are not searched."""
     line = (
         '{"index":17,"time":18,"type":"ok","process":0,"f":"x","value":["a\\"b",%s],"node":"n"}\n'
     )
@@ -115,7 +115,7 @@ def test_keys_and_values_are_found_in_histories(results: Path, client: TestClien
     assert "searched 6 of 6 runs" in page, "as no line has it"
 
 
-def test_a_search_in_histories_says_how_far_it_came(results: Path) -> None:
+def test_a_search_reports_how_many_histories_it_covered(results: Path) -> None:
     runs = Index(results).entries()
     assert search_histories(results, runs, "7", seconds=-1) == SearchResult([], 0, 4)
 
@@ -142,7 +142,7 @@ def test_paths_outside_the_results_are_refused(
     assert client.get(path).status_code == 404
 
 
-def test_other_sites_can_t_have_a_browser_ask(client: TestClient) -> None:
+def test_requests_for_other_hosts_are_refused(client: TestClient) -> None:
     assert client.get("/", headers={"host": "evil.example"}).status_code == 400
 
 

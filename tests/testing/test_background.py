@@ -1,4 +1,4 @@
-"""Databases in the background, as a user of the command line has them."""
+"""Background databases, used through the command line."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ Harness = Callable[..., subprocess.CompletedProcess[str]]
 
 @pytest.fixture
 def harness(nothing_left: Path) -> Iterator[Harness]:
-    """The command line in a folder `shop`; databases that a test leaves are ended."""
+    """The command line in a folder `shop`. Databases that a test leaves running are stopped."""
     folder = nothing_left / "shop"
     folder.mkdir()
     env = {**os.environ, "XDG_STATE_HOME": str(nothing_left / "state")}
@@ -120,7 +120,9 @@ def has_socket(pid: int) -> bool:
 
 
 @pytest.mark.real
-def test_a_fault_ends_by_itself_and_a_database_too(harness: Harness, nothing_left: Path) -> None:
+def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
+    harness: Harness, nothing_left: Path
+) -> None:
     variables = up(harness, "--nodes", "2")["variables"]
     begun = json.loads(harness("fault", "pause", "n2", "--for", "1s", "--json").stdout)
     assert begun == {"number": 1, "fault": "pause", "did": {"node": "n2", "was_primary": False},
@@ -152,7 +154,7 @@ def test_a_fault_ends_by_itself_and_a_database_too(harness: Harness, nothing_lef
      ("harness.environments.fault_proxy.server", "the fault proxy exited unexpectedly"),
      ("harness.environments.guard", "the guard exited unexpectedly")],
 )  # fmt: skip
-def test_nothing_goes_on_when_a_part_is_killed(
+def test_everything_stops_when_a_component_is_killed(
     harness: Harness, nothing_left: Path, part: str, why: str
 ) -> None:
     up(harness, "--nodes", "2")
@@ -167,7 +169,7 @@ def test_nothing_goes_on_when_a_part_is_killed(
 
 
 @pytest.mark.real
-def test_a_program_that_still_writes_at_the_end_is_no_loss(harness: Harness) -> None:
+def test_writes_during_shutdown_are_not_reported_as_lost(harness: Harness) -> None:
     told = up(harness, "--nodes", "1")
     ended, works = [], threading.Event()
 
@@ -218,7 +220,7 @@ def test_every_name_has_a_file_of_its_own(
 def test_a_database_is_found_from_the_folders_around_it_only(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Somebody else may be at work with the only one that runs."""
+    """Someone else may be using the only running database."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     entry = StateFile("shop")
     assert entry.claim()
@@ -234,7 +236,7 @@ def test_a_database_is_found_from_the_folders_around_it_only(
     entry.remove()
 
 
-def test_a_restart_of_the_machine_is_told_from_a_killed_process(
+def test_a_reboot_is_distinguished_from_a_killed_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))

@@ -1,4 +1,4 @@
-"""Faults that are asked for at any time, by requests that may give up."""
+"""Faults requested at arbitrary times, by requests that may be cancelled."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ __all__ = ["system"]
 
 
 class SlowNemesis:
-    """Takes its time, and does nothing else."""
+    """A fault that only takes time."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -64,7 +64,7 @@ async def settle(timeout_s: float) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(20))
-def test_the_history_has_whole_faults_one_after_the_other(system: Any, seed: int) -> None:
+def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: int) -> None:
     rng = random.Random(seed)
     nemesis, recorder = SlowNemesis(rng), Recorded()
     run: Any = SimpleNamespace(

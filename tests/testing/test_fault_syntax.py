@@ -1,4 +1,4 @@
-"""Faults in the words of people."""
+"""Parsing of requested faults, such as `kill primary`."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ CUT_OFF = {"n1": ["n2"], "n2": ["n1", "n3"], "n3": ["n2"]}
         ("partition replica", {}, "partition", {"kind": "one", "grudge": CUT_OFF}),
     ],
 )
-def test_words_and_arguments(
+def test_faults_are_parsed_with_their_arguments(
     system: System[Any, Any], text: str, given: dict[str, Any], fault: str, arguments: Any
 ) -> None:
     found, whole = parse_fault(text, given, random.Random(1), system)
     assert (found.name, whole) == (fault, arguments)
 
 
-def test_a_kind_of_partition_is_a_word(system: System[Any, Any]) -> None:
+def test_a_kind_of_partition_can_be_named(system: System[Any, Any]) -> None:
     assert (
         parse_fault("partition halves", {}, random.Random(1), system)[0].name == "partition-halves"
     )
@@ -70,14 +70,14 @@ def test_a_kind_of_partition_is_a_word(system: System[Any, Any]) -> None:
         ("takeover n1", {}, "is not available for this target"),
     ],
 )
-def test_what_means_nothing_is_refused(
+def test_invalid_faults_are_refused(
     system: System[Any, Any], text: str, given: dict[str, Any], why: str
 ) -> None:
     with pytest.raises(UsageError, match=why):
         parse_fault(text, given, random.Random(1), system)
 
 
-def test_nothing_stands_in_for_a_primary_that_is_down(system: System[Any, Any]) -> None:
+def test_no_other_node_is_chosen_if_the_primary_is_down(system: System[Any, Any]) -> None:
     system.down.add("n1")
     with pytest.raises(NoPrimary):
         parse_fault("kill primary", {}, random.Random(1), system)

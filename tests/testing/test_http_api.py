@@ -1,4 +1,4 @@
-"""Who may send requests to a database, and what they may hold."""
+"""Authentication and validation of requests to a database."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ TOKEN = "secret"
 
 
 class Recorded:
-    """Stands in for a database, and keeps what it is asked for."""
+    """A fake database that records its requests."""
 
     def __init__(self) -> None:
         self.asked: list[Any] = []
@@ -45,7 +45,7 @@ def client(database: Any) -> TestClient:
     return TestClient(app, base_url="http://127.0.0.1", headers=headers)
 
 
-def test_faults_are_asked_for(client: TestClient, database: Recorded) -> None:
+def test_faults_can_be_requested(client: TestClient, database: Recorded) -> None:
     body = {"fault": "slow n1", "delay_ms": 5, "for": "500ms"}
     assert client.post("/faults", json=body).json()["for_s"] == 0.5
     assert client.delete("/faults").json() == []
@@ -65,7 +65,7 @@ def test_faults_are_asked_for(client: TestClient, database: Recorded) -> None:
         ({"Host": "evil.example"}, 400),
     ],
 )
-def test_others_are_refused(
+def test_unauthorized_requests_are_refused(
     client: TestClient, database: Recorded, headers: Any, status: int
 ) -> None:
     for method, path in (
@@ -95,7 +95,7 @@ def test_others_are_refused(
         (b'{"fault": "broken"}', 503, "the proxy ended"),
     ],
 )
-def test_bad_requests_are_answered(
+def test_bad_requests_get_an_error_response(
     client: TestClient, database: Recorded, body: bytes, status: int, why: str
 ) -> None:
     answer = client.post("/faults", content=body)

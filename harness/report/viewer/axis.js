@@ -37,16 +37,16 @@ views.set("axis", async (place, shown) => {
 
 class TimeAxis {
   /**
-   * @param {data.Axis} told
+   * @param {data.Axis} axis
    * @param {Points} points
    */
-  constructor(told, points) {
+  constructor(axis, points) {
     this.points = points;
-    this.lanes = told.lanes;
-    this.end = Math.max(told.end, points.end, MIN_RANGE_US);
+    this.lanes = axis.lanes;
+    this.end = Math.max(axis.end, points.end, MIN_RANGE_US);
     this.from = 0;
     this.to = this.end;
-    this.lost = this.lostWrites(told.lost);
+    this.lost = this.lostWrites(axis.lost);
     this.rows = this.rowsOf();
     /** @type {Set<string>} */
     this.off = new Set();
@@ -102,15 +102,15 @@ class TimeAxis {
 
   /**
    * Applies a live update. If the whole run was visible, it stays visible.
-   * @param {data.Axis} told
+   * @param {data.Axis} axis
    * @param {Points} points
    */
-  take(told, points) {
+  take(axis, points) {
     const whole = this.to - this.from >= this.end;
     this.points = points;
-    this.lanes = told.lanes;
-    this.end = Math.max(told.end, points.end, MIN_RANGE_US);
-    this.lost = this.lostWrites(told.lost);
+    this.lanes = axis.lanes;
+    this.end = Math.max(axis.end, points.end, MIN_RANGE_US);
+    this.lost = this.lostWrites(axis.lost);
     this.rows = this.rowsOf();
     this.wholeWidth = 0;
     this.show(whole ? 0 : this.from, whole ? this.end : this.to);

@@ -46,10 +46,10 @@ async function logsAround(logs, from) {
   const others = logs.files.filter((file) => file.told < file.lines);
   const links = others.map((file) => {
     const link = element("a", { href: `logs/${file.name}` }, asShown(file.name));
-    const told = file.told
+    const note = file.told
       ? `has ${file.lines - file.told} more lines`
       : "has no timestamps within this run";
-    return element("li", {}, link, ` ${told}`);
+    return element("li", {}, link, ` ${note}`);
   });
   return [
     shown.length

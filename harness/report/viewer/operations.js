@@ -216,12 +216,14 @@ function describeValue(all, row) {
 function operationLabel(f, value, answered) {
   const list = Array.isArray(value) ? value : [];
   if (list.length && list.every((step) => Array.isArray(step) && step.length === 3)) {
-    const told = list
+    const parts = list
       .filter(([what]) => answered || (what !== "r" && what !== "read"))
       .map(([what, key, each]) => `${STEP_NAMES[what] ?? what} ${key}: ${brief(each)}`);
-    if (!told.length) return "read-only";
-    const more = told.length - MAX_ITEMS;
-    return (more <= 1 ? told : [...told.slice(0, MAX_ITEMS), `and ${more} more steps`]).join(", ");
+    if (!parts.length) return "read-only";
+    const more = parts.length - MAX_ITEMS;
+    return (more <= 1 ? parts : [...parts.slice(0, MAX_ITEMS), `and ${more} more steps`]).join(
+      ", ",
+    );
   }
   const [first, second, third] = list;
   if (f === "watched" && first?.[0] === "WATCH") return watchedLabel(first, answered && second);
@@ -289,12 +291,12 @@ function isCommand(value) {
  * @returns {string}
  */
 function typed(words) {
-  const told = words.map((word) => {
+  const parts = words.map((word) => {
     if (!Array.isArray(word)) return String(word);
     if (word.length === 2 && typeof word[1] === "number") return `(${word[1]} bytes)`;
     return word.length === 1 ? String(word[0]) : `[${typed(word)}]`;
   });
-  return told.join(" ");
+  return parts.join(" ");
 }
 
 /**

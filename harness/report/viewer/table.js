@@ -203,8 +203,12 @@ class OperationsTable {
       element("div", { role: "columnheader", class: name }, HEADINGS[name] ?? name),
     );
     this.head = element("div", { role: "row", "aria-rowindex": 1, class: "table-row" }, ...names);
-    this.told = element("div", { role: "gridcell" });
-    this.details = element("div", { role: "row", class: "table-details", hidden: true }, this.told);
+    this.detailsCell = element("div", { role: "gridcell" });
+    this.details = element(
+      "div",
+      { role: "row", class: "table-details", hidden: true },
+      this.detailsCell,
+    );
     this.body = element("div", { role: "rowgroup", class: "table-body" });
     this.sight = element("div", { class: "table-sight" }, this.head, this.body, this.details);
     this.length = element("div", {}, this.sight);
@@ -373,7 +377,7 @@ class OperationsTable {
   close() {
     this.open = -1;
     this.details.hidden = true;
-    this.told.replaceChildren();
+    this.detailsCell.replaceChildren();
     this.refresh();
   }
 
@@ -405,7 +409,7 @@ class OperationsTable {
     const row = this.rowAt(position);
     this.open = position;
     this.details.hidden = false;
-    this.told.replaceChildren(detailsOf(this.all, row), ...this.logged(row));
+    this.detailsCell.replaceChildren(detailsOf(this.all, row), ...this.logged(row));
     this.mark(position);
     this.emitting = true;
     emit("jump", { time: this.all.call[row] });

@@ -22,14 +22,14 @@ views.set("witness", (place) => {
 
 /** Lists the unexplained violations of a type, each as a link to one of its operations. */
 views.set("others", (place, shown) => {
-  const its = shown.document.explained[Number(place.dataset.of)].others;
+  const deltas = shown.document.explained[Number(place.dataset.of)].others;
   const list = element("ol", { class: "others" });
   const more = element("button", { type: "button" });
   let position = 0;
-  let told = 0;
+  let listed = 0;
   const showMore = async () => {
     const all = await shown.operations();
-    for (const difference of its.slice(told, told + OTHERS_PER_PAGE)) {
+    for (const difference of deltas.slice(listed, listed + OTHERS_PER_PAGE)) {
       position += difference;
       const row = rowOf(all, position);
       const link = element("a", { href: "#operations", "data-op": position });
@@ -39,9 +39,9 @@ views.set("others", (place, shown) => {
       link.append(node && ` at ${asShown(node)}`);
       list.append(element("li", {}, link, `: ${asShown(describeValue(all, row).words)}`));
     }
-    told = Math.min(its.length, told + OTHERS_PER_PAGE);
-    more.hidden = told === its.length;
-    more.textContent = `${its.length - told} more`;
+    listed = Math.min(deltas.length, listed + OTHERS_PER_PAGE);
+    more.hidden = listed === deltas.length;
+    more.textContent = `${deltas.length - listed} more`;
   };
   more.addEventListener("click", showMore);
   place.addEventListener("click", jump);
@@ -103,7 +103,7 @@ class Stepper {
     this.next.setAttribute("aria-disabled", String(this.at === count - 1));
     const step = this.steps[this.at];
     this.said.textContent = step
-      ? `${this.at + 1} of ${count}: ${told(step)}`
+      ? `${this.at + 1} of ${count}: ${stepText(step)}`
       : `${count} steps: use the arrow keys`;
     const done = operationsOf(this.steps.slice(0, Math.max(0, this.at)));
     const now = operationsOf(step ? [step] : []);
@@ -123,7 +123,7 @@ class Stepper {
 }
 
 /** @param {HTMLElement} step */
-function told(step) {
+function stepText(step) {
   return step.textContent.replace(/\s+/g, " ").trim();
 }
 
@@ -140,8 +140,8 @@ function operationsOf(steps) {
 function valueAt(target) {
   if (!(target instanceof Element)) return undefined;
   const value = target.closest("[data-value]")?.getAttribute("data-value");
-  const its = target.closest("[data-values]")?.getAttribute("data-values")?.split(" ");
-  return value ?? (its?.length === 1 && its[0] ? its[0] : undefined);
+  const values = target.closest("[data-values]")?.getAttribute("data-values")?.split(" ");
+  return value ?? (values?.length === 1 && values[0] ? values[0] : undefined);
 }
 
 /**

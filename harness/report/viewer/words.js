@@ -87,9 +87,9 @@ function describeTime(lanes, time, step) {
  */
 function describeRates({ begin, bin, bins }, time) {
   const at = Math.floor((time - begin) / bin);
-  const told = bins.map((counts, outcome) => {
+  const parts = bins.map((counts, outcome) => {
     const rate = ((counts[at] ?? 0) * 1e6) / bin;
     return `${Number(rate.toPrecision(3)).toLocaleString("en")} ${OUTCOME_NAMES[outcome]}`;
   });
-  return `${moment(time, bin)}: ${told.join(", ")} per second`;
+  return `${moment(time, bin)}: ${parts.join(", ")} per second`;
 }

@@ -1,4 +1,4 @@
-"""What breaks a WATCH, and what a reply tells of a key: the model beside a live Redis 7.0."""
+"""What aborts a WATCH, and what a reply implies about a key: the model against a live Redis 7.0."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.real, pytest.mark.smoke]
 
 MODEL = RecordedCommands.of("redis 7.0")
 NOW = 1_800_000_000_000
-# By how the keys k and o are made: what another connection does while k is watched.
+# For each setup of the keys k and o: the commands of another connection while k is watched.
 CASES = {
     ("SET k 5",): [
         "SET k 5", "SET k 6 NX", "SETNX k 1", "GET k", "GETEX k", "INCRBY k 0", "PERSIST k",
@@ -50,7 +50,7 @@ CASES = {
         "GET k", "EXISTS k", "TYPE k", "INCR k",
     ],
 }  # fmt: skip
-# What the model does not follow, or takes for no change, so that an EXEC may succeed or not.
+# Commands that the model does not track or treats as no-ops, so an EXEC may succeed or abort.
 GUESSED = {"LTRIM", "XAUTOCLAIM", "XCLAIM", "XTRIM"}
 READINGS = [
     "GET k", "LRANGE k 0 -1", "SMEMBERS k", "HGETALL k", "TYPE k", "EXISTS k", "LLEN k", "HLEN k",
@@ -65,7 +65,7 @@ def port(tmp_path_factory):
 
 
 class Both:
-    """A server, and the model of what was recorded of it."""
+    """A server, and the model of the commands recorded on it."""
 
     def __init__(self, port, unknown=()):
         self.redis = Redis(port)
@@ -82,7 +82,7 @@ class Both:
 
 @pytest.mark.parametrize("first", ["known", "unknown", "read", "script"])
 @pytest.mark.parametrize("setup", CASES, ids=lambda setup: setup[0].split()[0])
-def test_a_watch_is_broken_by_what_breaks_it_on_redis(port, setup, first):
+def test_the_same_commands_abort_a_watch_as_on_redis(port, setup, first):
     for command in CASES[setup]:
         both = Both(port, [b"k", b"o", b"z"] if first in ("unknown", "read") else ())
         both.redis.call("FLUSHDB")
@@ -111,7 +111,7 @@ def test_a_watch_is_broken_by_what_breaks_it_on_redis(port, setup, first):
 
 
 @pytest.mark.parametrize("reading", READINGS)
-def test_what_a_reply_tells_of_a_key_is_so_on_redis(port, reading):
+def test_state_inferred_from_a_reply_matches_redis(port, reading):
     for setup in [*CASES, ("XGROUP CREATE k g 0 MKSTREAM",)]:
         both = Both(port, [b"k"])
         both.redis.call("FLUSHDB")

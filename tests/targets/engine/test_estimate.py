@@ -67,7 +67,7 @@ def test_numbers_may_have_more_digits_than_python_converts(
     assert 0 <= engine.work(words, spec) <= MEMBERS + 4
 
 
-def test_the_first_scan_looks_at_all_keys(engine: PythonEngine) -> None:
+def test_the_first_scan_visits_all_keys(engine: PythonEngine) -> None:
     words = (b"SCAN", b"0", b"COUNT", b"100")
     spec = engine.commands[b"SCAN"]
     assert engine.work(words, spec) == MEMBERS + 4

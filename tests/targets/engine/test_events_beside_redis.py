@@ -22,7 +22,7 @@ def parsed(raw):
 
 
 def heard(listener):
-    """Return (event, key) of all that a subscriber has got."""
+    """Return (event, key) for each notification that a subscriber has received."""
     listener.send("PING")
     found = []
     while (message := parsed(listener.read()))[0] != b"pong":
@@ -31,7 +31,7 @@ def heard(listener):
 
 
 @pytest.mark.real
-def test_commands_cause_the_events_that_they_cause_in_redis(tmp_path):
+def test_commands_cause_the_same_events_as_in_redis(tmp_path):
     rng, engine, wrong, seen = random.Random(1), PythonEngine(), {}, set()
     engine.adjust(DEFAULT, events=True)
     now_ms = time.time_ns() // 10**6

@@ -1,4 +1,4 @@
-"""Lua's patterns in Lua, beside those of Lua itself."""
+"""The pattern matcher written in Lua, compared with Lua's built-in one."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def both(lua: Any, code: str, text: str, pattern: str) -> tuple[Any, Any]:
 
 
 def unlike(texts: tuple[str, str]) -> bool:
-    """Return whether two results differ, apart from the place that begins a message."""
+    """Return whether two results differ, ignoring the source location in an error message."""
     expected, got = (re.sub(r'\[string "[^"]*"\]:\d+: ', "", text) for text in texts)
     return expected != got
 

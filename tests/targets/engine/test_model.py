@@ -88,7 +88,7 @@ def test_the_model_agrees_with_the_engine(seed: int) -> None:
     assert errors < 300
 
 
-def test_what_a_server_chose_is_known_by_its_reply_or_by_what_follows() -> None:
+def test_a_random_choice_is_inferred_from_the_reply_or_later_reads() -> None:
     model = CommandModel()
     state = model.step(model.init(), "write", (("SADD", "s", "a", "b", "c"), 3), True)
     assert model.step(state, "write", (("SPOP", "s"), "d"), True) is INCONSISTENT
@@ -119,7 +119,7 @@ def test_a_transaction_must_not_happen_if_its_key_was_touched() -> None:
     assert model.step(done, "read", (look, "ab"), True) == done
 
 
-def test_words_and_replies_of_any_bytes_fit_a_line_of_a_history() -> None:
+def test_arguments_and_replies_of_any_bytes_fit_a_history_line() -> None:
     model = CommandModel()
     for word in (["\x00\xff\r\n", 100_000], ["\x80"], "é"):
         stored = model.bytes_of(word)
@@ -129,7 +129,7 @@ def test_words_and_replies_of_any_bytes_fit_a_line_of_a_history() -> None:
         assert model.step(state, "read", (("GET", "k"), seen), True) == state
         cut = reply_of(("GET", "k"), stored[:-1].decode("latin-1"))
         assert model.step(state, "read", (("GET", "k"), cut), True) is INCONSISTENT
-        # A release that did not shorten texts has recorded it as a whole.
+        # An earlier release recorded long strings in full.
         whole = stored.decode("latin-1")
         assert model.step(state, "read", (("GET", "k"), whole), True) == state
 
@@ -162,8 +162,8 @@ def test_before_7_0_a_score_may_be_minus_zero() -> None:
         assert (after is not INCONSISTENT) is right
 
 
-def test_what_releases_of_one_version_answer_differently_is_left_out() -> None:
-    """Valkey 9.0.0 answers 2 and 9.0.3 answers 0 if the field has no deadline."""
+def test_replies_that_differ_between_patch_releases_are_left_out() -> None:
+    """For a field without a TTL, Valkey 9.0.0 replies 2 and 9.0.3 replies 0."""
     words = ("HPEXPIREAT", "h", "1", "XX", "FIELDS", "1", "f")
     old, new = (CommandModel(Version("valkey", number)) for number in ((9, 0), (9, 1)))
     assert not old.understands(words, {"h"})
@@ -200,8 +200,8 @@ def test_a_numeric_sort_may_fail_on_a_stale_errno(
     assert after == (state if may_fail else INCONSISTENT)
 
 
-def test_a_new_deadline_may_equal_the_latest_that_the_key_had() -> None:
-    """The model took the new deadline for the old one, and accused Valkey 9.1.2 of a right reply:
+def test_a_new_expiry_time_may_equal_the_latest_previous_one() -> None:
+    """Confusing the new expiry time with the old one would reject this correct Valkey 9.1.2 reply:
     commands without faults, seed 4 on 2026-12-21."""
     model = CommandModel(slack_ms=20)
     state = model.init()
@@ -256,7 +256,7 @@ def test_a_server_that_does_not_name_its_commands_is_refused_in_one_line(tmp_pat
         (("WITHDIST", "ASC"), (("b", "0.0000"), ("a", "0.0000"), ("far", "166.2742")), True),
     ],
 )
-def test_a_search_lists_places_that_are_equally_near_in_any_order(
+def test_a_geo_search_lists_equidistant_members_in_any_order(
     words: tuple[str, ...], reply: Any, fits: bool
 ) -> None:
     model = CommandModel()
@@ -268,12 +268,12 @@ def test_a_search_lists_places_that_are_equally_near_in_any_order(
 
 
 def test_a_group_may_be_given_entries() -> None:
-    """Else a right reply counts as one that no state explains, and is left out."""
+    """Otherwise a correct reply would count as unexplained, and be left out."""
     words = ("XREADGROUP", "GROUP", "g", "bob", "STREAMS", "k", ">")
     assert CommandModel().could_answer(words, (("k", (("1-1", ("a", "1")),)),))
 
 
-def test_what_groups_forget_when_a_server_restarts_is_not_compared() -> None:
+def test_group_state_that_a_restart_loses_is_not_compared() -> None:
     """XREADGROUP is logged with the entries that it delivers, and nothing else."""
     words = ("XINFO", "GROUPS", "k")
 
@@ -289,7 +289,7 @@ def test_what_groups_forget_when_a_server_restarts_is_not_compared() -> None:
 
 
 def test_a_bitfield_of_which_everything_may_fail_is_not_sent() -> None:
-    """Servers lengthen the string then, and tell their replicas nothing (redis 15599)."""
+    """Servers pad the string in that case, but do not propagate it (Redis issue 15599)."""
     model = CommandModel()
     for overflow, followed in (("WRAP", True), ("SAT", True), ("FAIL", False), ("fail", False)):
         words = ("BITFIELD", "k", "OVERFLOW", overflow, "SET", "u8", "8", "300")

@@ -35,7 +35,7 @@ def test_an_outcome_has_effects_reads_and_writes() -> None:
     assert engine.execute(words("DBSIZE"), context()).whole
 
 
-def test_a_key_that_expired_is_deleted_by_looking_at_it() -> None:
+def test_reading_an_expired_key_deletes_it() -> None:
     engine = PythonEngine()
     engine.execute(words("SET a 1 PX 10"), context())
     assert engine.keys.due(NOW + 9, 5) == []
@@ -46,7 +46,7 @@ def test_a_key_that_expired_is_deleted_by_looking_at_it() -> None:
     assert b"a" not in engine.keys
 
 
-def test_what_one_engine_does_another_can_apply() -> None:
+def test_effects_of_one_engine_can_be_applied_by_another() -> None:
     one, other = PythonEngine(), PythonEngine()
     for text in ("SET a 1", "RPUSH l x y", "ZADD z 1 m", "SPOP l", "INCRBYFLOAT a 0.5"):
         assert other.apply(one.execute(words(text), context()).effects).reply is None
@@ -56,7 +56,7 @@ def test_what_one_engine_does_another_can_apply() -> None:
     assert wrong.reply.code == "WRONGTYPE"
 
 
-def test_the_room_of_a_context_is_used_up_by_writes() -> None:
+def test_writes_use_up_the_byte_budget_of_a_context() -> None:
     engine, within = PythonEngine(), context(room=20)
     assert engine.execute(words("SET a 1234567890"), within).reply == b"OK"
     refused = engine.execute(words("SET b 1234567890"), within)
@@ -64,7 +64,7 @@ def test_the_room_of_a_context_is_used_up_by_writes() -> None:
     assert b"b" not in engine.keys
 
 
-def test_strings_can_be_looked_up_whatever_happens_to_the_data() -> None:
+def test_the_view_of_strings_follows_all_changes() -> None:
     engine = PythonEngine()
     values, expiring = engine.strings()
     for _ in range(2):

@@ -1,4 +1,4 @@
-"""Scripts of an application, as the model follows them in what was recorded."""
+"""How the model interprets the recorded scripts of an application."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_read_only_script_cannot_write(call):
     assert not fits(keyspace, "read", ("GET", "k"), None)
 
 
-def test_what_a_script_has_flushed_can_be_put_back():
+def test_keys_flushed_by_a_script_can_be_restored():
     keyspace = MODEL.keyspace()
     assert fits(keyspace, "write", ("SET", "k", "1"), "OK")
     assert fits(keyspace, "script", ("EVAL", "redis.call('flushdb')", "0"), None)

@@ -1,4 +1,4 @@
-"""Scripts that would take long, or need much memory: each fails, and harms nobody."""
+"""Scripts that exceed the time or memory limits fail without affecting the server."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def engine() -> PythonEngine:
 
 
 @pytest.mark.parametrize("name", BOMBS)
-def test_a_script_ends_within_its_bounds(
+def test_a_script_stops_within_its_limits(
     engine: PythonEngine, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     divisor = 10 if name in IMMEDIATE and not EXPLORING else 1
@@ -114,11 +114,11 @@ def test_a_script_ends_within_its_bounds(
     # Some scripts end at a limit on sizes, whose cost the divisor does not reduce.
     assert time.process_time() - began < MAX_SECONDS + 1
     monkeypatch.undo()
-    # Its garbage does not count against the next one.
+    # Its garbage must not count against the next script.
     assert run(engine, "local t={} for i=1,1e5 do t[i]={i} end return #t") == 100_000
 
 
-def test_a_script_ends_by_its_time_too() -> None:
+def test_a_script_also_has_a_time_limit() -> None:
     now = iter(range(0, 10**18, 10**8))  # a tenth of a second for each look at the clock
     engine = PythonEngine(clock=lambda: next(now))
     assert "too long" in str(run(engine, "for i=1,1e5 do local s = i..'' end return 1"))
@@ -127,7 +127,7 @@ def test_a_script_ends_by_its_time_too() -> None:
 
 
 def test_memory_is_bounded_only_while_a_script_runs(engine: PythonEngine) -> None:
-    """Elsewhere Lua would end the process, as it can't raise an error there."""
+    """At other times Lua cannot raise an error, and would abort the process."""
     big = "x" * (MAX_MEMORY_BYTES // 2 + 1)
     assert run(engine, "return #ARGV[1]", big) == len(big)
     run(engine, "return #ARGV", big, big)  # an error or not
@@ -149,10 +149,10 @@ def test_memory_is_bounded_only_while_a_script_runs(engine: PythonEngine) -> Non
     "return {pcall(string.gsub, text, 'a.-c', '%3')}",
     "return {pcall(string.rep)}", "return {pcall(string.find, {}, 'x')}",
 ])  # fmt: skip
-def test_patterns_on_long_texts_give_what_they_give_on_short_ones(
+def test_patterns_match_long_strings_like_short_ones(
     engine: PythonEngine, script: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Long texts are matched by Lua's patterns in Lua."""
+    """Long strings use the pattern matcher written in Lua."""
     short = "local text = '12ab 3bc-' .. string.rep('ab1c-', 3) "
     expected = run(engine, short + script)
     assert not isinstance(expected, Error)
@@ -165,7 +165,9 @@ def test_patterns_on_long_texts_give_what_they_give_on_short_ones(
 
 
 @pytest.mark.parametrize("script", WRONG)
-def test_odd_data_is_an_error_that_a_script_can_catch(engine: PythonEngine, script: str) -> None:
+def test_malformed_data_is_an_error_that_a_script_can_catch(
+    engine: PythonEngine, script: str
+) -> None:
     reply = run(engine, script)
     assert isinstance(reply, Error)
     assert WRONG[script] in str(reply)
@@ -173,7 +175,7 @@ def test_odd_data_is_an_error_that_a_script_can_catch(engine: PythonEngine, scri
     assert run(engine, f"return tostring(pcall(function() return {body} end))") == b"false"
 
 
-def test_ordinary_uses_of_what_is_replaced(engine: PythonEngine) -> None:
+def test_replaced_functions_work_in_ordinary_use(engine: PythonEngine) -> None:
     script = """
         local n, words = 0, {}
         table.foreach({a=1, b=2}, function(k, v) n = n + v end)
@@ -217,7 +219,7 @@ def test_a_library_is_refused_far_below_what_a_replica_can_load(body, why):
         assert served.apply([load]).reply is None
 
 
-def test_what_functions_keep_is_of_their_engine_alone(engine):
+def test_the_state_of_functions_is_private_to_their_engine(engine):
     code = (
         b"#!lua name=n\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)"
     )

@@ -1,4 +1,4 @@
-"""What interrupts the program is no error of the script that runs."""
+"""An interruption of the process, such as Ctrl-C, is not treated as a script error."""
 
 from __future__ import annotations
 
