@@ -1,12 +1,12 @@
-"""A primary with replicas, and Sentinels that decide on failovers.
+"""A primary with replicas, and Sentinels that perform failovers.
 
-The harness decides nothing here. It hears from the Sentinels who the primary is, as clients do. The
-newest configuration epoch counts, as a Sentinel behind a cut still names the old one. A server that
-claims to be the primary may have been replaced, and is told so only seconds later.
+The harness learns the primary from the Sentinels, as clients do. The newest configuration epoch
+wins, because a partitioned Sentinel still reports the old primary. A server's own claim is not
+trusted: a replaced primary is demoted only seconds later.
 
-Servers and Sentinels write what they have learned into their configuration files. A process that is
-started again gets the file that it left. With the first one a former primary would come back as the
-primary, and a Sentinel would have forgotten the others and its votes.
+Servers and Sentinels persist their state by rewriting their configuration files, so a restarted
+process keeps its file. With the original file, a former primary would return as a primary, and a
+Sentinel would forget its peers and its votes.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from targets.replicated.guides import Questions, SentinelGuide
 from targets.replicated.replication_state import Claim
 from targets.replicated.vanilla import Vanilla
 
-NAME = "s1"  # by which the Sentinels know the primary: the shard's
+NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
 ASK_EVERY_NS = 200_000_000
 READY_S = 30.0  # a Sentinel that missed a replica at first looks for more after 10 s
 FAILOVER_S = 15.0
@@ -114,7 +114,7 @@ class Sentinel(Vanilla):
         self._name, self._running = NAME, dict[str, Address]()
         self._login = self.options.credentials  # at the Sentinels
         self._watching = False  # whether the Sentinels run
-        self._questions: dict[str, Questions] = {}  # of clients, by host
+        self._questions: dict[str, Questions] = {}  # clients' discovery queries, by host
         self._epoch = 0  # of the newest configuration that one of them knows
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
         self._configured: set[str] = set()  # processes whose configuration file exists
@@ -147,7 +147,7 @@ class Sentinel(Vanilla):
         return watched_nodes(given, credentials)
 
     def _attach(self, options: TargetOptions) -> None:
-        """Take Sentinels that run already for our own."""
+        """Attach to running Sentinels."""
         if options.options:
             raise UsageError(
                 "--option applies only to Sentinels and servers that the harness starts"
@@ -202,8 +202,7 @@ class Sentinel(Vanilla):
     # --- starting and restarting
 
     def spec(self, node: str) -> ProcessSpec:
-        """Return how to start a process: with the configuration file that it has itself rewritten
-        since, if it was started before."""
+        """Return how to start a process. A restart keeps the rewritten configuration file."""
         assert self.starter is not None
         if self._balancer is not None and node == PROCESS:
             return self._balancer.spec(self.sentinels, NAME, self.options.credentials.password)
@@ -285,7 +284,7 @@ class Sentinel(Vanilla):
         await super().settle(timeout_s)
 
     async def _leads_to_primary(self, balancer: str) -> bool:
-        """Return whether it does so each time: at first it takes all nodes for healthy."""
+        """Return whether every probe reaches a primary: HAProxy starts with all nodes up."""
         return all([await self.control.is_primary(balancer) for _ in self.env.nodes])
 
     async def _watches(self, sentinel: str) -> bool:
@@ -313,7 +312,7 @@ class Sentinel(Vanilla):
             else each for each in told
         ]  # fmt: skip
 
-    # --- the topology, as the Sentinels say
+    # --- the topology reported by the Sentinels
 
     def topology(self) -> Topology:
         self._asked.refresh()
@@ -334,7 +333,7 @@ class Sentinel(Vanilla):
         return None
 
     async def _seen_by(self, sentinel: str) -> dict[str, str] | None:
-        """Return what a Sentinel says of the primary; None if it does not answer."""
+        """Return a Sentinel's reply to SENTINEL MASTER; None if it does not reply."""
         try:
             return fields_of(await self._ask(sentinel, "SENTINEL", "MASTER", self._name))
         except EnvironmentFailed:
@@ -416,7 +415,7 @@ class Sentinel(Vanilla):
     # --- failovers
 
     async def promote(self, node: str) -> dict[str, Any]:
-        """Have a Sentinel begin a failover: it chooses the replica itself."""
+        """Run SENTINEL FAILOVER. The Sentinel chooses the replica itself."""
         await self._asked.now()
         old = self.primary_of(node)
         error: EnvironmentFailed | None = None

@@ -1,10 +1,9 @@
 """Vanilla Redis and Valkey: primaries with replicas, without Sentinel or Cluster.
 
-Servers run with their own defaults, except for `SHORT_RUNS`: a replica that waits 5 s before it is
-synchronized, as it does by default, would be away for most of a short run with faults. --option
-changes any of them. Nothing is persisted unless that is asked for, so a primary that is killed and
-restarted is empty. The verdict then says what the settings allow (`volatile`), as the loss alone
-does not show a fault of the database.
+Servers run with their own defaults except for `SHORT_RUNS`; for example, the default 5 s delay
+before a full sync would keep a replica offline for most of a short run. --option overrides these
+settings. Persistence is off unless requested, so a killed primary restarts empty. The verdict then
+explains that the settings allow this (`volatile`), because such data loss is not a database bug.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ from targets.replicated.replication_state import replication_info
 
 
 class Evictions:
-    """Counts them from `begin` on. A server that was restarted counts from 0 again."""
+    """Counts evictions since `begin`. A restarted server's counter starts from 0 again."""
 
     def __init__(self, control: ControlPath, nodes: Sequence[str]) -> None:
         self._control = control
@@ -68,7 +67,7 @@ class Evictions:
         return (await self._info(node, "memory")).get("maxmemory_policy", "unknown")
 
     async def _info(self, node: str, section: str) -> dict[str, str]:
-        """Return what a server says of itself; nothing if it does not answer."""
+        """Return a section of INFO; empty if the server does not reply."""
         try:
             return fields(await self._control.ask(node, "INFO", section, timeout_s=1.0))
         except EnvironmentFailed:
@@ -87,8 +86,8 @@ SHORT_RUNS = {
     "repl-backlog-size": "16mb",
     "min-replicas-max-lag": "2",
 }
-HAND_OVER_S = 5.0  # until a replica has everything
-HOSTS_CLOCK_ERROR_MS = 1000  # of servers on hosts whose clocks nobody has checked
+HAND_OVER_S = 5.0  # time allowed for the replica to catch up in a planned failover
+HOSTS_CLOCK_ERROR_MS = 1000  # assumed for attached servers, whose clocks are unchecked
 OURS = frozenset(
     {
         "port",
@@ -127,17 +126,17 @@ class Vanilla(OperatorFailover):
         "Out Of Memory allocating",
     )
 
-    # As the sources of Redis and Valkey have them. An RDB file, which servers rename when it is
-    # whole, is checked when it could not be loaded. An AOF file that ends too early is no damage: a
-    # killed server leaves such files. Nor is a stream from a primary that was killed.
+    # Log messages from the Redis and Valkey sources that indicate corruption. RDB files are renamed
+    # only when complete, and are checked only after a failed load. A truncated AOF or replication
+    # stream is not corruption, because a killed server leaves those behind.
     damage = (
         "Checking RDB file",
         "Wrong RDB checksum",
-        "found in RDB file",  # a key twice, or more; the server ends with a bug report
+        "found in RDB file",  # such as a duplicate key; the server exits with a bug report
         "FATAL AOF MANIFEST FILE ERROR",
         "Bad file format reading the append only file",
-        "' reading the append only file",  # after the name of a command that there is not
-        "Error reading the append only file",  # which is how Valkey 9 says it
+        "' reading the append only file",  # follows the name of an unknown command
+        "Error reading the append only file",  # Valkey 9's wording
     )
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
@@ -208,7 +207,7 @@ class Vanilla(OperatorFailover):
         return version_of(Path(binary)) if not isinstance(self.starter, Remote) else str(binary)
 
     def _settings(self, node: str) -> dict[str, list[str]]:
-        """Return the options of a server, each with its words."""
+        """Return a server's configuration directives, each with its arguments."""
         assert self.starter is not None
         host, port = self.env.control_address(node)
         announced_host, announced_port = self._announced(node)
@@ -229,8 +228,10 @@ class Vanilla(OperatorFailover):
         return settings
 
     def _debugging(self, node: str) -> dict[str, list[str]]:
-        """Return the option without which Redis 7.0 and later refuse DEBUG, which faults use.
-        Where others may reach the server it has a password."""
+        """Return the directive that enables DEBUG, which faults use, on Redis 7.0 and later.
+
+        A server that other machines can reach is protected by a password.
+        """
         assert self._binaries is not None
         remote = self.starter if isinstance(self.starter, Remote) else None
         if isinstance(self.env, KnowsVersions):
@@ -242,16 +243,15 @@ class Vanilla(OperatorFailover):
         return {"enable-debug-command": ["local" if remote is None else "yes"]}
 
     def _announced(self, process: str) -> Address:
-        """Return the address by which other processes hear of one."""
+        """Return the address that a process announces to the others."""
         return self.env.address(process, seen_from=process)
 
     def _node_at(self, address: Address) -> str | None:
-        """Return the node that others hear of by an address."""
+        """Return the node that announces an address."""
         return next((n for n in self.env.nodes if self._announced(n) == address), None)
 
     def _secrets(self) -> dict[str, bytes]:
-        """Return the file with the password, if there is one: every user of the machine sees
-        arguments."""
+        """Return a configuration file with the password: all users can see a command line."""
         quoted = self._quoted_password()
         if not quoted:
             return {}
@@ -269,7 +269,7 @@ class Vanilla(OperatorFailover):
         return await self.control.ask(node, *command, timeout_s=timeout_s)
 
     def remedies(self, faults: Collection[str]) -> list[str]:
-        """Return what loses less, also when machines lose power."""
+        """Return advice on reducing data loss, including on power failure."""
         given = self.options.options
         lazy = given.get("appendonly") == "yes" and given.get("appendfsync") != "always"
         cut = {"power", "power-all"} & {*faults}
@@ -283,15 +283,14 @@ class Vanilla(OperatorFailover):
         return await self._evictions.found()
 
     async def _note_settings(self) -> None:
-        """Ask servers what they have evicted, and those that ran already what they keep."""
+        """Record the initial eviction counts, and the persistence settings of attached servers."""
         await self._evictions.begin()
         if self.starter is None:
             self.found_settings = await ask_settings(self.control, self.env.nodes)
 
     @property
     def volatile(self) -> str | None:
-        """Why a server that is killed may lack what it acknowledged, and what to give instead; None
-        if it has that."""
+        """Why a killed server may lose acknowledged writes and how to fix it, or None."""
         if self.starter is None:
             return weakness_of_nodes(self.found_settings)
         given = {name: " ".join(words) for name, words in self._given.items()}
@@ -338,8 +337,10 @@ class Redis(Vanilla):
         return with_replicas(given, credentials)
 
     async def hand_over(self, node: str) -> dict[str, Any]:
-        """Have the primary hand over (FAILOVER, Redis 6.2 and later): it takes no writes until the
-        replica has all that it has."""
+        """Perform a planned failover with FAILOVER (Redis 6.2 and later).
+
+        The primary pauses writes until the replica has caught up.
+        """
         shard = self._known.current.of_node(node)
         if shard is None or shard.primary in (None, node):
             raise EnvironmentFailed(f"{node} is not a replica of a known primary")
@@ -364,7 +365,7 @@ class Redis(Vanilla):
             await asyncio.sleep(POLL_S)
         self._unconfirmed.pop(old, None)
         self._record_promotion(shard, node)
-        await self.repoint(shard.nodes)  # also the old one, by the link that faults can cut
+        await self.repoint(shard.nodes)  # also the old primary, over the link that faults affect
         its = await replication_info(self.control, node)
         return {"old": old, "new": node, "new_offset": its.get("second_repl_offset"),
                 "continues": its.get("master_replid2")}  # fmt: skip

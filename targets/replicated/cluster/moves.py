@@ -32,15 +32,14 @@ _ENDED = frozenset({"success", "failed", "canceled", "cancelled", "completed"})
 
 
 class AtomicMoves:
-    """Begins such moves, and tells which are under way."""
+    """Starts atomic slot migrations and lists those in progress."""
 
     def __init__(self, control: ControlPath) -> None:
         self._control = control
-        self._imports: bool | None = None  # whether new owners fetch slots; None: not known yet
+        self._imports: bool | None = None  # whether the target starts them (Redis); None: unknown
 
     async def begin(self, first: int, last: int, source: str, target: tuple[str, str]) -> None:
-        """Begin to move slots from a node to another one, (node, id). Raises
-        `EnvironmentFailed`."""
+        """Start migrating slots to `target`, a (node, id) pair. Raises `EnvironmentFailed`."""
         node, id = target
         if self._imports is None:
             info = fields(await self._control.ask(node, "INFO", "server"))
@@ -52,7 +51,7 @@ class AtomicMoves:
             await self._control.ask(source, "CLUSTER", "MIGRATESLOTS", *slots, "NODE", id)
 
     async def under_way(self, node: str) -> list[str]:
-        """Return, in words, the moves that a primary takes part in. Raises `EnvironmentFailed`."""
+        """Describe a primary's migrations in progress. Raises `EnvironmentFailed`."""
         if self._imports is None:
             return []
         how = ("MIGRATION", "STATUS", "ALL") if self._imports else ("GETSLOTMIGRATIONS",)
@@ -68,16 +67,19 @@ def _has_ended(its: Mapping[str, Any]) -> bool:
 
 
 SLOTS_AT_ONCE, LANES, KEYS_AT_ONCE, MIGRATE_MS = 500, 10, 100, 2000
-SLOTS_FIRST = 50  # so that clients meet a move soon, also on a machine that takes seconds for 500
+SLOTS_FIRST = 50  # a small first batch, so that clients see a migration early on a slow machine
 KINDS = ("classic", "atomic", "abandoned")
-MANY = 1 << 30  # keys, more than there are
+MANY = 1 << 30  # a key count that means all keys
 TRY_S, HALF_WAY_S = 0.1, 0.5
 
 
 class Moves:
-    """Moves slots. A classic move is made some slots at a time, and goes on after faults until it
-    is done, as an operator wants it; the servers make an atomic one themselves, or take it back. An
-    abandoned one is a classic move that its operator gives up half-way."""
+    """Migrates slots by one of three methods.
+
+    - classic: key by key, in batches of slots, retrying through faults until it is done.
+    - atomic: the servers perform the migration, or roll it back.
+    - abandoned: a classic migration that the operator gives up halfway.
+    """
 
     def __init__(
         self,
@@ -87,8 +89,13 @@ class Moves:
         credentials: Credentials,
         kind: str,
     ) -> None:
-        """`primary_of`: returns the primary of a shard now, or raises `EnvironmentFailed`.
-        `announced`: returns the address at which nodes reach a node. `kind`: one of `KINDS`."""
+        """Create a migrator.
+
+        Args:
+            primary_of: Returns a shard's current primary, or raises `EnvironmentFailed`.
+            announced: Returns the address at which other nodes reach a node.
+            kind: One of `KINDS`.
+        """
         self._control = control
         self._primary_of = primary_of
         self._announced = announced
@@ -96,7 +103,7 @@ class Moves:
         self._atomic = AtomicMoves(control) if kind == "atomic" else None
         self._abandons = kind == "abandoned"
         self._classic: dict[str, asyncio.Task[None]] = {}  # by description
-        self._refused: dict[str, None] = {}  # those that a node did not let go on, when tried last
+        self._refused: dict[str, None] = {}  # migrations whose last attempt a node refused
 
     async def begin(self, first: int, last: int, source: str, target: str) -> None:
         """Begin to move slots from one shard to another. Raises `EnvironmentFailed`."""
@@ -117,7 +124,7 @@ class Moves:
         return node, str(await self._control.ask(node, "CLUSTER", "MYID"))
 
     async def under_way(self, primaries: Sequence[str]) -> list[str]:
-        """Return, in words, the moves that have not ended."""
+        """Describe the migrations in progress."""
         if self._atomic is None:
             return list(self._classic)
         found = []
@@ -129,8 +136,7 @@ class Moves:
         return found
 
     def unfinished(self) -> list[str]:
-        """Return, in words, the classic moves that are under way, without those that nodes
-        refuse."""
+        """Describe the classic migrations in progress, except those that a node refuses."""
         return [what for what in self._classic if what not in self._refused]
 
     async def _move(self, what: str, slots: range, source: str, target: str) -> None:
@@ -147,12 +153,11 @@ class Moves:
                 except EnvironmentFailed as e:
                     self._refused.pop(what, None)
                     if e.__cause__ is None or isinstance(e.__cause__, rx.ResponseError):
-                        self._refused[what] = None  # else an answer was late
+                        self._refused[what] = None  # a refusal, not a timeout
                     await asyncio.sleep(TRY_S)
 
     async def _move_some(self, some: range, from_: tuple[str, str], to: tuple[str, str]) -> None:
-        """Move slots, each in the order that the documentation of CLUSTER SETSLOT gives. Those that
-        the source does not own, or not any more, are left out."""
+        """Migrate the slots that the source still owns, in the order documented for SETSLOT."""
         (source, source_id), (target, target_id) = from_, to
         own = await self._agreed(from_, to)
         slots = [slot for slot in some if any(first <= slot <= last for first, last in own)]
@@ -173,9 +178,11 @@ class Moves:
             await self._set(node, slots, "NODE", target_id)
 
     async def _agreed(self, *both: tuple[str, str]) -> Sequence[tuple[int, int]]:
-        """Return the slots of the first of two primaries, each of which must find the other one
-        serving. Slots that are given to one that is cut off, and replaced soon, belong to nobody in
-        the end. Raises `EnvironmentFailed`."""
+        """Check that two primaries see each other as serving; return the first one's slots.
+
+        Slots assigned to a partitioned primary that is then replaced would have no owner. Raises
+        `EnvironmentFailed`.
+        """
         slots = []
         for (node, id), (_, other) in (both, both[::-1]):
             known = {
@@ -189,23 +196,26 @@ class Moves:
         return slots[0]
 
     async def _set(self, node: str, slots: Sequence[int], *how: str) -> None:
-        """Set the state of slots, on several connections: Valkey 8 and later answers each command
-        when replicas have acknowledged it."""
+        """Run CLUSTER SETSLOT for slots, over several connections.
+
+        Valkey 8 and later replies to each command only after its replicas have acknowledged it.
+        """
         commands = [("CLUSTER", "SETSLOT", slot, *how) for slot in slots]
         lanes = (commands[i::LANES] for i in range(min(LANES, len(commands))))
         await asyncio.gather(*(self._control.ask_all(node, *lane) for lane in lanes))
 
     async def assign(self, node: str, slots: Sequence[int], owner_id: str) -> None:
-        """Have a node know the owner of slots, also if it was to get them or to give them away.
-        Raises `EnvironmentFailed`."""
+        """Mark slots as stable on a node and set their owner. Raises `EnvironmentFailed`."""
         for start in range(0, len(slots), SLOTS_AT_ONCE):
             some = slots[start : start + SLOTS_AT_ONCE]
             await self._set(node, some, "STABLE")
             await self._set(node, some, "NODE", owner_id)
 
     async def gather(self, slot: int, source: str, owner: tuple[str, str]) -> None:
-        """Bring the owner of a slot, (node, id), the keys that another primary has. Copies of those
-        that it has itself are removed. Raises `EnvironmentFailed`."""
+        """Move a slot's stray keys from `source` to its `owner`, a (node, id) pair.
+
+        Keys that the owner already has are deleted from the source. Raises `EnvironmentFailed`.
+        """
         target, owner_id = owner
         ask = self._control.ask
         await self._set(source, [slot], "IMPORTING", owner_id)  # else it refuses to send them

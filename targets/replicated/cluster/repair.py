@@ -1,9 +1,9 @@
-"""An operator who gives slots without an owner to a node, as `redis-cli --cluster fix` does.
+"""Assigns slots that have no owner, as `redis-cli --cluster fix` does.
 
-By default a cluster refuses all commands while a slot has no owner, and does not recover by itself:
-the rest of a run would test nothing. So it is repaired, but only after the time that the cluster
-may need to find an owner, and each repair is told and makes the claim `slots` invalid, as it would
-hide a fault otherwise.
+By default a cluster refuses all commands while a slot has no owner and does not recover by itself,
+so the rest of the run would test nothing. The harness repairs it, but only after giving the cluster
+time to find an owner. Every repair is reported and makes the property `slots` invalid, because it
+would otherwise hide a bug.
 """
 
 from __future__ import annotations
@@ -21,15 +21,17 @@ from targets.replicated.cluster.moves import Moves
 from targets.replicated.discovery import Member
 
 LOOK_S = 0.5
-PATIENCE_NS = 5 * 10**9  # for which a cluster may itself find an owner
+PATIENCE_NS = 5 * 10**9  # time that the cluster gets to find an owner by itself
 EVERY = frozenset(range(SLOTS))
 Missing = dict[str | None, dict[int, int]]
-Views = Mapping[str, Sequence[Member]]  # what each node says of all, nothing if it does not answer
+Views = Mapping[str, Sequence[Member]]  # each node's CLUSTER NODES; empty without a reply
 
 
 class SlotRepairs:
-    """Looks after the slots of a cluster. Somebody must: a node that knows of no owner of some
-    slots refuses all commands, and may never hear of one. `repairs`: what was done."""
+    """Monitors slot ownership and repairs it. `repairs` records each repair.
+
+    A node that knows no owner for some slots refuses all commands, and may never learn of one.
+    """
 
     def __init__(
         self,
@@ -40,25 +42,26 @@ class SlotRepairs:
         topology: Callable[[], Topology],
         told: dict[str, Member],
     ) -> None:
-        """`told`: what each node said of itself last, which is kept up to date."""
+        """`told`: each node's last report about itself, which this object updates."""
         self.repairs: list[SlotsRepaired] = []
         self._env = env
         self._control = control
         self._moves = moves
         self._views = views
         self._topology = topology
-        # Slots without an owner, with the times when that was seen first; by the node that knows of
-        # none, or None where there is none.
+        # When each slot was first seen without its owner. The key is the node that does not know
+        # the owner, or None if the slot has no owner at all.
         self._missing: Missing = {}
         self._told = told
-        self._answered = False  # whether all nodes did, at the last look
-        self._strays: list[tuple[int, str]] = []  # slots of others whose keys a node may have
+        self._answered = False  # whether all nodes replied to the last poll
+        # (slot, node that may have its keys but does not own it).
+        self._strays: list[tuple[int, str]] = []
 
     async def watch(self) -> None:
-        """Look, and repair, until cancelled."""
+        """Poll and repair until cancelled."""
         while True:
             await asyncio.sleep(LOOK_S)
-            with contextlib.suppress(EnvironmentFailed):  # it looks again soon
+            with contextlib.suppress(EnvironmentFailed):  # the next poll retries
                 await self._look(await self._views())
 
     async def _look(self, views: Views) -> None:
@@ -66,7 +69,7 @@ class SlotRepairs:
         last = {node: self._told[node] for node in views if node in self._told}
         primaries = {n: last[n] for n, view in views.items() if view and _is_primary(last[n])}
         before, self._missing = self._missing, {}
-        # What a node that is down said last may still hold: it comes back, or is replaced.
+        # A down node's last report still counts, because it will return or be replaced.
         lost = self._due(before, None, EVERY - _slots(last.values()))
         owners = _owners(last.values())
         unknown = {}
@@ -101,8 +104,10 @@ class SlotRepairs:
         )
 
     async def _give(self, slots: Sequence[int], ids: Mapping[str, str]) -> None:
-        """Give each slot to the primary that has most of its keys, or else to the shard that owned
-        it last. `ids`: of the primaries. Raises `EnvironmentFailed`."""
+        """Assign each slot to the primary with most of its keys, or else to its last owner.
+
+        `ids` has the cluster ids of the primaries. Raises `EnvironmentFailed`.
+        """
         asked = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
         counts = {
             node: dict(zip(slots, await self._control.ask_all(node, *asked), strict=True))
@@ -115,13 +120,12 @@ class SlotRepairs:
             given.setdefault(owner, []).append(slot)
             self._strays += [(slot, node) for node in ids if node != owner and counts[node][slot]]
         for owner, its in given.items():
-            self._note(None, its, owner)  # first: some are given even if this ends half-way
+            self._note(None, its, owner)  # record first, because the repair may fail halfway
             await self._moves.assign(owner, its, ids[owner])
             await self._control.ask(owner, "CLUSTER", "BUMPEPOCH")
 
     async def _gather(self, slot: int, node: str, primaries: Mapping[str, Member]) -> None:
-        """Bring the owner of a slot the keys of it that another node has. Raises
-        `EnvironmentFailed`."""
+        """Move a slot's stray keys from a node to the owner. Raises `EnvironmentFailed`."""
         owner = next((n for n, its in primaries.items() if slot in _slots([its])), None)
         if owner is None:
             raise EnvironmentFailed(f"no reachable primary owns slot {slot}")
@@ -129,8 +133,10 @@ class SlotRepairs:
             await self._moves.gather(slot, node, (owner, primaries[owner].id))
 
     async def _tell(self, node: str, slots: Sequence[int], owners: Mapping[int, str]) -> None:
-        """Tell a node the ids of the owners of slots. One that was to get them, in a move that
-        somebody else has ended, does not listen to their owner. Raises `EnvironmentFailed`."""
+        """Correct a node's view of who owns some slots. Raises `EnvironmentFailed`.
+
+        A node left importing slots by an interrupted migration ignores their owner's gossip.
+        """
         self._note(node, slots, node)
         for owner in dict.fromkeys(owners.values()):
             await self._moves.assign(node, [n for n in slots if owners[n] == owner], owner)

@@ -1,9 +1,9 @@
-"""Redis Cluster and Valkey Cluster: shards that own slots, and fail over by themselves.
+"""Redis Cluster and Valkey Cluster: shards that own slots and fail over automatically.
 
 The harness creates the cluster, and acts as its operator where one is needed.
 
-- Nodes announce addresses that lead through the fault proxy, where there is one. By their own ones
-  they would find each other past every cut.
+- Nodes announce the addresses of the fault proxy, if there is one. With their real addresses they
+  would bypass every partition.
 - Replica migration is disabled, so that nodes stay in their shard. See
   `Membership.demote_empty_primaries` for the consequence.
 """
@@ -84,7 +84,7 @@ class Cluster(Vanilla):
             self._named_ports = _with_bus(self.name, env)
         self._count = int(shards) if starts else 1
         super().__init__(env, replace(options, options=given))
-        self._questions: dict[str, Questions] = {}  # of clients, by host
+        self._questions: dict[str, Questions] = {}  # clients' discovery queries, by host
         self._view = ClusterView(env, self.options.credentials, self._known)
         self._members = Membership(env, self.control, self._known, self._view, self._gossip_address)
         self._moves = Moves(
@@ -125,8 +125,11 @@ class Cluster(Vanilla):
 
     @property
     def failover_ms(self) -> int:
-        """A replica asks for votes up to a second after most primaries have missed the old one for
-        the node timeout, of which they learn up to half as much later."""
+        """The time that a failover may take: failure detection, then the replica's election.
+
+        A majority of primaries detects the failure within 1.5 node timeouts, and a replica requests
+        votes up to a second later.
+        """
         if self.starter is None:
             return 0
         return self._timeout_ms * 3 // 2 + 1500
@@ -271,8 +274,7 @@ class Cluster(Vanilla):
         ]
 
     async def doubts(self) -> list[str]:
-        """Return the nodes of a cluster that runs already at which nobody looked: those that came
-        later."""
+        """Report the nodes that joined an attached cluster late and so were not checked."""
         found: dict[str, None] = {}
         for node in self.env.nodes if self.starter is None else ():
             for member in await self._view.members_seen_by(node):
@@ -292,7 +294,7 @@ class Cluster(Vanilla):
         await self._view.close()
         await super().close()
 
-    # --- the topology, as the nodes say
+    # --- the topology reported by the nodes
 
     def topology(self) -> Topology:
         return self._view.topology()
@@ -312,18 +314,17 @@ class Cluster(Vanilla):
         return {"readonly": readonly}
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
-        """Return those of the bus, by which all nodes find out who is down, and of clients."""
+        """Return the links in use: those of clients, and the cluster bus between all nodes."""
         nodes = self.env.nodes
         return super().links(topology) | {(a, b) for a in nodes for b in nodes if a != b}
 
     def bus_links(self) -> set[tuple[str, str]]:
         return {link_on((a, b), BUS) for a in self.env.nodes for b in self.env.nodes if a != b}
 
-    # --- failovers and moves of slots
+    # --- failovers and slot migration
 
     async def promote(self, node: str) -> dict[str, Any]:
-        """Have a replica ask its primary to hand over, or, if that does not answer, the other
-        primaries for their votes."""
+        """Run CLUSTER FAILOVER on a replica, with FORCE if its primary does not reply."""
         old = self.primary_of(node)
         alive = old is not None and await self.control.is_primary(old, timeout_s=0.3) is not None
         return await self._fail_over(node, *([] if alive else ["FORCE"]))
@@ -350,7 +351,7 @@ class Cluster(Vanilla):
         return {"old": old, "new": node, "how": " ".join(("CLUSTER FAILOVER", *how))}
 
     async def repoint(self, nodes: Collection[str]) -> list[str]:
-        """Do nothing: the nodes hear of it from each other."""
+        """Do nothing: the nodes learn the new primary by gossip."""
         return []
 
     async def move_slots(self, first: int, last: int, shard: str) -> None:

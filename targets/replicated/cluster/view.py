@@ -88,11 +88,12 @@ class ClusterView:
 
 
 def as_told(before: Topology, members: Mapping[str, Member]) -> Topology:
-    """Return the topology after what nodes said last of themselves, by node. A replica is in the
-    shard of the primary that it follows: Redis moves replicas to primaries that have none. Of those
-    that claim to be the primary of a shard it is the one of the newest epoch, with or without
-    slots; the newest claim to a slot holds, too. A slot that nobody claims stays with its last
-    owner, while that has nodes."""
+    """Return the topology according to each node's last report about itself.
+
+    A replica belongs to the shard of the primary that it follows, because Redis can migrate
+    replicas. Among competing claims to a shard or a slot, the newest epoch wins. An unclaimed slot
+    stays with its last owner for as long as that shard has nodes.
+    """
     before = _followed(before, members)
     owners: list[str | None] = [None] * SLOTS
     for shard in before.shards:

@@ -113,13 +113,13 @@ class Node:
     # --- the append-only file
 
     def position(self) -> int:
-        """Return the position that a reply which shows the present data has to wait for."""
+        """Return the position that a reply revealing the current data must wait for."""
         if self._file is None or not self._replies_wait:
             return 0
         return self._file.appended + len(self._unlogged)
 
     def replication(self) -> dict[str, str]:
-        """Return what the node says of its replication."""
+        """Return the fields of INFO REPLICATION."""
         before, until = self.stream.before
         return {
             "role": "master" if self.link is None else "slave",
@@ -140,8 +140,7 @@ class Node:
     # --- the stream
 
     def propagate(self, entries: Sequence[Command], *, lasting: bool = True) -> None:
-        """Append entries to the stream, and to the file if they are `lasting`; `flush` sends
-        them."""
+        """Queue entries for the replicas and, if `lasting`, for the AOF; `flush` writes them."""
         for entry in entries:
             data = pack(entry)
             self.stream.add(data)
@@ -169,8 +168,7 @@ class Node:
     # --- as a replica
 
     def apply(self, entries: Sequence[Command]) -> None:
-        """Apply entries of the primary's stream that take effect together, and propagate them with
-        the same offsets."""
+        """Apply an atomic group of the primary's entries, and propagate it at the same offsets."""
         for entry in entries:
             self.host.charge(1)
             self.transactions.touch(self._apply(entry))

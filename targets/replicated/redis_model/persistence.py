@@ -62,9 +62,12 @@ def _parse_file(data: bytes) -> list[Command]:
 
 
 class AppendOnlyFile:
-    """With `always`, replies and the replication stream wait for the fsync of all earlier effects:
-    Redis, in one thread, blocks meanwhile, which looks the same to its clients. Data that can't be
-    written are kept and retried; `error` is the reason. `appended`: bytes so far."""
+    """The AOF. `appended` counts its bytes, and `error` is the last write error, if any.
+
+    With `always`, replies and the replication stream wait for the fsync of all earlier effects.
+    Redis blocks its single thread instead, which clients cannot distinguish. Data that cannot be
+    written is retained and retried.
+    """
 
     def __init__(self, host: Host, policy: Policy, synced: Callable[[int], None]) -> None:
         """`synced`: called, with `always`, with the number of bytes that are synced."""
@@ -136,8 +139,7 @@ class AppendOnlyFile:
             self._write()
 
     def append(self, data: bytes) -> None:
-        """Append data. An error ends the process with `always`, as in Redis; else it sets `error`,
-        because of which the node refuses writes."""
+        """Append data. With `always` a write error exits, as in Redis; else it sets `error`."""
         self._unwritten += data
         self.appended += len(data)
         self._write()

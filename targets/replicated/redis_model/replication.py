@@ -1,13 +1,13 @@
 """Asynchronous replication, as in replication.c of Redis 7.0: one stream, counted in bytes.
 
-A primary executes and replies at once, and sends the effects afterwards. A replica asks to continue
-from its offset (PSYNC); if that is no longer in the primary's backlog, or their streams diverged at
-a failover, it gets a full resynchronization.
+A primary executes and replies immediately, and sends the effects afterwards. A replica asks to
+continue from its offset (PSYNC). It receives a full resynchronization if that offset has left the
+primary's backlog or their streams diverged in a failover.
 
-Offsets alone would not tell that two streams diverged: after a failover the old and the new primary
-both write on from the same offset. So a stream has an id, and a replica that is promoted a new one.
-It keeps the old id up to the offset of its promotion, so that replicas which are not beyond that
-continue without a full resynchronization.
+Offsets alone cannot detect divergence, because after a failover the old and the new primary both
+continue from the same offset. A stream therefore has a replication id, and a promoted replica
+generates a new one. The old id stays valid up to the offset of the promotion, so replicas that are
+not past that offset need no full resynchronization.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class ReplicaSession(Session):
 
 
 class Owner(Protocol):
-    """A node, as its replication uses it."""
+    """The part of a node that replication uses."""
 
     host: Host
     stream: Stream
@@ -101,7 +101,7 @@ class Stream:
         return bytes(self._kept[offset - self._first :])
 
     def fork(self, new_id: str | None = None) -> None:
-        """Give the stream a new id from here on; before, it is the same as under the old id."""
+        """Switch to a new replication id. The old id stays valid up to the current offset."""
         self.before = (self.id, self.offset + 1)
         self.id = new_id or self._new_id()
 
@@ -237,7 +237,7 @@ class Primary:
         return sum(feed.acknowledged >= offset for feed in self.feeds.values())
 
     def healthy(self, max_lag_s: float, now: float) -> int:
-        """Return how many replicas were heard from in the last `max_lag_s` seconds."""
+        """Return how many replicas have sent an acknowledgement in the last `max_lag_s` seconds."""
         return sum(now - feed.heard <= max_lag_s for feed in self.feeds.values())
 
     def attach(self, session: ReplicaSession, stream_id: str, offset: int) -> bytes:
@@ -316,8 +316,10 @@ class Primary:
             waiting.session.close()
 
     async def keep(self, ping_s: float) -> None:
-        """Every `ping_s` seconds, send PING to replicas, or an acknowledgement to the primary, and
-        disconnect replicas that are silent; never return."""
+        """Every `ping_s` seconds, ping the replicas or acknowledge to the primary.
+
+        Also disconnects silent replicas. Never returns.
+        """
         while True:
             await asyncio.sleep(ping_s)
             node = self._node

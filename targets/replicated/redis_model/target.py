@@ -25,13 +25,13 @@ from targets.servers.options import described
 # Defaults that suit runs of seconds; vanilla servers get the same two.
 SHORT_RUNS = {"repl-ping-replica-period": "1", "min-replicas-max-lag": "2"}
 
-# The claims that asynchronous replication breaks when the primary changes.
+# The properties that asynchronous replication violates when the primary changes.
 LOST_IN_FAILOVERS = frozenset(
     {"linearizable", "set", "ttl", "queue", "fencing", "exclusive", "counter"}
 )
-# Those that it keeps even if it loses writes.
+# The properties that hold even if writes are lost.
 KEPT = frozenset({"copies", "replies", "waited", "converged", "recovers", "coverage"})
-# The faults that end its processes.
+# The faults that stop its processes.
 ENDS = frozenset({"kill", "cut-and-kill", "pause-and-kill", "restart", "power", "power-all",
                   "full-disk", "failing-sync", "unreadable-disk"})  # fmt: skip
 
@@ -95,7 +95,7 @@ class RedisModel(OperatorFailover):
 
     @property
     def volatile(self) -> str | None:
-        """Why a node that ends loses its data, and what to give instead; None if it does not."""
+        """Why a killed node loses its data and how to fix it, or None."""
         if self._settings.appendonly:
             return None
         return Suggestion(
@@ -105,7 +105,7 @@ class RedisModel(OperatorFailover):
         )
 
     def remedies(self, faults: Collection[str]) -> list[str]:
-        """Return what loses less, also when machines lose power."""
+        """Return advice on reducing data loss, including on power failure."""
         its = self._settings
         lazy = its.appendonly and its.appendfsync != "always" and {"power", "power-all"} & {*faults}
         return [*([SYNCED] if lazy else []), *super().remedies(faults)]
@@ -133,7 +133,7 @@ class RedisModel(OperatorFailover):
         return ProcessSpec(name=node, node=node, argv=argv, main=main)
 
     async def lag(self) -> dict[str, int]:
-        if self.env.simulated:  # a request would make another run of the same seed
+        if self.env.simulated:  # a request would change the simulated run of this seed
             nodes = self._simulated.items()
             self._replication = {
                 name: node.replication()

@@ -1,5 +1,6 @@
 """Access control: users, and the commands, keys and channels that each may use.
 
-Users belong to a node, as in Redis, and are in no log: Amazon's come from outside the shard, too.
-The rules are those of https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/.
+As in Redis, users are per node and are not replicated through the log; Amazon MemoryDB also manages
+them outside the shard. The rules follow
+https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/.
 """

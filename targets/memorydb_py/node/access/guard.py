@@ -1,4 +1,4 @@
-"""Lets clients log in, refuses what their users may not do, and keeps a log of both (ACL LOG)."""
+"""Authenticates clients, enforces ACL rules, and records failures for ACL LOG."""
 
 from __future__ import annotations
 
@@ -16,13 +16,18 @@ from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.connection import Connection
 
 LOGGED_MAX = 128
-NAME_BYTES_MAX = 1024  # in the log, which those fill who have not logged in
-SAME_MS, SAME_AMONG = 60_000, 10  # within which equal entries are counted as one
+NAME_BYTES_MAX = 1024  # limits ACL LOG entries, which unauthenticated clients can create
+SAME_MS, SAME_AMONG = 60_000, 10  # equal entries are merged within this time and this many entries
 
 
 @dataclass
 class Refusal:
-    """`what`: its reason, context, object and user. `client`: as CLIENT LIST had it."""
+    """An ACL LOG entry.
+
+    Attributes:
+        what: The reason, context, object and user name.
+        client: The client's line in CLIENT LIST.
+    """
 
     what: tuple[bytes, ...]
     time_ms: int
@@ -37,7 +42,7 @@ def explained(denial: Denial) -> str:
 
 
 class Guard:
-    """`log`: the newest first."""
+    """Enforces ACL rules. `log` has the ACL LOG entries, newest first."""
 
     def __init__(
         self, users: Users, time_ms: Callable[[], int], described: Callable[[Connection], bytes]

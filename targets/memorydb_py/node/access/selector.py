@@ -1,4 +1,4 @@
-"""A set of permissions: commands, keys and channels. A user may do what one of its sets allows."""
+"""ACL selectors. A user may run a command if any one of its selectors allows it."""
 
 from __future__ import annotations
 
@@ -33,8 +33,12 @@ class Denial(NamedTuple):
 
 
 class Selector:
-    """`keys`: patterns, each with the letters of what it allows, R and W. `rules`: those about
-    commands, since the last one about all of them."""
+    """A set of permissions for commands, keys and channels.
+
+    Attributes:
+        keys: Key patterns, each with its permissions, R and W.
+        rules: The command rules since the last +@all or -@all.
+    """
 
     def __init__(self, table: Table) -> None:
         self.keys: dict[bytes, frozenset[str]] = {}
@@ -57,7 +61,7 @@ class Selector:
     # --- rules
 
     def apply(self, rule: bytes) -> None:
-        """Raises ValueError with the words of Redis."""
+        """Apply an ACL rule. Raises ValueError with Redis's error message."""
         rule = _WORDS.get(rule.lower(), rule)
         if rule.lower() == b"resetkeys":
             self.keys, self._has_all_keys = {}, False
@@ -99,7 +103,7 @@ class Selector:
         return (command if command in self._table else command.partition(b"|")[0]) in names
 
     def _named(self, name: bytes, *, adding: bool) -> set[bytes]:
-        """Return the commands that the name of one, or of a category, stands for."""
+        """Expand a command or category name into the commands that it covers."""
         table, category = self._table, name[1:].lower().decode("latin-1")
         if name == b"@ALL":
             return set(table)

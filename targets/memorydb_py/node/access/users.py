@@ -1,4 +1,4 @@
-"""The users of a node, and their passwords, of which only SHA-256 is kept."""
+"""The ACL users of a node. Passwords are stored only as SHA-256 hashes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from targets.memorydb_py.node.access.selector import Denial, Selector, Table
 
 DEFAULT = b"default"
 _HASH = re.compile(rb"[0-9a-f]{64}")
-_REASONS = ("command", "key", "channel")  # of several, the last one is told
+_REASONS = ("command", "key", "channel")  # in increasing priority for the error reply
 
 
 def _hashed(password: bytes) -> bytes:
@@ -24,8 +24,12 @@ def _hashed(password: bytes) -> bytes:
 
 
 class User:
-    """`selectors`: its own permissions, and those in parentheses. `allows_all`: nothing has to be
-    checked."""
+    """An ACL user.
+
+    Attributes:
+        selectors: The root selector, followed by those given in parentheses.
+        allows_all: Whether permission checks can be skipped.
+    """
 
     def __init__(self, name: bytes, table: Table) -> None:
         self.name = name
@@ -128,14 +132,18 @@ def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
 
 
 class Users(dict[bytes, User]):
-    """By name. `default`: whom a connection is before it says otherwise."""
+    """The users by name. A connection is the `default` user until it authenticates."""
 
     def __init__(
         self, table: Table, password: str = "", file: bytes = b"", *, unique: bool = False
     ) -> None:
-        """`password`: of the default user. `file`: lines as ACL LIST has them. `unique`: a second
-        line for a user is an error, instead of replacing the first. Raises ValueError that names
-        the wrong line."""
+        """Create the users. Raises ValueError that names an invalid line.
+
+        Args:
+            password: The password of the default user.
+            file: Lines in the format of ACL LIST.
+            unique: Whether a second line for a user is an error instead of a replacement.
+        """
         super().__init__()
         self._table = table
         self.default = self.change(DEFAULT, (b"on", b"nopass", b"~*", b"&*", b"+@all"))

@@ -51,5 +51,5 @@ COMMANDS: Final[Commands] = merged(module.COMMANDS for module in _MODULES)
 
 
 def own_commands(version: Version) -> Commands:
-    """Return those of a node that answers as a version does."""
+    """Return the node's own commands for the server version that it imitates."""
     return Commands(COMMANDS | valkey.COMMANDS) if version.kind == "valkey" else COMMANDS

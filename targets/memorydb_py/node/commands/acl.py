@@ -104,8 +104,11 @@ def _read_users(node: Node) -> None:
 
 
 def _enforce(node: Node, caller: Connection, sessions: Sequence[Connection]) -> None:
-    """Apply changed users to their connections: leave the native fast path, and close those of a
-    removed user or with a subscription that is no longer allowed."""
+    """Apply ACL changes to existing connections.
+
+    Restricted connections leave the native fast path. Those of a removed user, or with a
+    subscription that is no longer allowed, are closed.
+    """
     users = node.guard.users
     for each in sessions:
         each.check_rest()

@@ -26,7 +26,7 @@ add_container(COMMANDS, "CLIENT")
 
 
 def is_name(word: bytes) -> bool:
-    """Return whether a word can stand in a line of CLIENT LIST."""
+    """Return whether a name is valid in a line of CLIENT LIST."""
     return all(33 <= byte <= 126 for byte in word)
 
 
@@ -106,7 +106,7 @@ def _of_type(word: bytes) -> Filter:
 
 def _described(node: Node, session: Connection, executing: Command) -> str:
     in_buffer = executing and not node.settings.version.since(valkey=(8, 0))
-    # Not `session.blocked`: a command that has not begun has no place among those that wait.
+    # Not `session.blocked`, which also covers postponed commands that have not started.
     flags = "O" * (session.number in node.activity.monitors) + "b" * node.blocking.waits(session)
     return (
         session.described(node.host.spent_ns(), flags, len(pack(executing)) if in_buffer else 0)

@@ -32,8 +32,8 @@ FIXED = {
     "maxmemory-policy": "noeviction", "min-replicas-to-write": "0",
     "proto-max-bulk-len": "536870912", "replica-read-only": "yes",
 }  # fmt: skip
-# Parameters of what a node has not: files of its own, compressed lists, a cron, threads that free
-# memory. Set-ups that are made for Redis set them, so they are taken and told again.
+# Parameters of Redis features that a node lacks: local persistence, list compression, cron and lazy
+# freeing. Deployments written for Redis set them, so they are accepted and reported back.
 WITHOUT_EFFECT = {
     "appendonly": "no", "aof-use-rdb-preamble": "yes", "save": "", "list-compress-depth": "0",
     "hz": "10", "lazyfree-lazy-server-del": "no", "sanitize-dump-payload": "yes",

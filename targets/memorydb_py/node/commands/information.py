@@ -21,7 +21,7 @@ _ON_REQUEST = ("commandstats", "latencystats")
 
 
 def compatible(node: Node) -> str:
-    """Return the version of Redis whose replies a node gives."""
+    """Return the version of Redis whose replies a node imitates."""
     return ".".join(map(str, compatible_with(node.settings.version)))
 
 
@@ -75,7 +75,7 @@ def _in_groups(node: Node, key: bytes) -> bool:
 
 
 def _memory(node: Node) -> dict[str, Any]:
-    """Return the memory of the whole process: that of the data alone is not known."""
+    """Return the memory usage of the whole process; the dataset's own share is unknown."""
     usage, engine = node.context.usage(), node.engine
     scripts, libraries, functions = engine.scripts() if isinstance(engine, Scripted) else (0, 0, 0)
     return {

@@ -1,4 +1,4 @@
-"""CLUSTER MIGRATESLOTS and what belongs to it, with the syntax and the errors of Valkey 9."""
+"""CLUSTER MIGRATESLOTS and related commands, with the syntax and errors of Valkey 9."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def _migrateslots(node: Node, session: Connection, command: Command) -> None:
 
 
 def _wanted(node: Node, words: list[bytes]) -> list[tuple[Slots, str]]:
-    """Return the slots and the shard of each move. Raises `Error` for one that is not possible."""
+    """Return the slots and target shard of each migration. Raises `Error` if one is invalid."""
     if not node.serving:
         raise Error("ERR Slot migration can only be used on primary nodes.")
     wanted: list[tuple[Slots, str]] = []
@@ -52,7 +52,7 @@ def _wanted(node: Node, words: list[bytes]) -> list[tuple[Slots, str]]:
 
 
 def _taken_from(words: list[bytes]) -> Slots:
-    """Take the ranges of slots, (first, last) each, off the front of the words."""
+    """Consume (first, last) slot ranges from the front of the arguments."""
     slots: Slots = []
     while len(words) > 1 and words[0].isdigit():
         first, last = _slot(words.pop(0)), _slot(words.pop(0))
@@ -78,7 +78,7 @@ def _slot(word: bytes) -> int:
 
 
 def _check_owner(node: Node, slots: Slots) -> None:
-    """Raise an `Error` unless this shard has all of some slots, and is not moving one of them."""
+    """Raise `Error` unless this shard owns all the slots and none of them is migrating."""
     own = [node.shard.slots.owns(slot) for first, last in slots for slot in range(first, last + 1)]
     if not any(own):
         raise Error("ERR Slots are not served by this node.")

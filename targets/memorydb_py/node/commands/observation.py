@@ -1,4 +1,4 @@
-"""SLOWLOG, LATENCY and MONITOR: what `activity` has noted."""
+"""SLOWLOG, LATENCY and MONITOR, which report the data collected by `activity`."""
 
 from __future__ import annotations
 

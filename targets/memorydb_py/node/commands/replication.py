@@ -61,8 +61,7 @@ def _role(node: Node, session: Connection, command: Command) -> None:
 
 @lru_cache(maxsize=100)
 def _described(replicas: tuple[tuple[tuple[str, int] | None, int], ...]) -> Encoded:
-    """Encode the addresses and positions of replicas. They change less often than some clients
-    ask."""
+    """Encode the addresses and positions of replicas; cached because some clients poll ROLE."""
     return Encoded(encode([[*_where(address), b"%d" % n] for address, n in replicas]))
 
 

@@ -27,8 +27,10 @@ def _count(session: Connection, kind: bytes) -> int:
 
 
 def _confirm(session: Connection, message: Push) -> None:
-    """Confirm a change, whatever CLIENT REPLY says. EXEC has room for one reply of a command: the
-    others follow it."""
+    """Confirm a subscription change, regardless of CLIENT REPLY.
+
+    EXEC has room for one reply per command, so further confirmations follow its reply.
+    """
     if session.diverted:
         asyncio.get_running_loop().call_soon(session.push, message)
         return

@@ -16,7 +16,7 @@ Commands = Table[Run]
 
 
 def replying(reply_to: Callable[[Node, Connection, Command], Any]) -> Run:
-    """Make a command of a function that returns its reply, or raises an `Error`."""
+    """Wrap a function that returns its reply or raises `Error` as a command handler."""
 
     @wraps(reply_to)
     def run(node: Node, session: Connection, command: Command) -> None:
@@ -30,7 +30,7 @@ def replying(reply_to: Callable[[Node, Connection, Command], Any]) -> Run:
 
 
 def disconnect(session: Connection, victims: Iterable[Connection]) -> None:
-    """Close connections; that of the calling client after its reply, also that of an EXEC."""
+    """Close connections. The caller's own is closed after its reply, even within EXEC."""
     for victim in victims:
         if victim is not session:
             victim.abort()

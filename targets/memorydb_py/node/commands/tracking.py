@@ -1,4 +1,4 @@
-"""CLIENT TRACKING and its relatives: the options of a client's cache. `caches` tells the client."""
+"""CLIENT TRACKING and related commands. `caches` sends the invalidations."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from targets.memorydb_py.node.node import Node
 COMMANDS: Commands = Commands()
 
 _FLAGS = "noscript loading stale"
-PREFIXES_MAX = 1000  # of a client: each write is compared with all
+PREFIXES_MAX = 1000  # per client, because every write is compared with all prefixes
 
 
 @COMMANDS.command("CLIENT|TRACKING", -3, _FLAGS)
@@ -60,7 +60,7 @@ def _options(node: Node, words: list[bytes]) -> tuple[int, list[bytes], set[str]
 
 
 def _check(before: Tracking | None, prefixes: list[bytes], bcast: bool, modes: list[str]) -> None:
-    """Raise `Error` for options that do not go together, or with those so far."""
+    """Raise `Error` for options that conflict with each other or with the current ones."""
     switch = (
         "ERR You can't switch {} before disabling tracking for this client, and then re-enabling "
         "it with a different mode."

@@ -1,4 +1,4 @@
-"""The commands of a node that Valkey 8 has, and Redis 7.0 has not."""
+"""Node commands that Valkey 8 has but Redis 7.0 lacks."""
 
 from __future__ import annotations
 
