@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from harness.checkers.accesses import is_transaction
 from harness.checkers.durability.promotions import Promotions
 from harness.checkers.findings import Finding, keys_of, nodes_of
-from harness.checkers.linearizability.actions import action_text
 from harness.checkers.linearizability.diagnosis import stored_diagnosis
 from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.operation_text import action_text
 from harness.checkers.witness import Diagnosis, Witness, diagnosis_of_anomaly, witnesses
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import Pair

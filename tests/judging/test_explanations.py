@@ -10,8 +10,8 @@ from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.durability.wait import WaitDurability
 from harness.checkers.findings import Findings
 from harness.checkers.isolation.checker import Isolation
-from harness.checkers.linearizability.actions import action_text
 from harness.checkers.linearizability.checker import OPEN, Entry, Linearizable
+from harness.checkers.linearizability.operation_text import action_text
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.judging.violations import violations
 from harness.models.lease import Lease

@@ -15,8 +15,13 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple, TypeVar
 
 from harness.checkers import witness
+from harness.checkers.isolation.excerpt_checker import (
+    ExcerptChecker,
+    LevelResult,
+    as_evidence,
+    unexplained,
+)
 from harness.checkers.isolation.graph import DATA, KEYTIME, REALTIME, RW
-from harness.checkers.isolation.judge import ExcerptChecker, LevelResult, as_evidence, unexplained
 from harness.checkers.isolation.levels import LEVELS, forbidden, implied
 from harness.checkers.isolation.observed import Observed, Transaction, relate, transaction, with_nil
 from harness.checkers.isolation.rows import Rows

@@ -33,7 +33,7 @@ PROCESS: Final = 8
 REALTIME: Final = 16
 DATA: Final = WW | WR | RW
 ORDERS: Final = (PROCESS, REALTIME)
-IMPLIED: Final = 32  # a version order that an isolation level implies; see `weak`
+IMPLIED: Final = 32  # a version order that an isolation level implies; see `axioms`
 KEYTIME: Final = 64  # real time, between transactions that use the same key
 KINDS: Final = {
     WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realtime", IMPLIED: "implied",

@@ -1,7 +1,7 @@
 """The isolation levels: what each one guarantees, forbids and implies.
 
 As in Elle (Kingsbury & Alvaro 2020), a level is defined by the dependency cycles that it forbids.
-The weak levels also have an axiom about visibility; see `weak`.
+The weak levels also have an axiom about visibility; see `axioms`.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from harness.checkers.isolation import sentences
-from harness.checkers.isolation.judge import LevelResult
+from harness.checkers.isolation.excerpt_checker import LevelResult
 from harness.checkers.isolation.observed import Transaction, plain_value
 from harness.checkers.isolation.selects import ALL, Between, Step
 from harness.history.columns import Marker

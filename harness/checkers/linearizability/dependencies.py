@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.judge import LevelResult
+from harness.checkers.isolation.excerpt_checker import LevelResult
 from harness.checkers.isolation.observed import Transaction, normalize_steps, when
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Outcome

@@ -7,7 +7,9 @@ from typing import Any, Final
 
 from harness.checkers.accesses import READS
 from harness.checkers.findings import keys_of
-from harness.checkers.linearizability.actions import (
+from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.key_history import KeyHistory
+from harness.checkers.linearizability.operation_text import (
     action_text,
     clause,
     is_command,
@@ -15,8 +17,6 @@ from harness.checkers.linearizability.actions import (
     process_text,
     shown_value,
 )
-from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.prefixes import Prefix
 from harness.checkers.linearizability.shrink import Core
 from harness.checkers.linearizability.wrong_values import (

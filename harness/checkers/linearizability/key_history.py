@@ -13,8 +13,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness.checkers.accesses import INSERTS, OVERWRITES, READS, Access, accesses
-from harness.checkers.linearizability.actions import shown_value
 from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.operation_text import shown_value
 from harness.history import Pair
 from harness.history.columns import OPEN, freeze
 from harness.models.base import Model, Registers, Texts

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.checkers.linearizability.actions import brief
 from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.operation_text import brief
 from harness.checkers.linearizability.shrink import OTHER, Core
 from harness.history.columns import OPEN, Marker
 from harness.models.base import ANY, INCONSISTENT, KEEP, AllBut, Model, Versioned, Worded

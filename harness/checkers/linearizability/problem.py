@@ -17,7 +17,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from harness.checkers.linearizability.alphabet import DistinctOp
+from harness.checkers.linearizability.encoding import DistinctOp
 from harness.checkers.linearizability.entry import Entry, entry_of
 from harness.checkers.linearizability.outcome import Budget, Outcome, with_indices_mapped
 from harness.history.columns import DIFFERED, OPEN, WHOLE, Columns, rows_by_key

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from harness.checkers.linearizability.alphabet import DistinctOp, EncodedModel, OutOfMemory
+from harness.checkers.linearizability.encoding import DistinctOp, EncodedModel, OutOfMemory
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.checkers.linearizability.problem import Keys, Problem

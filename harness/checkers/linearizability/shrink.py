@@ -41,8 +41,8 @@ from typing import Any, cast
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.checkers.linearizability.alphabet import EncodedModel, OutOfMemory
 from harness.checkers.linearizability.deciders import decide_keys, needs_search, suited
+from harness.checkers.linearizability.encoding import EncodedModel, OutOfMemory
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.checkers.linearizability.search import Subsets

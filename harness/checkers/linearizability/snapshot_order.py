@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from harness.checkers.linearizability.stays import Lifetime, Snapshot
+from harness.checkers.linearizability.set_observations import Lifetime, Snapshot
 
 FAILURES_PER_SNAPSHOT: Final = 4  # average failed attempts allowed per snapshot
 MIN_FAILURE_LIMIT: Final = 5_000

@@ -29,9 +29,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Outcome
-from harness.checkers.linearizability.pieces import linearize_segment
-from harness.checkers.linearizability.snapshot_order import order_snapshots
-from harness.checkers.linearizability.stays import (
+from harness.checkers.linearizability.set_observations import (
     SIZE,
     Lifetime,
     SetObservations,
@@ -40,6 +38,8 @@ from harness.checkers.linearizability.stays import (
     as_query,
     result_matches,
 )
+from harness.checkers.linearizability.set_segments import linearize_segment
+from harness.checkers.linearizability.snapshot_order import order_snapshots
 from harness.history.columns import OPEN
 from harness.models.presence import split
 

@@ -6,13 +6,13 @@ from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
 from harness.checkers.linearizability import dependencies
-from harness.checkers.linearizability.actions import (
-    action_text,
-    shown_value,
-)
 from harness.checkers.linearizability.diagnosis import Diagnoser, Timeline, prefix_text
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_history import KeyHistory
+from harness.checkers.linearizability.operation_text import (
+    action_text,
+    shown_value,
+)
 from harness.checkers.linearizability.prefixes import Prefix, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, shrink_to_core
 from harness.checkers.witness import Order, Witness

@@ -12,9 +12,9 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.accesses import INSERTS, OVERWRITES, READS, REMOVALS, Access, element_of
-from harness.checkers.linearizability.actions import shown_value
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_history import KeyHistory, as_text, end, start
+from harness.checkers.linearizability.operation_text import shown_value
 from harness.history import Pair
 from harness.history.columns import OPEN, freeze
 from harness.models.bank import TRANSFERS

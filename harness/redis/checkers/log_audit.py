@@ -10,8 +10,8 @@ import msgspec
 
 from harness.checkers.durability.ledger import Effect, Ledger, Traced
 from harness.checkers.findings import Findings
-from harness.checkers.linearizability.actions import action_text, noun_of_key
 from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.operation_text import action_text, noun_of_key
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.events import DifferentKey, Digests, LogRead

@@ -9,14 +9,14 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.accesses import is_transaction
-from harness.checkers.linearizability.actions import (
+from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.operation_text import (
     LOCKS,
     PAST_TENSE,
     action_text,
     command_text,
     is_command,
 )
-from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import OPEN, freeze
 from harness.history.names import client_name
 from harness.history.operations import Pair

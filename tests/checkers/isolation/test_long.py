@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from harness.checkers.isolation import LEVELS, checker
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.judge import ExcerptChecker
+from harness.checkers.isolation.excerpt_checker import ExcerptChecker
 from harness.checkers.isolation.observed import observe
 from harness.history import History, Op
 from harness.history.columns import freeze

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.linearizability.alphabet import EncodedModel, OutOfMemory
 from harness.checkers.linearizability.checker import (
     Budget,
     Entry,
@@ -19,6 +18,7 @@ from harness.checkers.linearizability.checker import (
     decide_columns,
     decide_entries,
 )
+from harness.checkers.linearizability.encoding import EncodedModel, OutOfMemory
 from harness.history import History, Op
 from harness.history.columns import DIFFERED, OPEN, Columns, columns_of, rows_by_key
 from harness.models.base import INCONSISTENT, Model

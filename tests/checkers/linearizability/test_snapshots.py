@@ -9,7 +9,7 @@ from heapq import heapify, heappop, heappush
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.linearizability import deciders, pieces, snapshots
+from harness.checkers.linearizability import deciders, set_segments, snapshots
 from harness.checkers.linearizability.checker import OPEN, Budget, Entry, decide_by_key
 from harness.checkers.linearizability.outcome import Outcome
 from harness.checkers.linearizability.shrink import shrink_to_core
@@ -145,7 +145,7 @@ def test_pieces_are_put_in_order_if_there_is_one() -> None:
             value = entries[i].value
             value = value + rng.choice((-1, 1)) if entries[i].f == "size" else value[1:]
             entries[i] = replace(entries[i], value=value)
-        order = pieces.linearize_segment(entries, frozenset())
+        order = set_segments.linearize_segment(entries, frozenset())
         assert (order is not None) is linearizable(entries, Set()), entries
         assert order is None or snapshots.is_linearization(order, entries)
         seen.append(order is not None)

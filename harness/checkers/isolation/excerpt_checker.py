@@ -14,6 +14,7 @@ from typing import Any, Literal, NamedTuple
 
 from harness.checkers import witness
 from harness.checkers.isolation import orders, sentences
+from harness.checkers.isolation.axioms import AxiomChecker
 from harness.checkers.isolation.facts import (
     MAX_FACT_TRANSACTIONS,
     Fact,
@@ -24,7 +25,6 @@ from harness.checkers.isolation.facts import (
 from harness.checkers.isolation.graph import KEYTIME, KINDS, RW, WW, Graph, components
 from harness.checkers.isolation.levels import LEVELS, forbidden, implied
 from harness.checkers.isolation.observed import INITIAL, Anomaly, Observed, Transaction, plain_value
-from harness.checkers.isolation.weak import AxiomChecker
 from harness.checkers.verdict import UNKNOWN, Valid
 
 Undecided = Literal["undecided"]

@@ -15,7 +15,12 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.stays import MEMBERS, SIZE, as_query, result_matches
+from harness.checkers.linearizability.set_observations import (
+    MEMBERS,
+    SIZE,
+    as_query,
+    result_matches,
+)
 from harness.models.presence import split
 
 MAX_CHANGES: Final = 2_000  # tried before the search gives up
