@@ -286,7 +286,7 @@ function isCommand(value) {
 }
 
 /**
- * Returns a command as `words_text` of harness/checkers/linearizability/operation_text.py does.
+ * Returns a command as `command_text` of harness/checkers/linearizability/operation_text.py does.
  * @param {any[]} words
  * @returns {string}
  */

@@ -112,7 +112,7 @@ WRITES = (0, "append", 1), (0, "append", 2)
     ],
     ids=["own-write", "backwards", "writes", "reads", "register", "swap", "none"],
 )  # fmt: skip
-def test_violations_are_told(operations: list, broken: set[str], why: str) -> None:
+def test_violations_are_explained(operations: list, broken: set[str], why: str) -> None:
     made = history(*operations)
     verdicts = {model: consistency.check(made, model, keyed=True) for model in consistency.MODELS}
     guarantees = consistency.MODELS[4:]
@@ -157,9 +157,7 @@ def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
     ],
     ids=["replaced", "initial", "append", "order", "cycle"],
 )  # fmt: skip
-def test_what_contradicts_causal_consistency_is_told(
-    operations: list, why: str, shown: list[int]
-) -> None:
+def test_causal_violations_are_explained(operations: list, why: str, shown: list[int]) -> None:
     verdict = consistency.check(of_registers(*operations), "causal", keyed=True)
     assert verdict.valid is False
     assert verdict.why.startswith("not causal consistency: ")

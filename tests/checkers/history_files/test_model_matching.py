@@ -38,7 +38,7 @@ def test_none_holds_only_if_all_were_refuted(
     assert verdict.why.endswith("; none of them holds")
 
 
-def test_one_model_that_was_not_decided_leaves_the_whole_open(
+def test_one_undecided_model_makes_the_verdict_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verdict = judged(tmp_path, monkeypatch, "unordered-queue")

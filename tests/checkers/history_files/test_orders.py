@@ -51,7 +51,7 @@ def checked(path: Path, model: str) -> Checked:
 
 @pytest.mark.parametrize("seed", seeds(6))
 @pytest.mark.parametrize("model", ["register", "sequential"])
-def test_an_order_explains_all_answers(tmp_path: Path, seed: int, model: str) -> None:
+def test_an_order_explains_all_replies(tmp_path: Path, seed: int, model: str) -> None:
     """It is replayed on a variable, and compared with the order of time, or of each client."""
     path = tmp_path / "a.jsonl"
     recorded(path, seed, 5, 40, stale=model == "sequential")
@@ -78,7 +78,7 @@ def test_an_order_explains_all_answers(tmp_path: Path, seed: int, model: str) ->
     assert kept in witness.sentence
 
 
-def test_what_never_answered_takes_effect_only_where_it_was_seen(tmp_path: Path) -> None:
+def test_an_unknown_outcome_takes_effect_only_if_observed(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
     events = [("invoke", 0, "write", 1), ("invoke", 1, "write", 2), ("invoke", 2, "read", None),
               ("ok", 2, "read", 2)]  # fmt: skip

@@ -151,7 +151,7 @@ def test_a_failed_write_must_not_be_read_and_an_unknown_one_may_be() -> None:
     assert valid_at(pairs(*sessions, kinds={(0, 0): "info"})) == ALL
 
 
-def test_what_was_written_upon_an_aborted_append_is_dirty() -> None:
+def test_an_append_after_an_aborted_append_is_a_dirty_update() -> None:
     sessions = [[[(A, "x", 1)]], [[(A, "x", 2)]], [[(R, "x", [1, 2])]]]
     verdict = isolation.check(pairs(*sessions, kinds={(0, 0): "fail"}), "read-committed")
     assert verdict.valid is False
@@ -267,7 +267,7 @@ def test_known_verdict(case: dict) -> None:
         ),
     ],
 )
-def test_a_malformed_history_is_an_error_that_names_its_place(
+def test_a_malformed_history_is_an_error_with_its_location(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str, text: str, why: str
 ) -> None:
     path = tmp_path / "a.txt"
@@ -362,7 +362,7 @@ def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) 
             assert levels.holds("serializable") in (expected, "unknown"), seed
 
 
-def test_a_verdict_tells_the_strongest_levels_that_hold_and_the_weakest_that_do_not() -> None:
+def test_a_verdict_names_the_strongest_valid_and_weakest_violated_levels() -> None:
     told = Counter[int]()
     for seed in seeds(150):
         made = History(stores.generate(random.Random(seed)))
@@ -430,7 +430,7 @@ def test_a_lost_update_among_many_transactions_is_found() -> None:
     assert verdict.evidence["anomalies"][0]["name"] == "lost-update"
 
 
-def test_check_judges_an_isolation_level(
+def test_check_accepts_an_isolation_level(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "a.txt"

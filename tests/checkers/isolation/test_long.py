@@ -40,7 +40,7 @@ def history(events: Events) -> History:
     return History(Op(i, i, kind, who, "txn", steps) for i, (kind, who, steps) in enumerate(events))
 
 
-def test_steps_that_concern_nobody_change_no_verdict() -> None:
+def test_irrelevant_steps_change_no_verdict() -> None:
     idle = [[R, -1 - i, None] for i in range(70)]
     for seed in seeds(240):
         rng = random.Random(seed)
@@ -119,9 +119,7 @@ def test_both_checkers_agree_about_what_precedes_a_read(sessions: int) -> None:
 
 
 @pytest.mark.parametrize(("seen", "holds"), [(2, True), (1, False)])
-def test_a_read_is_judged_whose_source_lies_back_thousands_of_sessions(
-    seen: int, holds: bool
-) -> None:
+def test_a_read_is_checked_across_thousands_of_sessions(seen: int, holds: bool) -> None:
     """Clocks are not kept for all of these. The read of w leaves a doubt about any order."""
     many = range(4000)
     done = [(-1, [[W, "x", 1]]), (-1, [[W, "x", 2], [W, "y", 1]]), (-2, [[R, "y", 1], [W, "z", 1]])]
@@ -166,7 +164,7 @@ def replaced(count: int) -> Events:
     ],
     ids=["skew", "of-lists", "flow", "weak-flow", "replaced", "causal", "snapshots", "thousand"],
 )
-def test_a_long_cycle_is_named_and_told(events: Events, level: str, name: str) -> None:
+def test_a_long_cycle_is_named_and_explained(events: Events, level: str, name: str) -> None:
     made = history(events)
     judged = Levels(made.pairs()).check_and_name(level)
     assert judged.name == name, judged.why
@@ -176,7 +174,7 @@ def test_a_long_cycle_is_named_and_told(events: Events, level: str, name: str) -
 
 
 @pytest.mark.parametrize(("count", "needed"), [(20_000, 3), (20_000, 20_000), (300, 150)])
-def test_to_leave_out_what_is_in_vain_is_not_quadratic(count: int, needed: int) -> None:
+def test_minimization_is_not_quadratic(count: int, needed: int) -> None:
     wanted = {*random.Random(1).sample(range(count), needed)}
     tried = []
 
@@ -230,7 +228,7 @@ def test_many_steps_on_one_key_or_in_one_transaction(shape: str) -> None:
     assert Levels(history(events + SKEW).pairs()).check_level("serializable").name == "G2-item"
 
 
-def test_many_intermediate_reads_of_one_transaction_are_told() -> None:
+def test_many_intermediate_reads_of_one_transaction_are_explained() -> None:
     writer = [[W, key, value] for key in KEYS for value in (1, 2, 3)]
     made = history(in_turn((0, writer), (1, [[R, key, 2] for key in KEYS])))
     why = Levels(made.pairs()).check_and_name("read-committed").why

@@ -16,7 +16,7 @@ from tests.support import exploration
 
 
 @pytest.mark.parametrize("seeds", [exploration.seeds(60, 1000)], ids=["seeds"])
-def test_an_execution_with_stale_reads_shows_what_holds(seeds: range) -> None:
+def test_an_execution_with_stale_reads_proves_weaker_levels(seeds: range) -> None:
     shown: Counter[str] = Counter()
     for seed in seeds:
         pairs = History(stores.busy(random.Random(seed))).pairs()

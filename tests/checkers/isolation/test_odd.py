@@ -54,9 +54,7 @@ TRIED: list[Done] = [("fail", [[W, 1, 5]]), ("fail", [[W, 1, 5]])]
     ids=["nil-and-empty", "deleted", "aborted-empty", "object", "own", "written-empty", "retried",
          "never-done", "aborted-initial"],
 )  # fmt: skip
-def test_both_checkers_judge_alike(
-    tmp_path: Path, done: list[Done], initial: Any, name: str
-) -> None:
+def test_both_checkers_agree(tmp_path: Path, done: list[Done], initial: Any, name: str) -> None:
     path, history = written(tmp_path, done)
     for level in ("serializable",) if name else LEVELS:
         for verdict in (

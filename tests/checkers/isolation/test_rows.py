@@ -170,7 +170,7 @@ def test_many_deletes_of_the_same_rows_are_decided(level: str) -> None:
     assert isolation.check(History(crowded(1)), level).valid is True
 
 
-def test_a_stale_absence_is_told() -> None:
+def test_a_stale_read_of_a_missing_key_is_explained() -> None:
     made = sessions([0, INSERT], [0, REMOVE], [0, ["w", 1, 6]], [1, ["r", 1, None]])
     why = isolation.check(made, "strict-serializable").why
     assert "client 1 (event 6) did not find key 1, which client 0 (event 4) set to 6" in why
@@ -210,7 +210,7 @@ def test_a_reason_is_found_among_many_deletes() -> None:
     assert "client 2 (event 84) read 1 from x, which client 1 (event 82) had set" in judged.why
 
 
-def test_a_read_after_its_own_delete_is_told() -> None:
+def test_a_read_after_its_own_delete_is_explained() -> None:
     why = isolation.check(sessions([0, INSERT, REMOVE, ["r", 1, 5]]), "serializable").why
     assert "read 5 from key 1 after it had deleted it" in why
 

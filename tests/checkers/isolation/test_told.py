@@ -74,7 +74,7 @@ RING = [[["r", f"a{i}", None], ["w", f"a{(i + 1) % 5}", 1]] for i in range(5)]
     ],
     ids=["stale", "replaced", "early", "session", "read-skew", "write-skew", "appends"],
 )  # fmt: skip
-def test_two_transactions_are_told_before_a_longer_cycle(
+def test_a_cycle_of_two_is_preferred_to_a_longer_one(
     level: str, pair: list[Steps], others: list[Steps]
 ) -> None:
     """Five transactions are in a cycle, too, and come first."""

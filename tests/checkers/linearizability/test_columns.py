@@ -79,7 +79,7 @@ def test_failed_operations_are_left_out_and_a_failed_cas_is_kept_on_request() ->
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_columns_are_judged_as_entries_are(name: str) -> None:
+def test_columns_and_entries_get_the_same_outcome(name: str) -> None:
     model, ask, answer = CASES[name]
     rng = random_for(f"columns {name}")
     verdicts = set()

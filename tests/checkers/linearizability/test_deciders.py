@@ -25,7 +25,7 @@ def queue(*values: int) -> list[Entry]:
     ]
 
 
-def test_what_a_decider_leaves_goes_to_the_next_and_keeps_its_place() -> None:
+def test_declined_keys_go_to_the_next_decider_and_keep_their_numbers() -> None:
     wrong = queue(5, 6)
     wrong[2], wrong[3] = wrong[3], wrong[2]  # the same operations: only the order here differs
     keys = Keys([queue(1, 1), queue(1, 2), queue(3, 3, 4), wrong])

@@ -360,7 +360,7 @@ def test_a_model_that_raises_is_not_swallowed() -> None:
         decide_entries([Entry("append", (1, 1), True, 0, 1)], Broken(), BUDGET)
 
 
-def test_an_unknown_outcome_keeps_what_was_asked_for() -> None:
+def test_an_unknown_outcome_keeps_the_invocation_value() -> None:
     ops = [("invoke", 0, "write", 1), ("info", 0, "write", None),
            ("invoke", 1, "read", None), ("ok", 1, "read", 1)]  # fmt: skip
     assert check(history(*ops), Register()).valid is True
@@ -400,7 +400,7 @@ def test_a_return_before_the_call_is_refused() -> None:
         decide_entries([r(1, 5, 4)], Register(), BUDGET)
 
 
-def test_answers_of_a_demoted_node_are_left_out_of_the_claim() -> None:
+def test_replies_of_a_demoted_node_are_not_checked() -> None:
     from harness.checkers.linearizability import Linearizable
 
     ops = [
@@ -415,7 +415,7 @@ def test_answers_of_a_demoted_node_are_left_out_of_the_claim() -> None:
     assert Linearizable(Register()).check(Recorded(history(*ops))).valid is False
 
 
-def test_a_run_whose_operations_saw_nothing_that_was_written_is_unknown() -> None:
+def test_a_run_that_observed_no_write_is_unknown() -> None:
     from harness.checkers.linearizability import Linearizable
 
     ops = [

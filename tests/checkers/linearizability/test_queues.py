@@ -68,7 +68,7 @@ def test_a_queue_that_the_first_guesses_do_not_explain_needs_no_search(seed: int
     assert all(outcome is not None and outcome.valid for outcome in first)
 
 
-def test_a_queue_that_nobody_read_at_the_end_needs_no_search() -> None:
+def test_a_queue_without_a_final_read_needs_no_search() -> None:
     rng = random.Random(1)
     for _ in range(10):
         found = judged(recorded(rng, 100, 50)[:-1])
@@ -102,7 +102,7 @@ def wrong(e: Entry, rng: random.Random) -> object:
     return rng.choice((None, 0, 1, 2)) if e.f == "pop" else e.value[1:] or (0,)
 
 
-def test_small_queues_are_judged_as_by_trying_every_order() -> None:
+def test_small_queues_agree_with_brute_force() -> None:
     rng = random.Random(7)
     seen = set()
     for _ in range(400):

@@ -134,7 +134,7 @@ def test_the_more_clients_the_sooner_a_search_gives_up(monkeypatch: pytest.Monke
     assert found.configurations <= 200_000 / 90
 
 
-def test_pieces_are_put_in_order_if_there_is_one() -> None:
+def test_a_segment_is_linearized_if_possible() -> None:
     rng = random.Random(9)
     seen = []
     for _ in range(400):
@@ -152,7 +152,7 @@ def test_pieces_are_put_in_order_if_there_is_one() -> None:
     assert 50 < sum(seen) < 350
 
 
-def test_small_sets_are_judged_as_by_trying_every_order() -> None:
+def test_small_sets_agree_with_brute_force() -> None:
     rng = random.Random(5)
     seen = set()
     for _ in range(1_500):
