@@ -27,7 +27,7 @@ from harness.running.assembly import assemble
 from harness.running.events import Listener
 from harness.running.phases import Phase, RecordingWorkload
 from harness.running.progress import Notify
-from harness.running.resolving import promises_of, whole, workload_of
+from harness.running.resolving import complete_record, promises_of, workload_of
 from harness.running.runner import Runner
 from harness.spec import APPLICATION, Spec
 from harness.workloads.base import Workload
@@ -176,7 +176,7 @@ def judge(folder: Run, say: Notify = lambda text: None) -> Judged:
 
 def _judged(folder: Run, say: Notify) -> Judged:
     say("checking the history")
-    record = whole(folder.read_record())
+    record = complete_record(folder.read_record())
     workload = workload_of(record)
     recorded, warnings = _recorded(folder, record, workload)
     results = judge_recorded(recorded, applicable_record(record, recorded), workload, warnings, say)
@@ -194,7 +194,7 @@ def _recorded(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recor
 
 def judged_before(folder: Run) -> Judged:
     """Return a run with the verdict that is kept in its folder. Raises `HarnessError`."""
-    record = whole(folder.read_record())
+    record = complete_record(folder.read_record())
     results, workload = folder.read_results(), workload_of(record)
     return Judged(folder, record, _recorded(folder, record, workload)[0], results, workload)
 

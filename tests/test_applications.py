@@ -29,7 +29,7 @@ from harness.history.recorder import Recorder
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.variables import LEADING, variables
 from harness.results import Run
-from harness.running.hiding import Hider
+from harness.running.hiding import Redactor
 from harness.spec import Spec
 from harness.topology import Shard, Topology
 
@@ -125,8 +125,8 @@ SECRET = 'pa"ss\\w0rd é&/ %25<'
     ],
 )  # fmt: skip
 def test_a_password_is_hidden_in_all_its_forms(printed: str) -> None:
-    assert Hider(SECRET).in_text(f"to {printed}!").strip("to !'\"") == "(redacted)"
-    assert Hider(None).in_text(printed) == printed
+    assert Redactor(SECRET).in_text(f"to {printed}!").strip("to !'\"") == "(redacted)"
+    assert Redactor(None).in_text(printed) == printed
 
 
 PRINTS_IN_PARTS = """

@@ -20,7 +20,7 @@ from harness.history.files import read_history
 from harness.history.record import PlannedFault
 from harness.running import client_processes
 from harness.running.assembly import assemble
-from harness.running.client_processes import KEYS_APART
+from harness.running.client_processes import KEY_OFFSET
 from harness.spec import Spec
 from tests.environments.conftest import harness
 from tests.support.exploration import soak
@@ -44,7 +44,7 @@ def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str
     assert ran.code == 0, ran.out + ran.err
     operations = of_clients(ran.folder)
     assert {op.process % 16 for op in operations} == set(range(16))
-    assert {op.value[0] % 10**9 // KEYS_APART for op in operations} == {0, 1, 2}
+    assert {op.value[0] % 10**9 // KEY_OFFSET for op in operations} == {0, 1, 2}
     assert len({op.node for op in operations if op.type == "ok"}) > 1
     assert not list(ran.folder.glob("clients-*"))
 
@@ -76,7 +76,7 @@ def test_a_process_may_end_while_the_primaries_change(tmp_path, monkeypatch, kil
             os.kill(os.getpid(), signal.SIGKILL)
 
     async def scenario():
-        async with client_processes.clients_apart(run):
+        async with client_processes.run_client_processes(run):
             pass
 
     monkeypatch.setattr(client_processes, "_work", work)

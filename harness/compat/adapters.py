@@ -30,7 +30,7 @@ from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
 from harness.redis.client import replies
 from harness.running import plan
-from harness.running.resolving import whole, workload_of
+from harness.running.resolving import complete_record, workload_of
 from harness.spec import Spec
 
 # --- checking
@@ -95,7 +95,7 @@ def _recorded(given: Recorded | History) -> Recorded:
 
 def judge(recorded: Recorded, record: RunRecord, warnings: Sequence[str] = ()) -> Results:
     """Judge a run by the claims of its workload, which is found by its name."""
-    record = whole(record)
+    record = complete_record(record)
     return judge_recorded(recorded, record, workload_of(record), warnings)
 
 

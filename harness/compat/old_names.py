@@ -617,6 +617,7 @@ NAMES: Final = {
     "harness.report.data:ViolationRow": "harness.compat.report:ViolationRow",
     "harness.running.driver_lines:Answer": "harness.redis.drivers.protocol:DriverReply",
     "harness.running.driver_lines:answers_in": "harness.redis.drivers.protocol:parse_replies",
+    "harness.running.events:Going": "harness.running.events:StatusUpdate",
     "harness.targets:Advised": "harness.compat.targets:SuggestsOptions",
     "harness.targets:Asked": "harness.redis.database:TakesCommands",
     "harness.targets:Audited": "harness.compat.targets:HasAudit",

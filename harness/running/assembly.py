@@ -1,4 +1,4 @@
-"""The parts of a run: environment, target, workload, plan, made of what its spec names."""
+"""Creates the parts of a run from its spec: environment, target, workload and fault plan."""
 
 from __future__ import annotations
 
@@ -35,14 +35,20 @@ from harness.running.worker import Worker
 from harness.spec import ALL, NONE, Spec
 from harness.workloads.base import Workload
 
-TRAFFIC = "traffic.bin"  # what other programs say, in the folder of a run
+TRAFFIC = "traffic.bin"  # the recorded traffic of applications, in the run's folder
 
 
 @dataclass(frozen=True, kw_only=True)
 class Parts:
-    """The parts of a run. `spec`: includes the world, if the seed has drawn one, and has the target
-    that suits what was found. `faults`: one of each kind in the plan. `concern`: what must have a
-    write before clients take it as acknowledged."""
+    """The objects that make up a run.
+
+    Attributes:
+        spec: Includes any generated simulator configuration, and names the target that matches the
+            servers that were discovered.
+        prefix: The prefix of every key.
+        faults: One instance of each kind of fault in the plan.
+        concern: The acknowledgements required for each write.
+    """
 
     spec: Spec
     env: Environment
@@ -65,32 +71,38 @@ def assemble(
     plan: Plan | None = None,
     trace: Path | None = None,
 ) -> Parts:
-    """Return the parts of a run whose results are written to a folder; start nothing. `plan`:
-    replaces the spec's own. `trace`: the file for all events of a simulated run. Raises
-    `UsageError` if the spec can't be run."""
+    """Create the parts of a run without starting anything. Raises `UsageError`.
+
+    Args:
+        folder: The run's results folder.
+        plan: Replaces the spec's own plan.
+        trace: The file for the trace of a simulated run.
+    """
     where = "the plan"
     if plan is None and spec.plan is not None:
         plan, where = read_whole_plan(Path(spec.plan)), f"--plan {spec.plan}"
     given = None if plan is None else plan.faults
-    asked = resolve(spec, password, given)
-    env = _environment(asked, folder, faults=given is not None or spec.nemesis != NONE, trace=trace)
+    resolved = resolve(spec, password, given)
+    env = _environment(
+        resolved, folder, faults=given is not None or spec.nemesis != NONE, trace=trace
+    )
     if spec.is_recorded:
-        _admit(env, spec, folder)
-    if isinstance(env, CanStart):  # its servers are without, whatever an application uses
-        asked = replace(asked, credentials=replace(asked.credentials, tls=False))
+        _admit_applications(env, spec, folder)
+    if isinstance(env, CanStart):  # its servers use no TLS, even if the application does
+        resolved = replace(resolved, credentials=replace(resolved.credentials, tls=False))
     if isinstance(env, HasMonitors) and env.monitors:
-        asked = asked.watched()
-    spec = asked.spec
-    target: Database = asked.target(
+        resolved = resolved.with_sentinels()
+    spec = resolved.spec
+    target: Database = resolved.target(
         env,
         TargetOptions(
             binary=spec.binary,
             program=spec.program,
             options=spec.options,
-            credentials=asked.credentials,
+            credentials=resolved.credentials,
             timeout_s=spec.timeout_s or 1.0,
             bug=spec.bug,
-            given=_given(spec),
+            given=_given_addresses(spec),
         ),
     )
     if spec.clients is not None and target.features.client_discovery:
@@ -98,34 +110,38 @@ def assemble(
             f"--clients cannot be used with target {spec.target}, whose clients discover the "
             "primary by querying the servers"
         )
-    moving = spec.nemesis != ALL and any(f.traits.moves_slots for f in asked.faults.values())
-    workload = _workload(spec, env, target, folder, asked.workload, asked.protocol, moving=moving)
-    _check_processes(spec, env, workload)
-    if asked.concern is not None and isinstance(env, CanStart):
-        _check_replicas(spec, asked.concern, target)
+    moving = spec.nemesis != ALL and any(f.traits.moves_slots for f in resolved.faults.values())
+    workload = _workload(
+        spec, env, target, folder, resolved.workload, resolved.protocol, moving=moving
+    )
+    _check_client_processes(spec, env, workload)
+    if resolved.concern is not None and isinstance(env, CanStart):
+        _check_replicas(spec, resolved.concern, target)
     system = System(env, target, beyond_tolerance=spec.beyond_tolerance)
     if given is None:
-        made = draw_plan(spec, system, list(asked.faults.values()), workload.depends_on)
+        full_plan = draw_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
     else:
-        made = complete(given, spec, system, asked.faults, where)
+        full_plan = complete(given, spec, system, resolved.faults, where)
     if plan is not None and plan.operations is not None:
         if spec.client_processes is not None:
             raise UsageError(
                 f"{where} lists individual operations, so it cannot be used with --client-processes"
             )
         check_operations(plan.operations, spec, where)
-        made = msgspec.structs.replace(made, operations=plan.operations)
-    if isinstance(env, Preloads) and any(asked.faults[k].traits.preloads for k in made.kinds):
+        full_plan = msgspec.structs.replace(full_plan, operations=plan.operations)
+    if isinstance(env, Preloads) and any(
+        resolved.faults[k].traits.preloads for k in full_plan.kinds
+    ):
         env.preload()
     return Parts(
-        spec=spec, env=env, target=target, workload=workload, system=system, plan=made,
-        faults=[asked.faults[kind] for kind in made.kinds], concern=asked.concern,
-        prefix=key_prefix(env, folder), protocol=asked.protocol, worker=asked.worker,
+        spec=spec, env=env, target=target, workload=workload, system=system, plan=full_plan,
+        faults=[resolved.faults[kind] for kind in full_plan.kinds], concern=resolved.concern,
+        prefix=key_prefix(env, folder), protocol=resolved.protocol, worker=resolved.worker,
     )  # fmt: skip
 
 
 def workload_for(parts: Parts, spec: Spec, folder: Path) -> Workload:
-    """Return another workload of a run, for a share of its clients."""
+    """Create another instance of the run's workload, for a subset of its clients."""
     moving = any(fault.traits.moves_slots for fault in parts.faults)
     kind = type(parts.workload)
     return _workload(spec, parts.env, parts.target, folder, kind, parts.protocol, moving=moving)
@@ -149,8 +165,8 @@ def _workload(
     )  # fmt: skip
 
 
-def _check_processes(spec: Spec, env: Environment, workload: Workload) -> None:
-    """Raise `UsageError` if clients can't be in processes of their own."""
+def _check_client_processes(spec: Spec, env: Environment, workload: Workload) -> None:
+    """Raise `UsageError` if --client-processes cannot be used for this run."""
     if spec.client_processes is None:
         return
     if env.simulated:
@@ -165,17 +181,23 @@ def _check_processes(spec: Spec, env: Environment, workload: Workload) -> None:
         )
 
 
-def _given(spec: Spec) -> Sequence[Address]:
+def _given_addresses(spec: Spec) -> Sequence[Address]:
     return parse_nodes(spec.addresses) if spec.addresses else []
 
 
-def _environment(asked: Resolved, folder: Path, *, faults: bool, trace: Path | None) -> Environment:
-    """Return the environment of a run. `faults`: whether it may have any. Raises `UsageError` for
-    options that it can't meet."""
-    spec, addresses = asked.spec, asked.spec.addresses
+def _environment(
+    resolved: Resolved, folder: Path, *, faults: bool, trace: Path | None
+) -> Environment:
+    """Create the environment. Raises `UsageError` for options that it does not support.
+
+    `faults` is whether the run may inject any fault.
+    """
+    spec, addresses = resolved.spec, resolved.spec.addresses
     if addresses:
-        addresses = joined(asked.target.nodes_behind(_given(spec), asked.credentials))
-    env: Environment = asked.environment(
+        addresses = joined(
+            resolved.target.nodes_behind(_given_addresses(spec), resolved.credentials)
+        )
+    env: Environment = resolved.environment(
         EnvironmentOptions(
             nodes=spec.node_count,
             run_dir=folder,
@@ -186,7 +208,7 @@ def _environment(asked: Resolved, folder: Path, *, faults: bool, trace: Path | N
             faults=faults,
             world=spec.world,
             trace=trace,
-            credentials=asked.credentials,
+            credentials=resolved.credentials,
             own=spec.env_options,
         )
     )
@@ -198,12 +220,12 @@ def _environment(asked: Resolved, folder: Path, *, faults: bool, trace: Path | N
     if trace is not None and not isinstance(env, CanReplay):
         raise UsageError("--trace requires --env simulated")
     if isinstance(env, CanStart):
-        _refuse_login(spec)
+        _reject_login_options(spec)
     return env
 
 
-def _refuse_login(spec: Spec) -> None:
-    """Raise `UsageError` for what servers that the harness starts have no use for."""
+def _reject_login_options(spec: Spec) -> None:
+    """Raise `UsageError` for login options, which apply only to servers that already run."""
     given = {"--user": spec.username, "--tls-ca": spec.tls_ca, "--tls-cert": spec.tls_cert}
     for flag, value in given.items():
         if value:
@@ -218,8 +240,8 @@ def _refuse_login(spec: Spec) -> None:
         )
 
 
-def _admit(env: Environment, spec: Spec, folder: Path) -> None:
-    """Let other programs in, before faults are drawn that disturb them. Raises `UsageError`."""
+def _admit_applications(env: Environment, spec: Spec, folder: Path) -> None:
+    """Admit applications. This must precede the planning of faults. Raises `UsageError`."""
     if not isinstance(env, ServesApplications):
         raise UsageError(
             f"--env {env.name} cannot be used with external client programs, because they cannot "
@@ -229,7 +251,7 @@ def _admit(env: Environment, spec: Spec, folder: Path) -> None:
 
 
 def _check_replicas(spec: Spec, concern: WriteConcern, target: Database) -> None:
-    """Raise `UsageError` for a write concern that wants more replicas than there are."""
+    """Raise `UsageError` if the write concern requires more replicas than a shard has."""
     replicas = min((len(shard.nodes) - 1 for shard in target.topology().shards), default=None)
     if replicas is not None and concern.replicas > replicas:
         raise UsageError(
@@ -239,7 +261,7 @@ def _check_replicas(spec: Spec, concern: WriteConcern, target: Database) -> None
 
 
 def _replicas_of(target: Database, keys: Sequence[str]) -> int:
-    """Return how many replicas the shard of some keys has now; 0 if no shard has them all."""
+    """Return the current number of replicas of the keys' shard; 0 if the keys span shards."""
     shard = target.topology().of_keys(keys)
     return 0 if shard is None else len(shard.nodes) - 1
 

@@ -8,11 +8,11 @@ from harness.errors import EnvironmentFailed
 from harness.history.events import Alarm, BugHit, Crashed, Doubt, Ended, ProcessEnded
 from harness.running.context import RunContext
 from harness.running.crashes import exits_and_crashes
-from harness.running.invariants import broken_in
+from harness.running.invariants import broken_invariants
 
 
 async def ask_nodes(run: RunContext) -> None:
-    """Run the probes that compare the nodes, and record what was watched during the run."""
+    """Run the probes that compare the nodes, and record what was monitored during the run."""
     run.begin("ask-nodes", "comparing the data on all nodes")
     await run.probes.check_routes([node for _, _, node in run.primaries.changes])
     await run.probes.compare_replicas()
@@ -29,14 +29,14 @@ async def audit(run: RunContext) -> None:
 
 
 async def look_for_crashes(run: RunContext) -> None:
-    """Record unexpected exits, crashes, alarms in the logs, and the end of the run."""
-    logs = await _logs(run)  # reading them may reveal more exits
+    """Record unexpected exits, crashes, crash patterns in the logs, and the end of the run."""
+    logs = await _read_logs(run)  # reading them may reveal more exits
     features, bug = run.target.features, run.spec.bug
     if bug is not None and (hits := run.probes.bug_hits(logs)) is not None:
         run.note(BugHit(bug=bug, hits=hits))
     for event in await exits_and_crashes(run, logs):
         run.note(event)
-    for broken in broken_in(features, logs):
+    for broken in broken_invariants(features, logs):
         run.note(broken)
     for helper in await run.env.helpers_ended():
         run.note(ProcessEnded(process=helper, what="exited during the run"))
@@ -52,17 +52,17 @@ async def look_for_crashes(run: RunContext) -> None:
 
 
 async def has_crashed(run: RunContext) -> bool:
-    """Return whether a process has crashed so far, or found an invariant broken."""
+    """Return whether a process has crashed or reported a broken invariant so far."""
     try:
         logs = await run.env.logs()
         events = await exits_and_crashes(run, logs)
     except EnvironmentFailed:
         return False
     crashed = any(isinstance(each, Crashed) for each in events)
-    return crashed or any(broken_in(run.target.features, logs))
+    return crashed or any(broken_invariants(run.target.features, logs))
 
 
-async def _logs(run: RunContext) -> Mapping[str, str | None]:
+async def _read_logs(run: RunContext) -> Mapping[str, str | None]:
     try:
         return await run.env.logs()
     except EnvironmentFailed as e:

@@ -1,12 +1,12 @@
-"""Clients in several processes, and one history.
+"""Runs the clients in several processes (--client-processes), and merges their histories.
 
-Each process has its share of the clients and of the rate, a generator of its own, and keys of its
-own, so that nothing passes between processes for an operation. It writes its operations to a file,
-with the time of the machine's monotonic clock; the files are merged by that time when the clients
-have ended. The harness keeps the faults, and tells the processes who the primaries are.
+Each process has a share of the clients and of the rate, its own generator and its own keys, so an
+operation needs no communication between processes. Each writes its operations to a file, with
+timestamps from the machine's monotonic clock, and the files are merged by time at the end. The main
+process injects the faults and sends topology changes to the others.
 
-One generator for all was rejected: its process would limit the rate, however many others there are.
-The processes are forks, as a target that runs can't be sent.
+A single shared generator would limit the rate, however many processes there are. The processes are
+forked because a running target cannot be serialized.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ from harness.running.interpreter import Interpreter
 from harness.streams import stream
 from harness.topology import Shard, Topology
 
-KEYS_APART: Final = 10**7  # the numbers of the keys of two processes
-LOOK_S: Final = 0.005  # between two looks at the topology
-END_S: Final = 5.0  # for a process that is told to end
+KEY_OFFSET: Final = 10**7  # between the key numbers of two processes
+TOPOLOGY_POLL_S: Final = 0.005
+STOP_TIMEOUT_S: Final = 5.0  # for a process that was asked to stop
 
 
-class OtherKeys(msgspec.Struct, frozen=True):
-    """The operations of a generator, on keys whose numbers are higher by `offset`."""
+class OffsetKeys(msgspec.Struct, frozen=True):
+    """Wraps a generator, and adds `offset` to the key number of each operation."""
 
     inner: Generator
     offset: int
@@ -55,95 +55,98 @@ class OtherKeys(msgspec.Struct, frozen=True):
         step = self.inner.next(ctx)
         if step is None:
             return None
-        answer, inner = step
-        if isinstance(answer, Op):
-            answer.value = [answer.value[0] + self.offset, answer.value[1]]
-        return answer, OtherKeys(inner, self.offset)
+        result, inner = step
+        if isinstance(result, Op):
+            result.value = [result.value[0] + self.offset, result.value[1]]
+        return result, OffsetKeys(inner, self.offset)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         own = structs.replace(op, value=[op.value[0] - self.offset, op.value[1]])
         inner = self.inner.update(ctx, own)
-        return self if inner is self.inner else OtherKeys(inner, self.offset)
+        return self if inner is self.inner else OffsetKeys(inner, self.offset)
 
 
 @dataclass(frozen=True)
 class _Child:
-    """`talk`: carries topologies to it, and back what it says in the end."""
+    """A client process. `channel` carries topologies to it, and its final report back."""
 
     pid: int
-    talk: socket.socket
+    channel: socket.socket
     file: Path
 
 
-class _Last(msgspec.Struct):
-    """What a process says in the end. `other_keys`: see `Workload`."""
+class _Report(msgspec.Struct):
+    """The final report of a client process. For `other_keys`, see `Workload`."""
 
     other_keys: list[str] = []
     error: str = ""
 
 
 @contextlib.asynccontextmanager
-async def clients_apart(run: RunContext) -> AsyncIterator[None]:
-    """Have processes of clients work until the time limit. What is recorded meanwhile gets into the
-    history with their operations, also if the run is interrupted. Raises `EnvironmentFailed`."""
+async def run_client_processes(run: RunContext) -> AsyncIterator[None]:
+    """Run the client processes until the time limit. Raises `EnvironmentFailed`.
+
+    Operations recorded during the block are merged with theirs into the history, even if the run is
+    interrupted.
+    """
     count = run.spec.client_processes or 1
     children: list[_Child] = []
     run.recorder.hold()
     try:
         children.extend(_fork(run, number, count) for number in range(count))
-        talking = asyncio.gather(*(_attend(run, child) for child in children))
+        supervisors = asyncio.gather(*(_supervise(run, child) for child in children))
         try:
             yield
-            await talking
+            await supervisors
         finally:
-            talking.cancel()
-            await asyncio.gather(talking, return_exceptions=True)
+            supervisors.cancel()
+            await asyncio.gather(supervisors, return_exceptions=True)
     finally:
-        await asyncio.to_thread(_end, children)
+        await asyncio.to_thread(_stop_children, children)
         merged = heapq.merge(*(_read(child.file) for child in children), key=lambda op: op.time)
-        run.recorder.release(_noted(run, merged))
+        run.recorder.release(_track_keys(run, merged))
         for child in children:
             child.file.unlink(missing_ok=True)
 
 
-async def _attend(run: RunContext, child: _Child) -> None:
-    """Tell a process of each new topology until it ends."""
-    reader, writer = await asyncio.open_connection(sock=child.talk.dup())
-    said, told = asyncio.ensure_future(reader.read()), None
+async def _supervise(run: RunContext, child: _Child) -> None:
+    """Send each new topology to a client process, until its final report arrives."""
+    reader, writer = await asyncio.open_connection(sock=child.channel.dup())
+    received, known_topology = asyncio.ensure_future(reader.read()), None
     try:
-        while not said.done():
+        while not received.done():
             run.primaries.update()
             now = run.target.topology()
-            if now != told:
+            if now != known_topology:
                 writer.write(msgspec.json.encode(now.shards) + b"\n")
-                told = now
-            await asyncio.wait([said], timeout=LOOK_S)
-        last = msgspec.json.decode(said.result(), type=_Last)
+                known_topology = now
+            await asyncio.wait([received], timeout=TOPOLOGY_POLL_S)
+        report = msgspec.json.decode(received.result(), type=_Report)
     except (OSError, msgspec.DecodeError):
-        last = _Last(error="the process was killed")
+        report = _Report(error="the process was killed")
     finally:
-        said.cancel()
+        received.cancel()
         writer.close()
-    if last.error:
-        raise EnvironmentFailed(f"a client process failed: {last.error}")
-    run.keys.update(dict.fromkeys(last.other_keys))
+    if report.error:
+        raise EnvironmentFailed(f"a client process failed: {report.error}")
+    run.keys.update(dict.fromkeys(report.other_keys))
 
 
-def _end(children: list[_Child]) -> None:
+def _stop_children(children: list[_Child]) -> None:
     for child in children:
         with contextlib.suppress(OSError):
-            child.talk.shutdown(socket.SHUT_WR)
+            child.channel.shutdown(socket.SHUT_WR)
     for child in children:
-        child.talk.settimeout(END_S)
-        with child.talk, contextlib.suppress(OSError):
-            _drain(child.talk)
+        child.channel.settimeout(STOP_TIMEOUT_S)
+        with child.channel, contextlib.suppress(OSError):
+            _drain(child.channel)
         os.kill(child.pid, signal.SIGKILL)  # its file is complete, unless it hangs
         os.waitpid(child.pid, 0)
 
 
-def _drain(talk: socket.socket) -> None:
-    """Wait until the other end has nothing more to say."""
-    while talk.recv(1 << 16):
+def _drain(channel: socket.socket) -> None:
+    """Discard input until the other end shuts down."""
+    while channel.recv(1 << 16):
         continue
 
 
@@ -153,8 +156,8 @@ def _read(file: Path) -> Iterator[Op]:
         yield from (decode(line) for line in lines if line.endswith(b"\n"))
 
 
-def _noted(run: RunContext, operations: Iterator[Op]) -> Iterator[Op]:
-    """Yield operations, and note their keys and processes for the final reads."""
+def _track_keys(run: RunContext, operations: Iterator[Op]) -> Iterator[Op]:
+    """Yield the operations, and remember their keys and process numbers for the final reads."""
     used, reads, clients = run.workload.used, run.workload.reads, run.spec.concurrency
     for op in operations:
         if op.type == "invoke":
@@ -167,62 +170,65 @@ def _noted(run: RunContext, operations: Iterator[Op]) -> Iterator[Op]:
         yield op
 
 
-# --- in a process of clients
+# --- in a client process
 
 
 def _fork(run: RunContext, number: int, count: int) -> _Child:
     file = run.folder.path / f"clients-{number + 1}.jsonl"
-    ours, its = socket.socketpair()
-    with warnings.catch_warnings():  # other threads only wait, for processes or sockets
+    ours, theirs = socket.socketpair()
+    with warnings.catch_warnings():  # the other threads only wait for processes or sockets
         warnings.simplefilter("ignore", DeprecationWarning)
         pid = os.fork()
     if pid == 0:
-        _be_child(run, number, count, its, file)
-    its.close()
+        _child_main(run, number, count, theirs, file)
+    theirs.close()
     return _Child(pid, ours, file)
 
 
-def _be_child(
-    run: RunContext, number: int, count: int, talk: socket.socket, file: Path
+def _child_main(
+    run: RunContext, number: int, count: int, channel: socket.socket, file: Path
 ) -> NoReturn:
-    last = _Last()
+    report = _Report()
     try:
         signal.set_wakeup_fd(-1)
-        for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # the harness ends it
+        for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # the main process stops it
             signal.signal(each, signal.SIG_IGN)
         gc.freeze()
-        _let_go(but=talk.fileno())
-        run_real(_work(run, number, count, talk.dup(), file, last))
+        _release_descriptors(keep=channel.fileno())
+        run_real(_work(run, number, count, channel.dup(), file, report))
     except BaseException:
-        last.error = traceback.format_exc().strip().rpartition("\n")[2][:200]
+        report.error = traceback.format_exc().strip().rpartition("\n")[2][:200]
     finally:
         with contextlib.suppress(OSError):
-            talk.setblocking(True)
-            talk.sendall(msgspec.json.encode(last))
-            # To end while topologies come would reset the connection, as a killed process does.
-            talk.shutdown(socket.SHUT_WR)
-            _drain(talk)
+            channel.setblocking(True)
+            channel.sendall(msgspec.json.encode(report))
+            # Exiting while topologies still arrive would reset the connection, which looks like a
+            # kill.
+            channel.shutdown(socket.SHUT_WR)
+            _drain(channel)
         os._exit(0)
 
 
-def _let_go(but: int) -> None:
-    """Give up the harness' descriptors: its guard waits for the end of a pipe. Their numbers stay
-    taken, as objects that own them are still there."""
-    nothing = os.open(os.devnull, os.O_RDWR)
+def _release_descriptors(keep: int) -> None:
+    """Release the inherited file descriptors, because the guard waits for its pipe to close.
+
+    They are redirected to /dev/null, not closed: the objects that own their numbers still exist.
+    """
+    devnull = os.open(os.devnull, os.O_RDWR)
     for descriptor in map(int, os.listdir("/dev/fd")):
-        if descriptor not in (but, nothing, 2):
-            os.dup2(nothing, descriptor)
+        if descriptor not in (keep, devnull, 2):
+            os.dup2(devnull, descriptor)
 
 
 async def _work(
-    run: RunContext, number: int, count: int, talk: socket.socket, file: Path, last: _Last
+    run: RunContext, number: int, count: int, channel: socket.socket, file: Path, report: _Report
 ) -> None:
-    spec, everyone = run.spec, run.spec.concurrency
-    first, end = everyone * number // count, everyone * (number + 1) // count
+    spec, total_clients = run.spec, run.spec.concurrency
+    first, end = total_clients * number // count, total_clients * (number + 1) // count
     own = structs.replace(spec, concurrency=end - first, client_processes=None)
-    reader, closing = await asyncio.open_connection(sock=talk, limit=1 << 24)
-    told = [_topology(await reader.readline())]
-    run.target.topology = lambda: told[0]  # type: ignore[method-assign]
+    reader, channel_writer = await asyncio.open_connection(sock=channel, limit=1 << 24)
+    known_topology = [_decode_topology(await reader.readline())]
+    run.target.topology = lambda: known_topology[0]  # type: ignore[method-assign]
     workload = workload_for(run.parts, own, run.folder.path)
     clients = Clients(replace(run.parts, workload=workload), workload.keys_of)
     writer = HistoryWriter(file)
@@ -230,15 +236,15 @@ async def _work(
     def record(op: Op) -> None:
         assert isinstance(op.process, int)
         turn, worker = divmod(op.process, own.concurrency)
-        writer.append(structs.replace(op, process=turn * everyone + first + worker))
+        writer.append(structs.replace(op, process=turn * total_clients + first + worker))
 
     async def listen() -> None:
         while line := await reader.readline():
-            told[0] = _topology(line)
+            known_topology[0] = _decode_topology(line)
 
-    operations = OtherKeys(workload.generator(), number * KEYS_APART)
+    operations = OffsetKeys(workload.generator(), number * KEY_OFFSET)
     operations_in_time = TimeLimit(
-        rate(spec.rate * own.concurrency / everyone, operations),
+        rate(spec.rate * own.concurrency / total_clients, operations),
         seconds(spec.time_limit_s) - run.now(),
     )
     interpreter = Interpreter(
@@ -253,10 +259,10 @@ async def _work(
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        closing.close()
+        channel_writer.close()
         writer.close()
-    last.other_keys = list(workload.other_keys())
+    report.other_keys = list(workload.other_keys())
 
 
-def _topology(line: bytes) -> Topology:
+def _decode_topology(line: bytes) -> Topology:
     return Topology(msgspec.json.decode(line, type=tuple[Shard, ...]))

@@ -26,9 +26,9 @@ class Clients:
         """Connect all workers before the time limit starts, because many need seconds for it."""
         count = self._parts.spec.concurrency
         for first in range(0, count, MAX_CONNECTING):
-            some = range(first, min(first + MAX_CONNECTING, count))
-            self._connected |= {worker: self.of(worker) for worker in some}
-            await asyncio.gather(*(self._connected[worker].connect() for worker in some))
+            batch = range(first, min(first + MAX_CONNECTING, count))
+            self._connected |= {worker: self.of(worker) for worker in batch}
+            await asyncio.gather(*(self._connected[worker].connect() for worker in batch))
 
     async def close(self) -> None:
         """Close the unused workers. The interpreter closes the others."""
@@ -55,17 +55,22 @@ class Clients:
 
     @property
     def _has_sticky_workers(self) -> bool:
-        """Whether half of the workers are sticky. That is the default for a database which
-        guarantees that a stale primary rejects operations."""
-        asked = self._parts.spec.clients
+        """Whether half of the workers are sticky.
+
+        That is the default for a database which guarantees that a stale primary rejects operations.
+        """
+        requested = self._parts.spec.clients
         fenced = "fenced" in self._parts.target.features.promises
-        return asked == "stubborn" or (asked is None and fenced)
+        return requested == "stubborn" or (requested is None and fenced)
 
     def _timeout_s(self, worker: int) -> float:
-        """Return --timeout, or else a random timeout. If all workers timed out at the same moment,
-        none would observe the replies that arrive later."""
+        """Return --timeout, or else a random timeout.
+
+        If all workers timed out at the same moment, none would observe the replies that arrive
+        later.
+        """
         spec, concern = self._parts.spec, self._parts.concern
         if spec.timeout_s is not None:
             return spec.timeout_s
-        least = self._parts.workload.least_timeout_s + (concern.least_timeout_s if concern else 0)
-        return max(least, stream(spec.seed, f"timeout/{worker}").choice(TIMEOUTS_S))
+        minimum = self._parts.workload.least_timeout_s + (concern.least_timeout_s if concern else 0)
+        return max(minimum, stream(spec.seed, f"timeout/{worker}").choice(TIMEOUTS_S))

@@ -39,14 +39,14 @@ class RunContext:
         self.faults, self.concern = parts.faults, parts.concern
         # Determined before the run begins: a simulation must not access the machine.
         self.versions = versions(type(parts.target))
-        # In a storm the fault that keeps nodes from electing would have ended soon.
+        # In a storm, a fault that prevents an election ends soon, so do not wait long for one.
         storm_s = parts.spec.fault_interval_s if parts.spec.storm else ELECTION_S
         self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_S, storm_s))
         self.keys = parts.system.keys
         self.owns_keys = True
         self.tried: Counter[str] = Counter()
         self.clients = Clients(parts, self.keys_of)
-        self.faults_left: Generator = Nothing()  # those that the time limit has left out
+        self.faults_left: Generator = Nothing()  # the faults not begun by the time limit
         self.next_process = 0
         self.undo = contextlib.AsyncExitStack()
         self.emit: Callable[[Event], None] = Channel(list(listeners))
@@ -76,11 +76,11 @@ class RunContext:
         return self._recorder is not None
 
     def open_history(self) -> None:
-        """Begin to record."""
+        """Start recording the history."""
         self._recorder = Recorder(self.folder.history, self.primaries.update, self.emit)
 
     def begin_time(self) -> None:
-        """The clients begin now: times count from here."""
+        """Set the history's time zero to now, when the clients start."""
         self._base = self.env.now()
 
     def now(self) -> int:
@@ -88,7 +88,7 @@ class RunContext:
         return self.env.now() - self._base
 
     def since_begin(self, time: int) -> int:
-        """Return a time of `env.now` as one of the history."""
+        """Convert a time from `env.now` to the history's time."""
         return time - self._base
 
     def note(self, what: What, error: str | None = None) -> None:
@@ -101,7 +101,7 @@ class RunContext:
         self.recorder.note_log(values.in_history(log), digests, self.now())
 
     async def perform(self, f: str, value: Any) -> Op:
-        """Have the nemesis perform an operation, and record it; return its completion."""
+        """Invoke an operation on the nemesis, record it, and return its completion."""
         invoke = Op(self.recorder.index, self.now(), "invoke", NEMESIS, f, value)
         self.recorder(invoke)
         done = await self.nemesis.invoke(invoke)

@@ -21,12 +21,12 @@ async def exits_and_crashes(
     exits = list(run.env.exits)
     events: list[ProcessEnded | Crashed] = []
     for process in dict.fromkeys([*(each.process for each in exits), *sorted(logs)]):
-        its = [each for each in exits if each.process == process]
+        process_exits = [each for each in exits if each.process == process]
         lines = (logs.get(process) or "").split("\n")
-        ends = [each.log_lines for each in its]
+        ends = [each.log_lines for each in process_exits]
         if ends and ends[-1] is None and await _is_dead(run, process):
             ends[-1] = len(lines)
-        events += _of_process(run, process, its, _split(lines, ends))
+        events += _process_events(run, process, process_exits, _split_log(lines, ends))
     return events
 
 
@@ -37,9 +37,12 @@ async def _is_dead(run: RunContext, process: str) -> bool:
         return False
 
 
-def _split(lines: Sequence[str], ends: Sequence[int | None]) -> list[Sequence[str]]:
-    """Return the log of each start, and last the lines after the last exit. A start whose end is
-    not known gets no lines, so that its exit is never explained by a line of a later start."""
+def _split_log(lines: Sequence[str], ends: Sequence[int | None]) -> list[Sequence[str]]:
+    """Split a log into one part for each start, plus the lines after the last exit.
+
+    A start whose last line is unknown gets no lines, so that its exit is never explained by a line
+    from a later start.
+    """
     parts, begin = [], 0
     for end in ends:
         parts.append(lines[begin : end or 0])
@@ -47,7 +50,7 @@ def _split(lines: Sequence[str], ends: Sequence[int | None]) -> list[Sequence[st
     return [*parts, lines[begin:]]
 
 
-def _of_process(
+def _process_events(
     run: RunContext, process: str, exits: Sequence[Exit], logs: Sequence[Sequence[str]]
 ) -> Iterator[ProcessEnded | Crashed]:
     after = None

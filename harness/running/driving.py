@@ -1,4 +1,4 @@
-"""The phases in which clients work: with the faults, and once more when all is over."""
+"""The phases in which clients run: the main phase with faults, and the final reads."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from harness.environments.protocol import CanReplay
 from harness.generators import Generator, Nothing, TimeLimit, rate, seconds
 from harness.history.events import FinalBegan
 from harness.nemesis.schedule import planned
-from harness.running.client_processes import clients_apart
+from harness.running.client_processes import run_client_processes
 from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
 from harness.running.record import begin_time
@@ -14,8 +14,8 @@ from harness.running.repeating import repeated
 from harness.streams import stream
 from harness.workloads.base import ScriptContext, Scripted
 
-HEAL_NS = 10**9  # for the faults that last until the time limit
-FINAL_S = 60.0  # for final reads, or as long as the run if that is longer
+HEAL_GRACE_NS = 10**9  # extra time to heal the faults that last until the time limit
+FINAL_READS_TIMEOUT_S = 60.0  # or the run's time limit, if that is longer
 
 
 def _begin_time(run: RunContext) -> None:
@@ -25,7 +25,7 @@ def _begin_time(run: RunContext) -> None:
 
 
 async def play(run: RunContext) -> None:
-    """Run a workload that is a script."""
+    """Run a scripted workload."""
     assert isinstance(run.workload, Scripted)
     run.begin("play")
     _begin_time(run)
@@ -34,26 +34,26 @@ async def play(run: RunContext) -> None:
 
 
 async def drive(run: RunContext) -> None:
-    """Let clients work while faults happen, until the time limit."""
-    apart = run.spec.client_processes
-    run.begin("drive", "" if apart is None else f"running clients in {apart} processes")
+    """Run the clients and the nemesis until the time limit."""
+    processes = run.spec.client_processes
+    run.begin("drive", "" if processes is None else f"running clients in {processes} processes")
     _begin_time(run)
     await run.probes.watch_clocks()
     run.probes.watch_takeovers()
     limit = seconds(run.spec.time_limit_s)
-    # Faults are healed in time also while clients still wait for an answer.
-    faults = TimeLimit(planned(run.parts.plan.faults, limit), limit + HEAL_NS)
+    # A separate time limit heals the faults even while clients still wait for replies.
+    faults = TimeLimit(planned(run.parts.plan.faults, limit), limit + HEAL_GRACE_NS)
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
-    if apart is None:
+    if processes is None:
         run.faults_left = await _interpret(run, TimeLimit(_operations(run), limit), faults=faults)
         return
-    async with clients_apart(run):
+    async with run_client_processes(run):
         run.faults_left = await _interpret(run, Nothing(), faults=faults)
 
 
 def _operations(run: RunContext) -> Generator:
-    """Return what clients do: the operations of the plan, if it has any, or the workload's."""
+    """Return the clients' generator: the plan's operations if it has any, else the workload's."""
     given = run.parts.plan.operations
     if given is not None:
         return repeated(given, run.workload)
@@ -61,21 +61,23 @@ def _operations(run: RunContext) -> Generator:
 
 
 async def read_again(run: RunContext) -> None:
-    """Let new clients read everything, if the workload does so."""
+    """Run the workload's final reads, if it has any, with new clients."""
     final = run.workload.final()
     if final is None:
         return
     run.begin("read-again", "reading all data again for the final check")
     run.note(FinalBegan())
-    most = seconds(max(FINAL_S, run.spec.time_limit_s))
-    await _interpret(run, TimeLimit(final, most), "final/")
+    limit = seconds(max(FINAL_READS_TIMEOUT_S, run.spec.time_limit_s))
+    await _interpret(run, TimeLimit(final, limit), "final/")
 
 
 async def _interpret(
     run: RunContext, generator: Generator, streams: str = "", faults: Generator | None = None
 ) -> Generator:
-    """Run generators to their ends with new clients; return the generator of the faults that are
-    left. `streams`: prefix of the names of random streams."""
+    """Run the generators to completion with new clients, and return the remaining faults.
+
+    `streams` is the prefix for the names of the random streams.
+    """
     n, seed = run.spec.concurrency, run.spec.seed
     interpreter = Interpreter(
         generator,

@@ -1,4 +1,4 @@
-"""What the listeners of a run hear: the lines of its history, its phases, and messages."""
+"""The events that a run's listeners receive: operations, phases and messages."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from harness.inputs import code as users_code
 
 @dataclass(frozen=True, slots=True)
 class PhaseBegan:
-    """A phase begins. `doing`: what it does, for people; empty for phases that take no time."""
+    """A phase has begun. `doing` describes it for the user; empty for instantaneous phases."""
 
     phase: str
     doing: str = ""
@@ -19,27 +19,27 @@ class PhaseBegan:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """What people must know at once, a line."""
+    """A line that the user should see immediately."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
-class Going:
-    """How far a phase is whose operations are not known yet, in words."""
+class StatusUpdate:
+    """The progress text of a phase whose operations are recorded only later."""
 
     text: str
 
 
-Event = Op | PhaseBegan | Message | Going
+Event = Op | PhaseBegan | Message | StatusUpdate
 Listener = Callable[[Event], None]
 
 
 class Channel:
-    """Hands each event to all listeners, in the order of the list.
+    """Delivers each event to all listeners, in order.
 
-    A listener hears an operation as it is recorded, and must not change it. One that raises hears
-    nothing more, and the others are told why: a mistake in what only watches ends no run.
+    A listener receives an operation as it is recorded, and must not modify it. A listener that
+    raises is removed and the others get a message, so that a bug in an observer cannot end a run.
     """
 
     def __init__(self, listeners: list[Listener]) -> None:

@@ -1,4 +1,4 @@
-"""The phase after the time limit: faults end, and the database recovers or does not."""
+"""The phase after the time limit: heals all faults and waits for the database to recover."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from harness.history.record import PlannedFault
 from harness.nemesis.schedule import Planned
 from harness.running.context import RunContext
 
-HEALINGS = 3  # attempts to undo a fault
+HEAL_ATTEMPTS = 3
 HEARTBEAT_S = 0.1
 MIN_STALL_NS = 50_000_000
 
 
 async def heal(run: RunContext) -> None:
-    """End all faults, and wait until writes succeed and replicas follow."""
+    """Heal all faults, and wait until writes succeed and replicas catch up."""
     run.begin("heal", "healing: waiting for writes to succeed and replicas to catch up")
     await _end_faults(run)
     for number, fault in _never_begun(run.faults_left):
@@ -44,7 +44,7 @@ async def heal(run: RunContext) -> None:
 
 
 async def _end_faults(run: RunContext) -> None:
-    for _ in range(HEALINGS):
+    for _ in range(HEAL_ATTEMPTS):
         for ended in run.nemesis.healing():
             await run.perform(*invocation_of(ended))
 
@@ -59,8 +59,8 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
                 await run.target.restart(process)
     except EnvironmentFailed as e:
         return Settled(), str(e)
-    most_s = run.spec.max_recovery_s or DEFAULT_RECOVERY_LIMIT_S
-    settled, error = await await_recovery(run, began_at, most_s, run.tried)
+    timeout_s = run.spec.max_recovery_s or DEFAULT_RECOVERY_LIMIT_S
+    settled, error = await await_recovery(run, began_at, timeout_s, run.tried)
     left = ", ".join(ended.fault for ended in run.nemesis.healing())
     if left and error is not None:
         settled = msgspec.structs.replace(settled, unfinished=True)
@@ -71,10 +71,15 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
 async def await_recovery(
     run: RunContext, since: int, timeout_s: float, sent: Counter[str] | None = None
 ) -> tuple[Settled, str | None]:
-    """Wait until the database has settled and, if it has the probe, accepts writes. Return how long
-    that took, and the error if it did not happen. `since`: when healing began, as `env.now`.
-    `sent`: see `Probes.await_writes`."""
-    stalls = _Stalls(run.env)
+    """Wait until the database has settled and, if it has the probe, accepts writes.
+
+    Returns how long that took, and the error if it did not happen.
+
+    Args:
+        since: When healing began, as returned by `env.now`.
+        sent: See `Probes.await_writes`.
+    """
+    stalls = _StallMeter(run.env)
     heartbeat = asyncio.create_task(stalls.watch())
     error, unfinished = None, False
     try:
@@ -98,7 +103,7 @@ async def await_recovery(
     return settled, error
 
 
-class _Stalls:
+class _StallMeter:
     """Measures how long the harness was starved of CPU, which is not the database's fault."""
 
     def __init__(self, env: Environment) -> None:
@@ -106,8 +111,10 @@ class _Stalls:
         self.total_ns = 0
 
     async def watch(self) -> None:
-        """Measure until cancelled. A simulation never stalls, and a periodic task would hide a
-        deadlock in it."""
+        """Measure until cancelled.
+
+        A simulation is skipped: it never stalls, and a periodic task would hide a deadlock in it.
+        """
         while not self._env.simulated:
             before = self._env.now()
             await asyncio.sleep(HEARTBEAT_S)

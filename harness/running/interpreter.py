@@ -1,9 +1,9 @@
 """Runs the operations of generators on workers and the nemesis, and records the history.
 
-It uses one asyncio loop, and no clock or randomness of its own: `now` and the streams are passed
-in, so the same code runs on virtual time. A worker that completes an operation asks the generator
-at once; there is no scheduler task in between. The next free worker is drawn from the stream
-`workers`; its operation, from the worker's own stream.
+The interpreter uses one asyncio loop and has no clock or randomness of its own. `now` and the
+random streams are passed in, so the same code runs in virtual time. A worker that completes an
+operation calls the generator directly, without a scheduler task. The stream `workers` chooses the
+next free worker, and that worker's own stream generates its operation.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class GeneratorStuck(Exception):
 
 
 class Lane:
-    """A generator and its workers. `all`, `free`: bit sets of workers."""
+    """A generator and its workers. `all` and `free` are bit sets of workers."""
 
     def __init__(self, generator: Generator, workers: range) -> None:
         self.generator = generator
@@ -50,12 +50,14 @@ class Lane:
         self.free = self.all
         self.exhausted = False
         self.timer: asyncio.TimerHandle | None = None
-        self.rests = False  # until the timer ends there is no operation for any worker
+        self.sleeping = False  # no worker gets an operation until the timer fires
 
 
 class Interpreter:
-    """Runs the generators of the clients and of the nemesis concurrently, until both are exhausted.
-    Each invocation and completion is passed to `record`, in order."""
+    """Runs the generators of the clients and the nemesis concurrently, until both are exhausted.
+
+    Each invocation and completion is passed to `record`, in order.
+    """
 
     def __init__(
         self,
@@ -71,9 +73,15 @@ class Interpreter:
         first_index: int = 0,
         first_process: int = 0,
     ) -> None:
-        """`faults`: the generator of the nemesis. `now`: returns the nanoseconds since the start of
-        the run. `stream`: returns the random stream of a name. `first_process`: a multiple of the
-        number of clients, so that a second interpreter in one run uses fresh processes."""
+        """Create a client for each worker.
+
+        Args:
+            faults: The generator of the nemesis.
+            now: Returns the nanoseconds since the start of the run.
+            stream: Returns the random stream with a given name.
+            first_process: A multiple of the number of clients, so that a second interpreter in one
+                run uses fresh process numbers.
+        """
         self._clients = Lane(generator, range(concurrency))
         self._nemesis = Lane(faults or Nothing(), range(concurrency, concurrency + 1))
         self._invokers = [*(new_client(worker) for worker in range(concurrency)), nemesis]
@@ -88,9 +96,10 @@ class Interpreter:
         # The current process of each worker; the nemesis is the last worker.
         self.processes: list[int | str] = [first_process + i for i in range(concurrency)]
         self.processes.append(NEMESIS)
-        # Per worker: the future on which it waits, or an operation dispatched while it does not.
+        # For each worker: the future that it waits on, or an operation dispatched while it was not
+        # waiting.
         self._inbox: list[asyncio.Future[Op] | None] = [None] * len(self._invokers)
-        self._given: list[Op | None] = [None] * len(self._invokers)
+        self._dispatched: list[Op | None] = [None] * len(self._invokers)
         self._finished: asyncio.Future[None] | None = None
 
     @property
@@ -141,7 +150,7 @@ class Interpreter:
     def _pump(self, lane: Lane) -> None:
         """Dispatch operations until the generator has none for any free worker."""
         if lane.timer is not None:
-            if lane.rests:
+            if lane.sleeping:
                 return
             lane.timer.cancel()
             lane.timer = None
@@ -154,35 +163,35 @@ class Interpreter:
 
     def _dispatch_next(self, lane: Lane) -> bool:
         """Dispatch one operation; return False if the generator has none now."""
-        left, waits = lane.free, None
-        lane.rests = False
-        while left:
-            worker = self._choose(left)
-            left &= ~(1 << worker)
+        untried, wake_at = lane.free, None
+        lane.sleeping = False
+        while untried:
+            worker = self._choose(untried)
+            untried &= ~(1 << worker)
             time = self._now()
             ctx = self._context(lane, worker, time)
             step = lane.generator.next(ctx)
             if step is None:
                 lane.exhausted = True
                 return False
-            answer, lane.generator = step
-            if isinstance(answer, Op):
-                self._dispatch(lane, worker, answer, time)
+            result, lane.generator = step
+            if isinstance(result, Op):
+                self._dispatch(lane, worker, result, time)
                 return True
-            if isinstance(answer, Later):
-                waits = answer.time if waits is None else min(waits, answer.time)
-                if answer.everyone:
-                    lane.rests = True
+            if isinstance(result, Later):
+                wake_at = result.time if wake_at is None else min(wake_at, result.time)
+                if result.everyone:
+                    lane.sleeping = True
                     break
-        if waits is not None:
+        if wake_at is not None:
             loop = asyncio.get_running_loop()
-            lane.timer = loop.call_later((waits - self._now()) / 1e9, self._on_timer, lane)
+            lane.timer = loop.call_later((wake_at - self._now()) / 1e9, self._on_timer, lane)
         elif lane.free == lane.all:
             raise GeneratorStuck(repr(lane.generator)[:500])
         return False
 
     def _choose(self, free: int) -> int:
-        """Draw one of a set of workers, so that a low rate does not always use the same one."""
+        """Choose a free worker at random, so that a low rate does not always use the same one."""
         if free & (free - 1) == 0:
             return free.bit_length() - 1
         shift = self._choice.randrange(free.bit_length())
@@ -206,7 +215,7 @@ class Interpreter:
         if inbox is not None:
             inbox.set_result(op)
         else:
-            self._given[worker] = op
+            self._dispatched[worker] = op
 
     def _finish_if_done(self) -> None:
         lanes = (self._clients, self._nemesis)
@@ -225,18 +234,21 @@ class Interpreter:
     async def _work(self, worker: int) -> None:
         lane = self._clients if worker < self._concurrency else self._nemesis
         while True:
-            op = self._given[worker]
+            op = self._dispatched[worker]
             if op is None:
                 inbox = self._inbox[worker] = asyncio.get_running_loop().create_future()
                 op = await inbox
                 self._inbox[worker] = None
-            self._given[worker] = None
+            self._dispatched[worker] = None
             self._complete(lane, worker, await self._invoke(worker, op))
             self._pump(lane)
 
     async def _invoke(self, worker: int, op: Op) -> Op:
-        """Perform an operation. If the client raises, the outcome is unknown and the client is
-        replaced; an error of the nemesis ends the run."""
+        """Perform an operation.
+
+        If a client raises, the outcome is unknown and the client is replaced. An exception in the
+        nemesis ends the run.
+        """
         invoker = self._invokers[worker]
         if worker == self._concurrency:
             return await invoker.invoke(op)

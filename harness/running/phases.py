@@ -28,14 +28,16 @@ SCRIPTED: Final[Sequence[Phase]] = (start, prepare, play, look_for_crashes)
 
 
 def after(phase: Phase, *more: Phase) -> Sequence[Phase]:
-    """Return all phases, with more of them after one."""
+    """Return the standard phases, with `more` inserted after `phase`."""
     at = PHASES.index(phase) + 1
     return (*PHASES[:at], *more, *PHASES[at:])
 
 
 def recording_phases(record: Phase) -> Sequence[Phase]:
-    """Return the phases of a run whose clients are other programs. `record`: the phase that runs
-    and records these programs, and heals the faults."""
+    """Return the phases of a run whose clients are external programs.
+
+    `record` is the phase that runs and records those programs, and heals the faults.
+    """
     return start, prepare, record, ask_nodes, audit, look_for_crashes
 
 
@@ -63,8 +65,10 @@ class RecordingWorkload(Protocol):
         ...
 
     def confirm(self, record: RunRecord, recorded: Recorded) -> Noted | None:
-        """Replay an invalid run's counterexamples on a fault-free server. Return the replies as an
-        event for the history, or None if there is nothing to replay."""
+        """Replay an invalid run's counterexamples on a fault-free server.
+
+        Returns the replies as an event for the history, or None if there is nothing to replay.
+        """
         ...
 
     def refuted(self, recorded: Recorded) -> Sequence[int]:

@@ -1,13 +1,14 @@
-"""The plan of a run: which faults it injects, when, and with which arguments.
+"""Generates and validates the fault plan: which faults a run injects, when, and how.
 
-A plan is data. It is drawn from the seed's stream `faults` when target and environment are known,
-from the faults that are available there, and is written to test.json; a run that is given a plan
-executes that one. Faults occur in cycles: a quiet period, then faults that begin one after the
-other and overlap, then all are healed. Faults that are named together share every cycle;
-`--nemesis all` takes one to three kinds for each cycle from a shuffled list, so that every kind
-occurs before any occurs twice. It first draws a subset of the kinds, as many as have room: leaving
-some out altogether finds more bugs than mixing everything evenly (Groce et al., "Swarm Testing",
-ISSTA 2012). `storm` has plans without cycles.
+A plan is data. It is generated from the seed's stream `faults` once the target and environment are
+known, and is written to test.json. A run that is given a plan executes that one instead.
+
+Faults occur in cycles: a quiet period, then faults that begin one after another and overlap, then
+all are healed. Faults that are named together occur in every cycle. `--nemesis all` takes one to
+three kinds per cycle from a shuffled list, so that every kind occurs before any repeats. It first
+chooses a subset of the kinds that fits the time limit, because omitting some entirely finds more
+bugs than mixing all evenly (Groce et al., "Swarm Testing", ISSTA 2012). `storm` generates plans
+without cycles.
 """
 
 from __future__ import annotations
@@ -34,21 +35,25 @@ from harness.running.storm import draw_storm
 from harness.spec import ALL, Spec
 from harness.streams import stream
 
-TRIES = 100  # to draw a plan with a fault that can hurt the target
-ONE_CYCLE_S = 8.0  # a shorter run has room for one cycle only
-LEAST_S, LATEST_S = 0.001, 1e6  # shortest fault; latest end of a fault
-LEAST_INTERVAL_MS = 10
-KINDS_MAX = 3  # most kinds in a cycle of `all`
-SHORTEST = 40  # part of the time limit that an interval of `all` takes at most
-BRISK = 4  # part of an interval, in which a fault that widens has begun to tell
-STRENGTHS = (25, 50, 100, 200, 400)
-LEASES = 4  # how many a cut lasts: another node must have time to become the primary meanwhile
-# One cycle of so many ends about when another node takes over, so that both meet.
-MEETING = 3
-NEAR_MS = (-150, 100)  # from the time of the takeover: what was held arrives within 200 ms
-# Sentinels demote a primary that was cut off 8 to 10 s after they reach it again. An application
-# stays with it so long: a fault on the new one would hit nobody, and may get the old one elected.
-DEMOTED_MS = 9000
+MAX_ATTEMPTS = 100  # to generate a plan with a fault that can affect the target
+ONE_CYCLE_S = 8.0  # a shorter run has time for only one cycle
+MIN_FAULT_S, MAX_END_S = 0.001, 1e6  # the shortest duration and the latest end of a fault
+MIN_INTERVAL_MS = 10
+MAX_KINDS_PER_CYCLE = 3  # with `--nemesis all`
+# With `all` on real servers, an interval is at most the time limit divided by this.
+MIN_INTERVALS_PER_RUN = 40
+WIDENING_DIVISOR = 4  # a widening fault takes effect within an interval divided by this
+STRENGTH_PERCENTS = (25, 50, 100, 200, 400)
+LEASES_PER_FAULT = (
+    4  # faults last this many leases, so that another node has time to become the primary
+)
+# One in this many cycles heals at about the moment of a takeover, so that the two race.
+TAKEOVER_RACE_ODDS = 3
+TAKEOVER_OFFSET_MS = (-150, 100)  # relative to the takeover; held packets arrive within 200 ms
+# Sentinels demote a partitioned primary 8 to 10 s after they reach it again, and an application
+# stays connected to it until then. A fault on the new primary would affect no client in that time,
+# and might get the old primary elected again.
+DEMOTION_MS = 9000
 
 
 def draw_plan(
@@ -57,11 +62,13 @@ def draw_plan(
     named: Sequence[Fault],
     depends_on: frozenset[Disturbance] = frozenset(),
 ) -> Plan:
-    """Draw the plan of a spec. `named`: the faults that it names. `depends_on`: what the workload
-    depends on, in addition to the target.
+    """Generate the fault plan for a spec.
 
-    Raises `UsageError` for faults that are not available here, and if no available fault could hurt
-    the target or the workload.
+    Args:
+        named: The faults that the spec names.
+        depends_on: What the workload depends on, in addition to the target's dependencies.
+
+    Raises `UsageError` if a fault is unavailable, or if none could affect the target or workload.
     """
     faults = possible(spec.nemesis, named, system.target, system.env)
     if not faults:
@@ -71,13 +78,13 @@ def draw_plan(
     if not harmful:
         raise UsageError(
             f"--nemesis {spec.nemesis} cannot cause a violation: it affects only "
-            f"{_words(faults)}, which neither target {system.target.name} nor workload "
-            f"{spec.workload} depends on; add another fault"
+            f"{_describe_disturbances(faults)}, which neither target {system.target.name} "
+            f"nor workload {spec.workload} depends on; add another fault"
         )
     rng = stream(spec.seed, "faults")
     names = {f.name for f in harmful}
-    for _ in range(TRIES):
-        plan = (draw_storm if spec.storm else _draw)(spec, system, faults, rng)
+    for _ in range(MAX_ATTEMPTS):
+        plan = (draw_storm if spec.storm else _draw_cycles)(spec, system, faults, rng)
         if names.intersection(plan.kinds):
             return plan
     raise UsageError(
@@ -86,42 +93,43 @@ def draw_plan(
     )
 
 
-def _words(faults: Iterable[Fault]) -> str:
+def _describe_disturbances(faults: Iterable[Fault]) -> str:
     return ", ".join(sorted({what for f in faults for what in f.traits.disturbs}))
 
 
-def _draw(
+def _draw_cycles(
     spec: Spec, system: System[Any, Any], faults: Sequence[Fault], rng: random.Random
 ) -> Plan:
     shuffles = spec.nemesis == ALL
     limit_ms = round(spec.time_limit_s * 1000)
-    interval_ms = max(LEAST_INTERVAL_MS, round(spec.fault_interval_s * 1000))
+    interval_ms = max(MIN_INTERVAL_MS, round(spec.fault_interval_s * 1000))
     strength = 100
     kinds = [*faults, *(f for f in faults if f.traits.often)] if shuffles else list(faults)
     lasts_ms = 0
     features = system.target.features
     if spec.interval_s is None and features.lease_ms is not None:
-        lasts_ms = min(LEASES * features.lease_ms, limit_ms // 5)
+        lasts_ms = min(LEASES_PER_FAULT * features.lease_ms, limit_ms // 5)
     elif spec.interval_s is None:
         lasts_ms = min(features.failover_ms, limit_ms // 3)
     if shuffles and system.env.simulated:
-        strength = rng.choice(STRENGTHS)
+        strength = rng.choice(STRENGTH_PERCENTS)
         if spec.interval_s is None:
             interval_ms = _draw_interval_ms(rng, limit_ms)
         # Each kind needs a cycle of its own at worst, and a cycle takes about four intervals.
-        room = max(1, min(len(kinds), limit_ms // (4 * interval_ms + lasts_ms)))
-        names = {f.name for f in rng.sample(kinds, rng.randint(1, room))}
+        capacity = max(1, min(len(kinds), limit_ms // (4 * interval_ms + lasts_ms)))
+        names = {f.name for f in rng.sample(kinds, rng.randint(1, capacity))}
         kinds = [f for f in kinds if f.name in names]
     elif shuffles and spec.interval_s is None:
-        # A cycle has at most one fault of processes, and takes about three intervals.
-        interval_ms = min(interval_ms, limit_ms // SHORTEST)
-        room = max(1, limit_ms // (3 * interval_ms + lasts_ms) - 1)
-        alone = dict.fromkeys(f.name for f in kinds if f.traits.layer is Layer.PROCESSES)
-        left_out = rng.sample(list(alone), max(0, len(alone) - room))
+        # A cycle has at most one process fault, and takes about three intervals.
+        interval_ms = min(interval_ms, limit_ms // MIN_INTERVALS_PER_RUN)
+        capacity = max(1, limit_ms // (3 * interval_ms + lasts_ms) - 1)
+        process_faults = dict.fromkeys(f.name for f in kinds if f.traits.layer is Layer.PROCESSES)
+        left_out = rng.sample(list(process_faults), max(0, len(process_faults) - capacity))
         kinds = [f for f in kinds if f.name not in left_out]
     planned: list[PlannedFault] = []
     left: list[Fault] = []
-    is_paced = system.env.simulated and spec.interval_s is not None  # no restart takes long
+    # Simulated restarts are fast.
+    is_paced = system.env.simulated and spec.interval_s is not None
     began_ms, one_cycle = 0, spec.time_limit_s < ONE_CYCLE_S and not is_paced
     while began_ms < limit_ms:
         chosen: Sequence[Fault] = kinds
@@ -130,37 +138,42 @@ def _draw(
         if one_cycle and spec.interval_s is None:
             interval_ms = min(interval_ms, limit_ms * 5 // (7 * (len(chosen) + 1)))
         chance = DrawContext(rng=rng, strength_percent=strength, together=chosen)
-        least_ms = max(LEAST_INTERVAL_MS, interval_ms)
-        rest_ms = least_ms if spec.rest_s is None else round(spec.rest_s * 1000)
-        waits = _Waits(least_ms, rest_ms, lasts_ms, brisk=is_paced and not shuffles)
-        cycle, began_ms = _cycle(chosen, began_ms, waits, limit_ms, chance, system)
+        step_ms = max(MIN_INTERVAL_MS, interval_ms)
+        rest_ms = step_ms if spec.rest_s is None else round(spec.rest_s * 1000)
+        timing = _CycleTiming(step_ms, rest_ms, lasts_ms, brisk=is_paced and not shuffles)
+        cycle, began_ms = _cycle(chosen, began_ms, timing, limit_ms, chance, system)
         planned += cycle
         began_ms += _demotion_ms(spec, system, chosen)
         if one_cycle:
             break
-    with_room = {p.fault for p in planned}
+    included = {p.fault for p in planned}
     return Plan(
         faults=tuple(planned),
-        no_room=tuple(dict.fromkeys(f.name for f in kinds if f.name not in with_room)),
+        no_room=tuple(dict.fromkeys(f.name for f in kinds if f.name not in included)),
     )
 
 
 def _demotion_ms(spec: Spec, system: System[Any, Any], chosen: Sequence[Fault]) -> int:
-    """Return for how long nothing happens after a cycle, beside the rest."""
-    stays = spec.application is not None and bool(system.target.features.sentinels)
-    cuts = any(isinstance(fault, Partition) for fault in chosen)
-    return DEMOTED_MS if stays and cuts and spec.interval_s is None else 0
+    """Return the extra quiet time after a cycle, in which Sentinels demote the old primary."""
+    follows_sentinels = spec.application is not None and bool(system.target.features.sentinels)
+    partitions = any(isinstance(fault, Partition) for fault in chosen)
+    return DEMOTION_MS if follows_sentinels and partitions and spec.interval_s is None else 0
 
 
 def _draw_interval_ms(rng: random.Random, limit_ms: int) -> int:
-    """Draw 0.2 to 2 s in tenths of a second, at most an eighth of the run."""
+    """Choose 0.2 to 2 s in tenths of a second, at most an eighth of the run."""
     return 100 * rng.randint(2, max(2, min(20, round(limit_ms / 800))))
 
 
-class _Waits(NamedTuple):
-    """`interval_ms`: a wait takes 0.6 to 1.4 times that; `rest_ms`: so does the first one.
-    `lasts_ms`: how long all faults last at least. `brisk`: the wait after a fault that only widens
-    the next one is short."""
+class _CycleTiming(NamedTuple):
+    """The timing of a cycle. Each actual wait is 0.6 to 1.4 times its nominal value.
+
+    Attributes:
+        interval_ms: The wait between two faults.
+        rest_ms: The wait before the first fault.
+        lasts_ms: The minimum time for which all faults are active together.
+        brisk: Whether to shorten the wait after a widening fault.
+    """
 
     interval_ms: int
     rest_ms: int
@@ -171,28 +184,31 @@ class _Waits(NamedTuple):
 def _cycle(
     chosen: Sequence[Fault],
     began_ms: int,
-    waits: _Waits,
+    timing: _CycleTiming,
     limit_ms: int,
     chance: DrawContext,
     system: System[Any, Any],
 ) -> tuple[list[PlannedFault], int]:
     """Return the faults of a cycle that fit into the time limit, and its end in ms."""
-    interval_ms, rest_ms, lasts_ms, brisk = waits
+    interval_ms, rest_ms, lasts_ms, brisk = timing
     begun: list[tuple[int, Fault, Arguments]] = []
     now, wait_ms = began_ms, rest_ms
     for fault in chosen:
-        now += _about(wait_ms, chance.rng)
-        wait_ms = interval_ms // BRISK if brisk and fault.traits.widens else interval_ms
+        now += _jittered(wait_ms, chance.rng)
+        wait_ms = interval_ms // WIDENING_DIVISOR if brisk and fault.traits.widens else interval_ms
         arguments = fault.draw(chance, system)
         # A fault that begins just before the end would do nothing.
         if now + interval_ms // 2 <= limit_ms:
             begun.append((now, fault, arguments))
         if isinstance(fault, Lasting):
             now += fault.injection_ms(arguments, system.target)
-    until = now + max(lasts_ms, _about(interval_ms, chance.rng))
-    if system.target.features.lease_ms is not None and chance.rng.randrange(MEETING) == 0:
-        near = system.target.features.takeover_ms + chance.rng.randint(*NEAR_MS)
-        until = now + max(LEAST_INTERVAL_MS, near)
+    until = now + max(lasts_ms, _jittered(interval_ms, chance.rng))
+    if (
+        system.target.features.lease_ms is not None
+        and chance.rng.randrange(TAKEOVER_RACE_ODDS) == 0
+    ):
+        near = system.target.features.takeover_ms + chance.rng.randint(*TAKEOVER_OFFSET_MS)
+        until = now + max(MIN_INTERVAL_MS, near)
     return [
         PlannedFault(
             at_s=at / 1000,
@@ -204,13 +220,13 @@ def _cycle(
     ], until
 
 
-def _about(ms: int, rng: random.Random) -> int:
+def _jittered(ms: int, rng: random.Random) -> int:
     return ms * rng.randint(60, 140) // 100
 
 
 def take_kinds(left: Sequence[Fault], rng: random.Random) -> tuple[list[Fault], list[Fault]]:
     """Return one to three compatible faults from the front of `left`, and the remaining ones."""
-    size = rng.randint(1, KINDS_MAX)
+    size = rng.randint(1, MAX_KINDS_PER_CYCLE)
     chosen: list[Fault] = []
     later: list[Fault] = []
     for fault in left:
@@ -220,15 +236,17 @@ def take_kinds(left: Sequence[Fault], rng: random.Random) -> tuple[list[Fault], 
 
 
 def incompatible(one: Fault, other: Fault) -> bool:
-    """Return whether two faults must not share a cycle: both act on processes, or one moves the
-    primary while the other stops all nodes."""
+    """Return whether two faults must not share a cycle.
+
+    That is so if both act on processes, or if one moves the primary and the other stops all nodes.
+    """
     a, b = one.traits, other.traits
     if a.layer is b.layer is Layer.PROCESSES:
         return True
     return (a.stops_everything and b.moves_primary) or (b.stops_everything and a.moves_primary)
 
 
-# --- a plan from a file
+# --- plans from files
 
 
 def read_plan(path: Path) -> list[PlannedFault]:
@@ -237,8 +255,11 @@ def read_plan(path: Path) -> list[PlannedFault]:
 
 
 def read_whole_plan(path: Path) -> Plan:
-    """Read a plan from a file: a list of faults, an object with such a list and maybe `operations`,
-    or the test.json of a run in any format. Raises `UsageError`."""
+    """Read a plan from a file. Raises `UsageError`.
+
+    The file has a list of faults, an object with such a list and optional `operations`, or the
+    test.json of a run in any format.
+    """
     try:
         data = msgspec.json.decode(to_utf8(path.read_bytes()))
         faults = msgspec.convert(_planned(path, data), tuple[PlannedFault, ...])
@@ -265,7 +286,8 @@ def _planned(path: Path, data: Any) -> Any:
     if not isinstance(data, dict):
         return data
     check_known(path, data.get("format"), FORMAT)
-    if "environment" in data:  # a run; before format 2 only its history tells the faults
+    # A test.json; before format 2, the faults are only in the history.
+    if "environment" in data:
         data = upgraded(data, path, lambda: read_history(path.with_name("history.jsonl"))[0])
     if "plan" not in data:
         raise UsageError(f"--plan {path}: the file contains no plan")
@@ -273,7 +295,7 @@ def _planned(path: Path, data: Any) -> Any:
 
 
 def check_operations(given: Sequence[PlannedOperation], spec: Spec, where: str) -> None:
-    """Raise `UsageError` for operations of a plan that can't be in a run."""
+    """Raise `UsageError` for planned operations outside the time limit or the set of clients."""
     for number, each in enumerate(given, 1):
         at = f"{where}, operation {number} ({each.f})"
         if not 0 <= each.at_s < spec.time_limit_s:
@@ -293,9 +315,10 @@ def complete(
     kinds: Mapping[str, Fault],
     where: str = "the plan",
 ) -> Plan:
-    """Check the faults of a plan, whose `kinds` are given by name, and sort them by time; arguments
-    that are left out are drawn. Raises `UsageError`, also for faults that are not available
-    here."""
+    """Validate the faults of a user's plan, fill in omitted arguments, and sort them by time.
+
+    `kinds` maps names to faults. Raises `UsageError`, also for a fault that is unavailable.
+    """
     faults = []
     for number, each in enumerate(given, 1):
         at = f"{where}, fault {number} ({each.fault})"
@@ -303,44 +326,46 @@ def complete(
         reason = found.available(system.target, system.env)
         if reason is not None:
             raise UsageError(f"{at}: this fault is not available: {reason}")
-        if not 0 <= each.at_s < each.until_s <= LATEST_S or each.until_s - each.at_s < LEAST_S:
+        if not 0 <= each.at_s < each.until_s <= MAX_END_S or each.until_s - each.at_s < MIN_FAULT_S:
             raise UsageError(
-                f"{at}: at_s must be at least 0, and until_s must be at least {LEAST_S:g} s after "
-                f"at_s and at most {LATEST_S:g}"
+                f"{at}: at_s must be at least 0, and until_s must be at least {MIN_FAULT_S:g} s "
+                f"after at_s and at most {MAX_END_S:g}"
             )
         if each.at_s >= spec.time_limit_s:
             raise UsageError(
                 f"{at}: at_s must be between 0 and the --time-limit of {spec.time_limit_s:g} s"
             )
         rng = stream(spec.seed, f"faults/{number}")
-        arguments = completed(at, found, each.arguments, rng, system)
+        arguments = complete_arguments(at, found, each.arguments, rng, system)
         faults.append(msgspec.structs.replace(each, arguments=arguments))
     return Plan(faults=tuple(sorted(faults, key=lambda f: f.at_s)))
 
 
-def completed(
+def complete_arguments(
     where: str, fault: Fault, given: Arguments, rng: random.Random, system: System[Any, Any]
 ) -> Arguments:
-    """Return the arguments of a fault, with those that are left out drawn. `where`: begins the
-    message of a `UsageError`, which is raised for others than the fault takes."""
+    """Validate a fault's arguments, and return them with random values for the omitted ones.
+
+    Raises `UsageError`, whose message begins with `where`.
+    """
     names = set(getattr(fault.takes, "__annotations__", ()))
     for name in given:
         if name not in names:
             takes = ", ".join(sorted(names)) or "no arguments"
             raise UsageError(f"{where}: unknown argument {name!r}; the fault takes {takes}")
-    whole = given
+    arguments = given
     optional = set(getattr(fault.takes, "__optional_keys__", ()) if given else ())
     if names - optional - set(given):
         drawn = fault.draw(DrawContext(rng=rng, together=(fault,)), system)
-        whole = {name: its for name, its in drawn.items() if name not in optional} | given
+        arguments = {name: value for name, value in drawn.items() if name not in optional} | given
     try:
         if isinstance(fault, Definition):
             fault.check_given(given)
-        msgspec.convert(whole, fault.takes)
+        msgspec.convert(arguments, fault.takes)
         for name, hint in get_type_hints(fault.takes, include_extras=True).items():
             for meta in getattr(hint, "__metadata__", ()):
-                if isinstance(meta, msgspec.Meta) and meta.extra and name in whole:
-                    meta.extra["check"](whole[name], system)
+                if isinstance(meta, msgspec.Meta) and meta.extra and name in arguments:
+                    meta.extra["check"](arguments[name], system)
     except (msgspec.ValidationError, UsageError) as e:
         raise UsageError(f"{where}: {e}") from e
-    return whole
+    return arguments

@@ -60,7 +60,8 @@ class Primaries:
         # Polling would keep an otherwise idle simulation running forever.
         while not self._env.simulated or self._now() - self._updated_at < MAX_IDLE_NS:
             now = self._now()
-            if not self._env.simulated:  # where more requests would change what a seed produces
+            # In a simulation, extra requests would change what a seed produces.
+            if not self._env.simulated:
                 self.update()  # elections also happen while nothing is written to the history
                 for role in await self._probes.roles():
                     if role != self._role_of.get(role.node):

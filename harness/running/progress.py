@@ -1,4 +1,4 @@
-"""The progress line of a run: time left, operations a second, active faults."""
+"""The progress line of a run: time left, operations per second, and active faults."""
 
 from __future__ import annotations
 
@@ -7,46 +7,49 @@ from collections.abc import Callable
 from harness.history import events
 from harness.history.events import FaultBegan
 from harness.history.operations import NEMESIS, Op
-from harness.running.events import Event, Going, Message, PhaseBegan
+from harness.running.events import Event, Message, PhaseBegan, StatusUpdate
 
 Notify = Callable[[str], None]
-EVERY_NS = 10**9
-LATE = 1 << 62
+INTERVAL_NS = 10**9
+NEVER_NS = 1 << 62
 
 
 class Progress:
-    """A listener that tells a line for each second of the run. `say`: shows a text until the next
-    one, or for good if it ends with a line break."""
+    """A listener that prints a progress line once per second of the run.
+
+    `say` displays a text until the next one, or permanently if it ends with a line break.
+    """
 
     def __init__(self, say: Notify, time_limit_s: float) -> None:
         self._say = say
         self._time_limit_s = time_limit_s
-        self._told_at = self._told = 0
+        self._shown_at = self._done_when_shown = 0
         self._doing = ""
         self._counts = {"invoke": 0, "ok": 0, "fail": 0, "info": 0}
         self._faults: dict[str, None] = {}  # kinds that are active now
 
     def __call__(self, event: Event) -> None:
         if isinstance(event, Op):
-            self._hear(event)
+            self._on_operation(event)
         elif isinstance(event, PhaseBegan):
             self._doing = event.doing
             self._say(event.doing)
         elif isinstance(event, Message):
             self._say(f"{event.text}\n")
-        elif isinstance(event, Going):
-            self._told_at = LATE  # what it tells of is recorded later, and no news then
+        elif isinstance(event, StatusUpdate):
+            # Its operations are recorded later, and must not be shown again.
+            self._shown_at = NEVER_NS
             self._say(event.text)
 
-    def _hear(self, op: Op) -> None:
+    def _on_operation(self, op: Op) -> None:
         if op.process != NEMESIS:
             self._counts[op.type] += 1
         else:
-            self._see_fault(op)
-        if op.time - self._told_at >= EVERY_NS:
-            self._tell(op.time)
+            self._track_fault(op)
+        if op.time - self._shown_at >= INTERVAL_NS:
+            self._show(op.time)
 
-    def _see_fault(self, op: Op) -> None:
+    def _track_fault(self, op: Op) -> None:
         found = events.fault_of(op)
         if found is None or op.type == "invoke":
             return
@@ -55,14 +58,14 @@ class Progress:
         else:
             self._faults.pop(found[1], None)
 
-    def _tell(self, now: int) -> None:
+    def _show(self, now: int) -> None:
         counts = self._counts
         done = counts["ok"] + counts["fail"] + counts["info"]
-        rate = (done - self._told) * 1e9 / (now - self._told_at)
+        rate = (done - self._done_when_shown) * 1e9 / (now - self._shown_at)
         left = f"{max(0.0, self._time_limit_s - now / 1e9):3.0f} s left"
         faults = f"faults: {', '.join(self._faults) or 'none'}"
         self._say(
             f"{self._doing or left}  {rate:6.0f} ops/s  ok {counts['ok']}  "
             f"fail {counts['fail']}  info {counts['info']}  {faults}"
         )
-        self._told_at, self._told = now, done
+        self._shown_at, self._done_when_shown = now, done

@@ -1,4 +1,4 @@
-"""test.json: what a run was asked to do, and what it found."""
+"""Builds test.json, the record of a run's configuration and of the servers that it found."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from harness.workloads.base import Scripted
 
 
 def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
-    """Return the content of test.json, as far as it is known by now. `started`: whether the servers
-    have."""
+    """Return the content of test.json as known so far. `started`: whether the servers are up."""
     spec, plan, target = run.spec, run.parts.plan, run.target
     remedies = list(target.remedies(plan.kinds))
     sooner = target.features.sooner
@@ -32,7 +31,7 @@ def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
         environment=run.env.describe(),
         versions=run.versions,
         volatile=weakness and str(weakness),
-        compares=_compares(run),
+        compares=_compares_replicas(run),
         prefix=key_prefix(run.env, run.folder.path),
         nodes=list(run.env.nodes),
         remedies=[str(each) for each in remedies],
@@ -46,8 +45,7 @@ def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
 
 
 def begin_time(run: RunContext) -> None:
-    """The clients begin now: the time of the history counts from here. test.json tells when that
-    was, so that logs can be compared with it."""
+    """Set the history's time zero, and store its wall-clock time for comparison with the logs."""
     run.begin_time()
     now = datetime.now(UTC).astimezone()
     if run.env.simulated:
@@ -58,11 +56,11 @@ def begin_time(run: RunContext) -> None:
 
 def _asked(run: RunContext) -> Asked:
     parts = {"target": run.target, "environment": run.env, "workload": run.workload}
-    drawn = run.parts.plan.operations is None  # else there are as many of each kind as there are
+    generated = run.parts.plan.operations is None  # a plan's own operations have no minimum counts
     return Asked(
-        classes={name: _class(each) for name, each in parts.items()},
+        classes={name: _class_name(each) for name, each in parts.items()},
         promises=sorted(run.target.features.promises),
-        minimum=dict(run.workload.minimum) if drawn else {},
+        minimum=dict(run.workload.minimum) if generated else {},
         harms={fault.name: fault.traits.harms for fault in run.faults},
         claims=list(run.workload.claims()),
         invariants=bool(run.target.features.broken_invariant),
@@ -78,25 +76,25 @@ def _promises(run: RunContext) -> dict[str, Promise]:
     return {name: promise for name, promise in found.items() if promise is not None}
 
 
-def _class(made: object) -> str:
-    return f"{type(made).__module__}:{type(made).__qualname__}"
+def _class_name(instance: object) -> str:
+    return f"{type(instance).__module__}:{type(instance).__qualname__}"
 
 
 def _found(run: RunContext) -> Found:
     target = run.target
     settings = target.features.found_settings
     shards = list(target.topology().shards)
-    return Found(shards=shards, settings={node: dict(its) for node, its in settings.items()})
+    return Found(shards=shards, settings={node: dict(values) for node, values in settings.items()})
 
 
 def volatile(run: RunContext) -> str | None:
-    """Return why the target may lose data when its processes are killed, if faults do that."""
-    ends = any(fault.traits.ends_processes for fault in run.faults)
-    synced = run.concern is not None and run.concern.local  # clients wait until the disk has it
-    return run.target.features.volatile if ends and not synced else None
+    """Return why the target may lose data when killed; None if it cannot, or no fault kills."""
+    kills = any(fault.traits.ends_processes for fault in run.faults)
+    synced = run.concern is not None and run.concern.local  # clients wait for fsync
+    return run.target.features.volatile if kills and not synced else None
 
 
-def _compares(run: RunContext) -> bool:
+def _compares_replicas(run: RunContext) -> bool:
     replicated = any(len(shard.nodes) > 1 for shard in run.target.topology().shards)
     offered = "compare_replicas" not in run.probes.unchecked()
     return replicated and offered and not isinstance(run.workload, Scripted)

@@ -1,6 +1,6 @@
-"""The operations of a plan as a generator: those of an earlier run, or some of them.
+"""A generator that replays the client operations listed in a plan.
 
-Each has its own time, so leaving one out does not move the others.
+Each operation has its own time, so removing one does not shift the others.
 """
 
 from __future__ import annotations
@@ -25,27 +25,31 @@ from harness.workloads.base import Workload
 
 
 class Repeated(msgspec.Struct, frozen=True):
-    """Operations at their times, or as soon as their client is free. `left`: by client, in order of
-    time. `asked`: returns the value of an invocation that is made now, given a recorded one."""
+    """Emits each operation at its planned time, or as soon as its client is free.
+
+    Attributes:
+        left: The remaining operations of each client, in order of time.
+        adapt_value: Converts a recorded value to the value for an invocation that is made now.
+    """
 
     left: Mapping[int, Sequence[PlannedOperation]]
-    asked: Callable[[str, Any], Any]
+    adapt_value: Callable[[str, Any], Any]
 
     def next(self, ctx: Context, /) -> Step:
         if not self.left:
             return None
-        its = self.left.get(ctx.worker)
-        if its is None:
+        queue = self.left.get(ctx.worker)
+        if queue is None:
             return PENDING, self
-        first, due = its[0], round(its[0].at_s * NANOS)
+        first, due = queue[0], round(queue[0].at_s * NANOS)
         if due > ctx.time:
             return Later(due), self
-        left = {**self.left, ctx.worker: its[1:]}
-        if not its[1:]:
+        left = {**self.left, ctx.worker: queue[1:]}
+        if not queue[1:]:
             del left[ctx.worker]
-        value = self.asked(first.f, first.value)
+        value = self.adapt_value(first.f, first.value)
         return invocation(ctx, first.f, value, node=first.node, how=first.how), Repeated(
-            left, self.asked
+            left, self.adapt_value
         )
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
@@ -55,7 +59,7 @@ class Repeated(msgspec.Struct, frozen=True):
 def repeated(operations: Sequence[PlannedOperation], workload: Workload) -> Generator:
     """Return the generator of the operations of a plan."""
     by_client: dict[int, list[PlannedOperation]] = {}
-    for each in sorted(operations, key=lambda its: its.at_s):
+    for each in sorted(operations, key=lambda queue: queue.at_s):
         by_client.setdefault(each.client, []).append(each)
-    asked = workload.asked_now
-    return Repeated(by_client, asked)
+    adapt_value = workload.asked_now
+    return Repeated(by_client, adapt_value)

@@ -1,10 +1,9 @@
-"""Resolves what a run is asked to do: the names in a spec become classes, faults, a write concern.
+"""Resolves the names in a spec to classes, faults and a write concern.
 
-This happens here alone, once, before anything starts. A name that is looked up at several places
-can mean several things, as a module of the user's may change while a run goes on, and errors in it
-would come late. Phases and checkers get objects; what must be known of them later stands in
-test.json, see `Asked` there. A run that is judged again needs its workload, whose claims are code,
-and nothing else by name.
+Names are resolved here, once, before anything starts. Repeated lookups could give different
+results, because a user's module may change during a run, and their errors would come late. Phases
+and checkers receive objects, and whatever must be known later is stored in test.json (see `Asked`).
+Checking a stored run looks up only its workload, whose checks are code.
 """
 
 from __future__ import annotations
@@ -40,10 +39,17 @@ MODELS, BINDINGS, WORKERS = "harness.models", "harness.bindings", "harness.worke
 
 @dataclass(frozen=True, kw_only=True)
 class Resolved:
-    """What a spec names. `spec`: with the number of nodes, and the world that the seed draws.
-    `environment`, `target`, `workload`, `worker`: classes. `protocol`: see `Asked`.
-    `faults`: one of each kind that is asked for, by
-    name. `concern`: what must have a write before clients take it as acknowledged."""
+    """The objects that a spec names.
+
+    Attributes:
+        spec: The spec, with its number of nodes and any generated simulator configuration.
+        environment: The environment's class.
+        target: The target's class.
+        workload: The workload's class.
+        protocol: See `Asked`.
+        faults: One instance of each requested kind of fault, by name.
+        concern: The acknowledgements required for each write.
+    """
 
     spec: Spec
     credentials: Credentials
@@ -55,8 +61,8 @@ class Resolved:
     faults: Mapping[str, Fault]
     concern: WriteConcern | None
 
-    def watched(self) -> Resolved:
-        """Return the same for servers that Sentinels watch: these have no other operator."""
+    def with_sentinels(self) -> Resolved:
+        """Return a copy with the target for servers whose failovers Sentinels manage."""
         name = features_of(self.target).by_sentinels
         if name is None:
             return self
@@ -65,12 +71,11 @@ class Resolved:
 
 
 def resolved(spec: Spec) -> Spec:
-    """Return the spec, with the number of nodes that its target usually has, if that is not given,
-    and with the world that the seed draws, if it draws one."""
-    return _whole(spec, load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment))
+    """Return the spec with the default node count and simulator configuration filled in."""
+    return _with_defaults(spec, load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment))
 
 
-def _whole(spec: Spec, target: Any, environment: Any) -> Spec:
+def _with_defaults(spec: Spec, target: Any, environment: Any) -> Spec:
     usual = features_of(target).usual_nodes
     if usual and spec.nodes is None and not spec.addresses and naming(spec.place) is None:
         spec = msgspec.structs.replace(spec, nodes=usual)
@@ -81,12 +86,14 @@ def _whole(spec: Spec, target: Any, environment: Any) -> Spec:
 def resolve(
     spec: Spec, password: str | None = None, plan: Sequence[PlannedFault] | None = None
 ) -> Resolved:
-    """Resolve a spec. `plan`: the faults to inject, in place of those that the spec names. Raises
-    `UsageError` for names that mean nothing, and for options that they do not take."""
+    """Resolve a spec. Raises `UsageError` for unknown names and unsupported options.
+
+    `plan` replaces the faults that the spec names.
+    """
     target, environment = load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment)
     protocol = _protocol(spec, target)
     workload = _workload(spec, protocol)
-    spec = _whole(spec, target, environment)
+    spec = _with_defaults(spec, target, environment)
     _check_env_options(spec, getattr(environment, "options", {}))
     if plan is None:
         faults = catalogue.named(spec.nemesis, spec.fault_commands)
@@ -111,8 +118,8 @@ def resolve(
 
 
 def _credentials(spec: Spec, password: str | None) -> Credentials:
-    """Return how to log in. Raises `UsageError` for files that TLS can't use."""
-    made = Credentials(
+    """Return the login credentials. Raises `UsageError` for unusable TLS files."""
+    result = Credentials(
         username=spec.username, password=password, tls=spec.tls, tls_ca=spec.tls_ca,
         tls_cert=spec.tls_cert,
     )  # fmt: skip
@@ -127,11 +134,11 @@ def _credentials(spec: Spec, password: str | None) -> Credentials:
             Credentials(**{name: file}).context()
         except OSError as e:
             raise UsageError(f"--{FLAGS[name]} {file}: the file must contain {what}") from e
-    return made
+    return result
 
 
 def _target(spec: Spec, kind: Any) -> Any:
-    """Return the class of the target, given the one that the spec names. Raises `UsageError`."""
+    """Validate --bug and --command, and return the class to use. Raises `UsageError`."""
     features = features_of(kind)
     bugs = features.bugs
     if spec.bug is not None and not bugs:
@@ -152,7 +159,7 @@ def _target(spec: Spec, kind: Any) -> Any:
 
 
 def protocols_of(target: str, workloads: Iterable[str]) -> dict[str, str]:
-    """Return those of the workloads that a target supports, each with its `_protocol`."""
+    """Return the protocol of each of the workloads that the target supports, see `_protocol`."""
     kind, supported = load(TARGETS, target), {}
     for name in workloads:
         with contextlib.suppress(UsageError):
@@ -161,8 +168,11 @@ def protocols_of(target: str, workloads: Iterable[str]) -> dict[str, str]:
 
 
 def _protocol(spec: Spec, target: type[Database]) -> str:
-    """Return the protocol whose plug-in performs the operations of a run, or "" if the target has
-    a `Client` for the workload. Raises `UsageError` if neither applies."""
+    """Return the protocol whose plug-in performs the operations of a run.
+
+    Returns "" if the target has its own `Client` for the workload. Raises `UsageError` if neither
+    applies.
+    """
     clients, protocol = target.clients, target.protocol
     if spec.driver is not None and protocol:
         return protocol
@@ -229,16 +239,17 @@ def _concern(spec: Spec, protocol: str) -> WriteConcern | None:
 
 
 def model_of_commands(server: str) -> Any:
-    """Return the model of what applications send to a server of some name and version."""
+    """Return the model of the commands of a server, given its name and version."""
     return load(MODELS, "application").of(server)
 
 
 def _check_env_options(spec: Spec, declared: Mapping[str, str]) -> None:
     """Raise `UsageError` for options that the environment does not declare."""
     for name in spec.env_options.keys() - declared.keys():
-        has = ", ".join(declared) or "none"
+        available = ", ".join(declared) or "none"
         raise UsageError(
-            f"--env-option {name}: unknown option for --env {spec.environment} (available: {has})"
+            f"--env-option {name}: unknown option for --env {spec.environment} "
+            f"(available: {available})"
         )
 
 
@@ -246,17 +257,18 @@ def _check_env_options(spec: Spec, declared: Mapping[str, str]) -> None:
 
 
 def promises_of(record: RunRecord) -> frozenset[str]:
-    """Return what the target of a run promised; if that was not recorded, what its class promises.
-    Raises `UsageError`."""
+    """Return the target's recorded guarantees, or else those of its class. Raises `UsageError`."""
     asked = record.asked
     if asked is not None and asked.promises is not None:
         return frozenset(asked.promises)
     return features_of(load(TARGETS, record.spec.target)).promises
 
 
-def whole(record: RunRecord) -> RunRecord:
-    """Return the record of a run with what earlier releases did not write: what the classes of the
-    user's say now. Raises `UsageError` if one is gone."""
+def complete_record(record: RunRecord) -> RunRecord:
+    """Return a record with the fields that earlier releases omitted, taken from today's classes.
+
+    Raises `UsageError` if a class no longer exists.
+    """
     asked = record.asked or Asked()
     harms = dict(asked.harms)
     for kind in record.faults:
@@ -268,8 +280,7 @@ def whole(record: RunRecord) -> RunRecord:
 
 
 def workload_of(record: RunRecord) -> Workload:
-    """Return the workload of a recorded run, which has its claims. Raises `UsageError` if its class
-    is gone."""
+    """Recreate the workload of a stored run. Raises `UsageError` if its class no longer exists."""
     nodes = record.nodes or node_names(record.spec.node_count)
     return make_workload(
         record.spec, nodes, record.target, record.prefix, promises=promises_of(record),
@@ -291,15 +302,17 @@ def make_workload(
     protocol: str | None = None,
     leaderless: bool = False,
 ) -> Workload:
-    """Return the workload of a spec; raises `UsageError` for an unknown one. `info`: what is known
-    of the target. `promises`, `owned`, `replicas_of`, `moving`, `leaderless`: see
-    `WorkloadOptions`. `promises` and `protocol` default to those of the target's class.
-    `kind`: the class, if it has been resolved."""
+    """Create the workload of a spec. Raises `UsageError` for an unknown workload.
+
+    `info` describes the target, and `kind` is the workload's class if it is already resolved.
+    `promises` and `protocol` default to those of the target's class. For the other arguments, see
+    `WorkloadOptions`.
+    """
     if promises is None:
         promises = features_of(load(TARGETS, spec.target)).promises
     if protocol is None:
         protocol = _protocol(spec, load(TARGETS, spec.target))
-    made: Workload = (kind or _workload(spec, protocol))(
+    result: Workload = (kind or _workload(spec, protocol))(
         WorkloadOptions(
             nodes=tuple(nodes),
             concurrency=spec.concurrency,
@@ -319,4 +332,4 @@ def make_workload(
             leaderless=leaderless,
         )
     )
-    return made
+    return result

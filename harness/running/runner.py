@@ -1,4 +1,4 @@
-"""Runs the phases of a run, and whatever happens, stops what they have started."""
+"""Runs the phases of a run, and stops everything that they started, however the run ends."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from harness.running.assembly import Parts
 from harness.running.auditing import has_crashed, look_for_crashes
 from harness.running.context import RunContext
 from harness.running.events import Listener
-from harness.running.invariants import EndedByInvariant
+from harness.running.invariants import StopOnBrokenInvariant
 from harness.running.phases import Phase, phases_of
 from harness.running.progress import Notify, Progress
 from harness.running.record import record_of
@@ -20,7 +20,7 @@ from harness.running.starting import begin_recording
 
 
 class Runner:
-    """A run: its parts, and the folder that its results are written to."""
+    """Executes one run, and writes its results to the folder `run`."""
 
     def __init__(
         self,
@@ -31,7 +31,7 @@ class Runner:
         listeners: Sequence[Listener] = (),
         phases: Sequence[Phase] | None = None,
     ) -> None:
-        """`say`: prints the line of progress. `phases`: those that the workload has, if None."""
+        """`say` displays the progress line. `phases` defaults to those of the workload."""
         progress = Progress(say, parts.spec.time_limit_s)
         self._context = RunContext(parts, run, [progress, *listeners])
         self._phases = phases_of(parts) if phases is None else phases
@@ -44,7 +44,7 @@ class Runner:
         """Execute the run; raises `HarnessError`. In any case, stop everything that was started."""
         async with self._context.undo:
             failure = None
-            with EndedByInvariant(self._context) as run:
+            with StopOnBrokenInvariant(self._context) as run:
                 failure = await self._run_phases()
             if run.broken or failure is not None:
                 begin_recording(self._context)
@@ -54,8 +54,11 @@ class Runner:
                 await look_for_crashes(self._context)
 
     async def _run_phases(self) -> str | None:
-        """Run all phases. If one fails after a server has crashed, return the error instead of
-        raising it: the crash is a finding, and the run needs a verdict."""
+        """Run all phases.
+
+        If a phase fails after a server has crashed, the error is returned instead of raised: the
+        crash is a finding, and the run needs a verdict.
+        """
         try:
             for phase in self._phases:
                 await phase(self._context)

@@ -44,7 +44,7 @@ async def start(run: RunContext) -> None:
 
 
 def begin_recording(run: RunContext) -> None:
-    """Begin to record, if that has not been done."""
+    """Open the history, unless it is open already."""
     if not run.records:
         run.folder.link_latest()
         run.open_history()
@@ -73,8 +73,10 @@ async def prepare(run: RunContext) -> None:
 
 
 async def connect(run: RunContext) -> None:
-    """Connect the clients ahead of the time limit. In a simulation, connecting is instead part of
-    what a seed tests."""
+    """Connect the clients before the time limit starts, except in a simulation.
+
+    There, connecting is part of what a seed tests.
+    """
     if not run.env.simulated and run.spec.client_processes is None:
         run.begin("connect", f"connecting {run.spec.concurrency} clients")
         await run.clients.connect()
@@ -88,8 +90,7 @@ async def _release(run: RunContext) -> None:
 
 
 async def _clean_up(run: RunContext) -> None:
-    """Leave servers that the harness did not start as they were, even after an interrupt: heal
-    all faults, then delete the run's keys."""
+    """Heal all faults and delete the run's keys on existing servers, even after an interrupt."""
     for ended in run.nemesis.healing():
         f, value = invocation_of(ended)
         done = await run.nemesis.invoke(Op(0, run.now(), "invoke", NEMESIS, f, value))

@@ -1,17 +1,17 @@
-"""Plans without cycles (`--storm`): each fault begins and ends by itself, many times.
+"""Generates plans without cycles (`--storm`), in which faults begin and end independently.
 
-In a cycle faults begin in one order, about an interval apart, and end together. But a protocol
-breaks where one thing happens just after another one: an answer is late, and then the next request
-is lost; a leader is replaced, and its successor is before it has committed anything. So here each
-step begins one of the kinds, or ends it if it lasts. Nobody knows whether a window is a round trip
-or a time-out wide, so the waits between steps are spread evenly over their orders of magnitude.
+In a cycle, faults begin in a fixed order, about an interval apart, and end together. But protocols
+break when one event closely follows another: a reply is late and then the next request is lost, or
+a new leader is replaced before it has committed anything. In a storm, each step therefore starts a
+random kind of fault, or ends it if it is active. A vulnerable window may be as short as a round
+trip or as long as a timeout, so the waits between steps are spread evenly over orders of magnitude.
 
-Some faults wait for the target when they are healed, as for an AZ that has lost its disk. The
-nemesis does one thing at a time, so nothing may keep the target from it then: as in a cycle, such a
-fault has no other one on processes beside it, and all others end with it.
+Healing some faults waits for the target, for example for a log replica that has lost its disk. The
+nemesis does one thing at a time, so no other fault may block the target then. As in a cycle, such a
+fault excludes other process faults, and all other faults end with it.
 
-A storm could have been one fault with a seed. As a plan of ordinary faults it can be read, changed
-and shrunk.
+A storm is a plan of ordinary faults, not one fault with a seed, so that it can be read, edited and
+minimized.
 """
 
 from __future__ import annotations
@@ -25,24 +25,26 @@ from harness.nemesis.protocol import Arguments, DrawContext, Fault, Lasting, Lay
 from harness.nemesis.system import System
 from harness.spec import Spec
 
-# A wait is so many thousandths of the interval, and up to twice that; in all 0.4 intervals.
-WAITS: Final = (8, 16, 32, 64, 125, 250, 500, 1000)
-STRENGTHS: Final = (50, 100, 100, 200, 400)  # of a fault in a simulation, in percent
+# In thousandths of the interval; each wait is stretched by up to a factor of 2. The mean is about
+# 0.4 intervals.
+WAITS_PER_MILLE: Final = (8, 16, 32, 64, 125, 250, 500, 1000)
+STRENGTH_PERCENTS: Final = (50, 100, 100, 200, 400)  # used only in simulations
 
 
 def draw_storm(
     spec: Spec, system: System[Any, Any], kinds: Sequence[Fault], rng: random.Random
 ) -> Plan:
-    """Draw a plan in which faults of several kinds overlap in any way, and none of one kind."""
+    """Generate a plan in which faults of different kinds overlap arbitrarily."""
     limit_ms, interval_ms = round(spec.time_limit_s * 1000), round(spec.fault_interval_s * 1000)
     planned: list[PlannedFault] = []
-    lasting: dict[str, tuple[Fault, int, Arguments]] = {}  # by name: a fault may have no hash
+    # By name, since a fault may be unhashable.
+    lasting: dict[str, tuple[Fault, int, Arguments]] = {}
 
     def active() -> list[Fault]:
         return [fault for fault, _, _ in lasting.values()]
 
     def end(fault: Fault, until_ms: int) -> None:
-        for other in [each for each in active() if each is not fault and _is_grave(fault)]:
+        for other in [each for each in active() if each is not fault and _is_exclusive(fault)]:
             end(other, until_ms - 1)
         _, at_ms, arguments = lasting.pop(fault.name)
         at_s, until_s = at_ms / 1000, max(at_ms + 1, until_ms) / 1000
@@ -56,32 +58,32 @@ def draw_storm(
         if fault.name in lasting:
             end(fault, now)
             continue
-        while rivals := [each for each in active() if _exclude(each, fault)]:
-            end(rivals[0], now)
-        strength = rng.choice(STRENGTHS) if system.env.simulated else 100
+        while conflicting := [each for each in active() if _conflict(each, fault)]:
+            end(conflicting[0], now)
+        strength = rng.choice(STRENGTH_PERCENTS) if system.env.simulated else 100
         chance = DrawContext(rng=rng, strength_percent=strength, together=(fault,))
         arguments = fault.draw(chance, system)
         lasting[fault.name] = fault, now, arguments
         if isinstance(fault, Lasting):
             now += fault.injection_ms(arguments, system.target)
     while lasting:
-        end(max(active(), key=_is_grave), limit_ms)
-    with_room = {each.fault for each in planned}
+        end(max(active(), key=_is_exclusive), limit_ms)
+    included = {each.fault for each in planned}
     return Plan(
         faults=tuple(sorted(planned, key=lambda each: each.at_s)),
-        no_room=tuple(fault.name for fault in kinds if fault.name not in with_room),
+        no_room=tuple(fault.name for fault in kinds if fault.name not in included),
     )
 
 
-def _is_grave(fault: Fault) -> bool:
-    """Return whether a fault does more to processes than to stop one."""
+def _is_exclusive(fault: Fault) -> bool:
+    """Return whether a process fault does more than stop a process."""
     return fault.traits.layer is Layer.PROCESSES and fault.traits.disturbs != {"processes"}
 
 
-def _exclude(one: Fault, other: Fault) -> bool:
+def _conflict(one: Fault, other: Fault) -> bool:
     both = one.traits.layer is other.traits.layer is Layer.PROCESSES
-    return both and (_is_grave(one) or _is_grave(other))
+    return both and (_is_exclusive(one) or _is_exclusive(other))
 
 
 def _wait_ms(interval_ms: int, rng: random.Random) -> int:
-    return max(2, interval_ms * rng.choice(WAITS) * rng.randint(100, 200) // 100_000)
+    return max(2, interval_ms * rng.choice(WAITS_PER_MILLE) * rng.randint(100, 200) // 100_000)

@@ -26,12 +26,12 @@ def versions(target: type) -> dict[str, str]:
     return {**found, "code": code_hash(target)}
 
 
-@functools.cache  # a process goes on running what it has loaded, and may run thousands of tests
+@functools.cache  # loaded code does not change, and one process may run thousands of tests
 def code_hash(target: type) -> str:
     """Hash the sources that determine what a seed produces: the harness' and the target's."""
     files = set(Path(__file__).parents[1].rglob("*.py"))
     source = None
-    with contextlib.suppress(TypeError):  # a class that was typed in has no file
+    with contextlib.suppress(TypeError):  # a class defined interactively has no source file
         source = inspect.getsourcefile(target)
     if source is not None:
         package = importlib.import_module(target.__module__.partition(".")[0])

@@ -204,8 +204,11 @@ class Worker:
         return shard.rival if self._options.sticky and op.f in self._workload.reads else None
 
     def _leaderless_node(self, shard: Shard) -> str | None:
-        """Return this worker's node if the database has no leaders. The worker keeps it during
-        faults, so that both sides of a partition receive operations."""
+        """Return this worker's node if the database has no leaders.
+
+        The worker keeps its node during faults, so that both sides of a partition receive
+        operations.
+        """
         if not self._options.leaderless:
             return None
         return shard.nodes[self._options.number % len(shard.nodes)]
@@ -254,8 +257,11 @@ class Worker:
         return op.completed("fail" if definite else "info", error=_describe(error), node=node)
 
     def _validated(self, op: Op, done: Op) -> Op:
-        """Return a completion as it will be stored. Raises `TypeError` if it is malformed; the
-        interpreter records that as a crash of the client."""
+        """Return a completion as it will be stored.
+
+        Raises `TypeError` if it is malformed; the interpreter records that as a crash of the
+        client.
+        """
         who = f"{self._database.clients[self._workload.name].__name__}.invoke()"
         if not isinstance(done, Op) or done.type not in ("ok", "fail", "info"):
             raise TypeError(f'{who} must return op.completed("ok", ...), not {done!r:.40}')
@@ -278,19 +284,25 @@ def not_sent(op: Op, error: ConnectFailed) -> Op:
 
 
 def _node_in_shard(node: str, shard: Shard, topology: Topology) -> str:
-    """Map a node that the workload chose to a node of the shard that owns the keys, which the
-    workload does not know. Raises `ConnectFailed` for a node that has left the cluster."""
+    """Map a node that the workload chose to a node of the shard that owns the keys.
+
+    The workload does not know the shards. Raises `ConnectFailed` for a node that has left the
+    cluster.
+    """
     if len(topology.shards) == 1 or node in shard.nodes:
         return node
-    everywhere = [each for its in topology.shards for each in its.nodes]
+    everywhere = [each for other in topology.shards for each in other.nodes]
     if node not in everywhere:
         raise ConnectFailed(f"{node} belongs to no shard now")
     return shard.nodes[everywhere.index(node) % len(shard.nodes)]
 
 
 def _describe(error: Exception) -> str:
-    """Return the text to record for an exception. Unless it is a network error, the text includes
-    the line in the user's code, because the cause may be a bug there."""
+    """Return the text to record for an exception.
+
+    Unless it is a network error, the text includes the line in the user's code, because the cause
+    may be a bug there.
+    """
     if isinstance(error, TimeoutError):
         return "timeout"
     if isinstance(error, WrongReply):

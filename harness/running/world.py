@@ -1,8 +1,8 @@
-"""The parameters of a simulated world, drawn from the seed before the target is created.
+"""Generates the simulator configuration from the seed, before the target is created.
 
-With `--nemesis all` in a simulation the seed determines the number of nodes, the delays of the
-network, the speed of the servers, the number of client hosts and the share of reads: a different
-test for every seed. The faults are drawn later, see `plan`.
+With `--nemesis all` in a simulation, the seed determines the number of nodes, the network delays,
+the speed of the servers, the number of client hosts and the share of reads, so every seed is a
+different test. The faults are generated later, see `plan`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ NODES = (2, 3, 3, 3, 4, 5, 6)
 
 
 def with_world(spec: Spec) -> Spec:
-    """Return the spec with a drawn world, and a drawn number of nodes if none is given."""
+    """Return the spec with a random simulator configuration, and a random node count if unset."""
     rng = stream(spec.seed, "world")
     nodes = rng.choice(NODES)
     low = rng.choice((20_000, 50_000, 200_000, 1_000_000))
@@ -30,5 +30,5 @@ def with_world(spec: Spec) -> Spec:
         service_ns=rng.choice((5_000, 20_000, 100_000, 500_000)),
         drawn=("nodes",) if spec.nodes is None else (),
     )
-    given = nodes if spec.nodes is None else spec.node_count
-    return msgspec.structs.replace(spec, nodes=given, world=world)
+    node_count = nodes if spec.nodes is None else spec.node_count
+    return msgspec.structs.replace(spec, nodes=node_count, world=world)

@@ -27,7 +27,7 @@ from harness.report.operation_columns import Operations
 from harness.report.page import TEMPLATE, render
 from harness.report.template import render_fragment
 from harness.results import Run
-from harness.running.resolving import whole, workload_of
+from harness.running.resolving import complete_record, workload_of
 from harness.verdicts import UNKNOWN
 
 TAIL_BYTES: Final = 1 << 16
@@ -145,7 +145,7 @@ def _document(record: RunRecord, recorded: Recorded, path: Path) -> Document:
         valid=UNKNOWN, why="", expect=record.spec.expect, claims={"coverage": coverage},
         headline="no operations have been recorded yet" if current is None else current.sentence,
     )  # fmt: skip
-    report = document(record, results, recorded, workload_of(whole(record)).keys_of)
+    report = document(record, results, recorded, workload_of(complete_record(record)).keys_of)
     # Omit the lanes of nodes that have no data yet.
     lanes = [lane for lane in report.axis.lanes if lane.periods or lane.lag]
     return msgspec.structs.replace(

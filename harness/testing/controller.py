@@ -21,7 +21,7 @@ from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
 from harness.printing import echo
 from harness.running.context import RunContext
 from harness.running.phases import RecordingWorkload
-from harness.running.plan import LEAST_S
+from harness.running.plan import MIN_FAULT_S
 from harness.running.record import record_of
 from harness.spec import NONE
 from harness.streams import stream
@@ -178,7 +178,9 @@ class Controller:
         self._add(fault)
         at_s = self._run.now() / 1e9
         self._planned.append(
-            PlannedFault(at_s=at_s, fault=fault.name, arguments=arguments, until_s=at_s + LEAST_S)
+            PlannedFault(
+                at_s=at_s, fault=fault.name, arguments=arguments, until_s=at_s + MIN_FAULT_S
+            )
         )
         done = await self._do(FaultBegan(fault=fault.name, number=number, arguments=arguments))
         if was_skipped(done):

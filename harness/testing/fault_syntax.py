@@ -20,7 +20,7 @@ from harness.nemesis import catalogue, grudges, victims
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary
 from harness.nemesis.system import System
 from harness.registry import names
-from harness.running.plan import completed
+from harness.running.plan import complete_arguments
 
 _UNNUMBERED = re.compile(r"(replica|helper)(?=$| of )")
 
@@ -58,7 +58,7 @@ def parse_fault(
     for argument, hint in get_type_hints(fault.takes).items():
         if argument in arguments:
             arguments[argument] = _typed(arguments[argument], hint)
-    return fault, completed(name, fault, arguments, rng, system)
+    return fault, complete_arguments(name, fault, arguments, rng, system)
 
 
 def _acted_on(fault: Fault) -> str:

@@ -29,7 +29,7 @@ from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.registry import load, names
 from harness.running.assembly import assemble
-from harness.running.plan import BRISK, incompatible
+from harness.running.plan import WIDENING_DIVISOR, incompatible
 from harness.running.resolving import protocols_of
 from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.streams import stream
@@ -383,7 +383,9 @@ def _paced_time_limit(
     nemesis: str, faults: Sequence[Fault | None], interval_s: float, cycles: float
 ) -> float:
     """Return the length of `cycles` cycles. In `faults`, None stands for an unregistered fault."""
-    between = sum(1 / BRISK if fault and fault.traits.widens else 1 for fault in faults[:-1])
+    between = sum(
+        1 / WIDENING_DIVISOR if fault and fault.traits.widens else 1 for fault in faults[:-1]
+    )
     return round(interval_s * (ALL_INTERVALS if nemesis == ALL else cycles * (2 + between)), 1)
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.redis.drivers.calls import is_cached, key_of
-from harness.running.hiding import Hider
+from harness.running.hiding import Redactor
 
 ENDED: Final = "the driver program exited"
 MAX_SHOWN_CHARS: Final = 80  # of an invalid line
@@ -67,7 +67,7 @@ class Driver:
     """
 
     def __init__(
-        self, process: asyncio.subprocess.Process, log: Callable[[bytes], object], hide: Hider
+        self, process: asyncio.subprocess.Process, log: Callable[[bytes], object], hide: Redactor
     ) -> None:
         assert process.stdin is not None
         assert process.stdout is not None

@@ -10,7 +10,7 @@ from harness.environments.protocol import ServesApplications
 from harness.generators import Context, Generator, Later
 from harness.history.operations import NEMESIS, Op
 from harness.running.context import RunContext
-from harness.running.events import Going
+from harness.running.events import StatusUpdate
 from harness.streams import stream
 
 PROGRESS_INTERVAL_S: Final = 1.0
@@ -46,7 +46,7 @@ async def report_progress(run: RunContext, env: ServesApplications, over: asynci
         heard = await env.heard()
         active = ", ".join(ended.fault for ended in run.nemesis.healing())
         run.emit(
-            Going(
+            StatusUpdate(
                 f"{run.now() / 1e9:3.0f} s  {heard.commands} commands, {heard.writes} possible "
                 f"writes  {active or 'no fault'}"
             )

@@ -21,7 +21,7 @@ from typing import Final
 
 from harness.errors import UsageError
 from harness.redis.application.running.variables import users_environment
-from harness.running.hiding import Hider
+from harness.running.hiding import Redactor
 
 FLAG: Final = "--application"
 MOMENT_S: Final = 1.0  # between the end of its input and SIGTERM
@@ -77,7 +77,7 @@ class Program:
         self._argv = [program_of(command, flag), *words_of(command, flag)[1:]]
         self._file, self._guard, self._flag = log, guard, flag
         self._env = {**_WIDTH, **users_environment(), **variables}
-        self.hide = Hider(variables.get("REDIS_PASSWORD"))
+        self.hide = Redactor(variables.get("REDIS_PASSWORD"))
 
     async def run(self) -> int:
         """Run it to its end; return its exit code. If that is cancelled, it is ended."""
