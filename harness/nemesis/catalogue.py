@@ -1,4 +1,4 @@
-"""The registered faults (by entry point), and those that a run asks for."""
+"""Loads faults by name, from their entry points or from --fault-command."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ NO_COMMANDS: Mapping[str, str] = {}
 
 
 def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
-    """Return a new fault, which is called as it is asked for: by its name or as `module:Class`.
-    `commands`: those of the user, by name. Raises `UsageError`."""
+    """Create the fault with a registered name or `module:Class`. Raises `UsageError`.
+
+    `commands` holds the values of --fault-command, by name.
+    """
     if name in commands:
         if name in names(GROUP):
             raise UsageError(
@@ -27,12 +29,12 @@ def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
         return UserCommand(name, commands[name])
     kind = load(GROUP, name)
     try:
-        made: Fault = kind()
+        instance: Fault = kind()
     except TypeError as e:
         raise UsageError(f"cannot create the fault {name!r}: {e}") from e
-    if made.name != name:
-        made.name = name  # so that the names in plans and histories can be loaded again
-    return made
+    if instance.name != name:
+        instance.name = name  # so that the names in plans and histories can be loaded again
+    return instance
 
 
 def every() -> list[Fault]:

@@ -28,7 +28,7 @@ from harness.nemesis.system import System
 CLOCKS = environment_can(CanSkewClocks, "change the clocks of hosts")
 NOTICEABLE_NS = 1_000_000
 MAX_PPM = 900_000
-STILL_PPM = -999_999  # a simulated clock must advance
+FROZEN_PPM = -999_999  # a simulated clock must advance
 MAX_FREEZE_MS = 20_000
 DEFAULT_FAILOVER_MS = 2000
 
@@ -165,11 +165,11 @@ class ClockFreeze(Definition):
     async def inject(self, system: System[CanSkewClocks, Database], arguments: Arguments) -> Frozen:
         node = victims.resolve(arguments["victim"], system)
         clock = await monotonic_clock(system, node)
-        there = system.on(system.env.processes[node])
-        if not system.tolerated(there):
+        on_host = system.on(system.env.processes[node])
+        if not system.tolerated(on_host):
             raise Skipped(f"losing the host of {node} would exceed the target's fault tolerance")
         _borrow_rate(system, node)
-        running = [p for p in there if p not in system.down | system.paused]
+        running = [p for p in on_host if p not in system.down | system.paused]
         frozen = Frozen(system, node, running, clock)
         async with rolled_back_on_failure(frozen):
             await frozen.stand_still(arguments["ms"], corrected=arguments["corrected"])
@@ -194,14 +194,15 @@ class Frozen:
         self._node = node
         self._paused = processes
         self._probe = PauseProbe(system)
-        self._lost_ns = self._behind_ns = 0  # of the monotonic clock, and of the wall clock now
+        # Lost by the monotonic clock; current lag of the wall clock.
+        self._lost_ns = self._behind_ns = 0
 
     async def stand_still(self, ms: int, *, corrected: bool) -> None:
         env, node = self._env, self._node
         assert isinstance(env, CanPause)
         _, before = await env.clock_error(node)
         try:
-            await env.drift_clock(node, STILL_PPM)
+            await env.drift_clock(node, FROZEN_PPM)
             for process in self._paused:
                 await env.pause(process)
                 self._probe.start(process)

@@ -36,7 +36,7 @@ from harness.nemesis.disk import (
     Wipe,
     spare,
 )
-from harness.nemesis.move_slots import MoveSlots, chosen
+from harness.nemesis.move_slots import MoveSlots, resolve_migration
 from harness.nemesis.partition import Cut, Partition, prepared
 from harness.nemesis.process import KILLING, Kill, Killed, PauseProbe
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, NoPrimary, Skipped, roll_back
@@ -268,7 +268,7 @@ async def resume_replicas(run: Execution) -> None:
 
 
 async def start_migration(run: Execution) -> None:
-    move = chosen(run.system, run.values)
+    move = resolve_migration(run.system, run.values)
     await move.begin(run.system)
     run.values |= move._asdict()
 

@@ -76,12 +76,14 @@ PLACE = Parameter(
 
 
 def spare(system: System[Any, Any], number: int) -> str:
-    """Return a log replica, counted from 1 among those whose loss is tolerated now. Raises
-    `Skipped` if there is none."""
-    able = [p for p in system.azs if p not in system.down and system.tolerated([p])]
-    if not able:
+    """Return the `number`th log replica, from 1, among those whose loss is tolerated now.
+
+    Raises `Skipped` if there is none.
+    """
+    candidates = [p for p in system.azs if p not in system.down and system.tolerated([p])]
+    if not candidates:
         raise Skipped("losing a log replica would exceed the target's fault tolerance")
-    return able[(number - 1) % len(able)]
+    return candidates[(number - 1) % len(candidates)]
 
 
 def _resolve_writer(victim: str, system: System[Any, Any]) -> str:

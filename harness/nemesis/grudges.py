@@ -120,6 +120,6 @@ def describe(grudge: Mapping[str, Sequence[str]]) -> str:
 
 
 def _processes(names: Sequence[str]) -> str:
-    """Return a list of processes or client hosts in words."""
+    """Format a list of processes or client hosts for a sentence."""
     clients = "clients on " if all(map(_CLIENT_HOST.fullmatch, names)) else ""
     return clients + listed(names, MAX_NAMES)

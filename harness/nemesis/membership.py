@@ -14,7 +14,7 @@ from harness.nemesis import victims
 from harness.nemesis.availability import KILLS, STARTS, target_has, target_is
 from harness.nemesis.definition import Definition, Injection, Parameter
 from harness.nemesis.grudges import flows
-from harness.nemesis.move_slots import POLL_S, Move, MoveSlots, chosen
+from harness.nemesis.move_slots import POLL_S, Move, MoveSlots, resolve_migration
 from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
@@ -134,33 +134,38 @@ class Membership(Definition):
         left = DepartedNode(system, node, home.name, arguments)
         async with rolled_back_on_failure(left):
             await left.leave()
-            if arguments["founds"] and _can_found(system, node):
+            if arguments["founds"] and _can_form_shard(system, node):
                 await left.found()
         return left
 
 
 def _replica(system: System[Any, Any], role: str) -> tuple[str, Shard]:
-    """Return the replica of a role, with its shard, or else another one that is up while its
-    primary is. Raises `Skipped` if there is none."""
+    """Return the replica in a role, and its shard. Raises `Skipped` if none can be removed.
+
+    The replica and its primary must both be up; otherwise another replica is chosen.
+    """
     shards = system.target.topology().shards
-    able = {
+    candidates = {
         node: shard
         for shard in shards
         for node in shard.replicas
         if shard.primary in system.up and node in system.up and node != shard.rival
     }
-    if not able:
+    if not candidates:
         raise Skipped("no shard has a replica to remove")
     with contextlib.suppress(Skipped):
         node = victims.resolve(role, system)
-        if node in able:
-            return node, able[node]
-    return next(iter(able.items()))
+        if node in candidates:
+            return node, candidates[node]
+    return next(iter(candidates.items()))
 
 
-def _can_found(system: System[Any, Any], node: str) -> bool:
-    """Return whether a node can become the primary of a new shard now: it must reach most processes
-    of the log, and the store of snapshots; without a log, all other nodes."""
+def _can_form_shard(system: System[Any, Any], node: str) -> bool:
+    """Return whether a node can become the primary of a new shard now.
+
+    It must reach a majority of the log replicas, and the snapshot store must be up. Without a log,
+    it must reach all other nodes.
+    """
     if system.target.features.store in system.down:
         return False
     cut = flows(system.grudge())
@@ -183,13 +188,13 @@ class DepartedNode:
         self._arguments = arguments
 
     async def leave(self) -> None:
-        """Stop the node, and take it out of its shard."""
+        """Kill the node, and remove it from its shard."""
         self._system.down.add(self._node)
         await self._system.env.kill(self._node)
         await self._system.target.leave(self._node)
 
     async def found(self) -> None:
-        """Make a new shard of the node, and begin to move slots to it, if that is possible soon."""
+        """Make the node the primary of a new shard, and try briefly to migrate slots to it."""
         system = self._system
         self.did["founded"] = name = await system.target.join(self._node, None)
         system.borrowed.add(name)
@@ -197,7 +202,7 @@ class DepartedNode:
         deadline = system.env.now() + NEW_SHARD_TIMEOUT_NS
         while system.env.now() < deadline:
             try:
-                move = chosen(system, self._arguments, to=name)
+                move = resolve_migration(system, self._arguments, to=name)
                 await move.begin(system)
                 self.did |= move._asdict()
                 return
@@ -232,22 +237,24 @@ class DepartedNode:
                 empty = 0
                 continue
             topology = system.target.topology()
-            its = topology.shard_named(shard)
+            current = topology.shard_named(shard)
             others = [s.primary for s in topology.shards if s.name != shard and s.primary]
-            if its is not None and its.slots:
+            if current is not None and current.slots:
                 empty = 0
                 to = [s.name for s in topology.shards if s.name not in system.borrowed]
-                for first, last in its.slots:
+                for first, last in current.slots:
                     target = to[self._arguments["to"] % len(to)]
-                    with contextlib.suppress(Skipped):  # it is tried again
+                    with contextlib.suppress(Skipped):  # retried in the next round
                         await Move(first, last, shard, target).begin(system)
             elif others and await self._all_owned(others[0], shard):
                 empty += 1
 
-    async def _all_owned(self, node: str, but_by: str) -> bool:
-        """Return whether a node says that every slot has an owner, and none is a certain shard."""
+    async def _all_owned(self, node: str, excluded: str) -> bool:
+        """Return whether, according to `node`, every slot is owned by a shard other than
+        `excluded`.
+        """
         try:
             owned = await self._system.target.owners(node)
         except EnvironmentFailed:
             return False
-        return sum(b - a + 1 for a, b, shard in owned if shard != but_by) == SLOTS
+        return sum(b - a + 1 for a, b, shard in owned if shard != excluded) == SLOTS

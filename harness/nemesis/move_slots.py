@@ -76,14 +76,18 @@ class MoveSlots(Definition):
     sentence = "slots {first} to {last} migrated from {source} to {target}"
 
     async def inject(self, system: System[Environment, MovesSlots], arguments: Arguments) -> Moving:
-        return Moving(system, chosen(system, arguments))
+        return Moving(system, resolve_migration(system, arguments))
 
 
-def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None = None) -> Move:
-    """Return the move that arguments denote now. `to`: the shard that gets the slots, instead of
-    the one in the arguments. Raises `Skipped`."""
+def resolve_migration(
+    system: System[Any, MovesSlots], arguments: Arguments, to: str | None = None
+) -> Move:
+    """Return the migration that the arguments denote in the current topology. Raises `Skipped`.
+
+    `to` overrides the destination shard.
+    """
     slot, half = arguments["slot"], arguments["count"] // 2
-    # A shard that another fault has founded must be empty when that is healed.
+    # Skip shards that another fault has created: they must be empty when it is healed.
     shards = [s for s in system.target.topology().shards if s.name not in system.borrowed]
     slots = sorted({slot_of(key) for key in system.keys}) if arguments.get("aimed") else []
     used = [each for each in slots if any(shard.serves(each) for shard in shards)]
@@ -97,7 +101,8 @@ def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None
     first = max(first, slot - half)
     last = min(last, first + arguments["count"] - 1)
     inside = [each for each in used if first <= each <= last]
-    if inside and 2 * (inside[-1] - inside[0]) > last - first:  # later keys shall move, too
+    # A wide range also covers future keys.
+    if inside and 2 * (inside[-1] - inside[0]) > last - first:
         first, last = inside[0], inside[-1]
     others = [shard.name for shard in shards if shard is not owner]
     if to is None and not others:
@@ -106,7 +111,7 @@ def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None
 
 
 class Move(NamedTuple):
-    """Slots that move from one shard to another."""
+    """A migration of the slots `first` to `last` from one shard to another."""
 
     first: int
     last: int
@@ -114,7 +119,7 @@ class Move(NamedTuple):
     target: str
 
     async def begin(self, system: System[Any, MovesSlots]) -> None:
-        """Begin the move. Raises `Skipped`."""
+        """Start the migration. Raises `Skipped`."""
         try:
             await system.target.move_slots(self.first, self.last, self.target)
         except EnvironmentFailed as e:
@@ -122,15 +127,15 @@ class Move(NamedTuple):
 
 
 class Moving:
-    """Slots that move between two shards, again and again. `did`: the first move."""
+    """An active fault that migrates slots back and forth. `did` describes the first migration."""
 
     def __init__(self, system: System[Environment, MovesSlots], first: Move) -> None:
         self.did = first._asdict()
         self._next = first
         self._system = system
         self._moves = 0
-        self._taken_back = 0
-        self._begun = False
+        self._rolled_back = 0
+        self._in_flight = False
         self._task = asyncio.get_running_loop().create_task(self._migrate_repeatedly())
 
     async def _migrate_repeatedly(self) -> None:
@@ -138,45 +143,50 @@ class Moving:
             # A primary that does not reply also counts as a pending migration.
             if not await self._system.target.moves_under_way():
                 await self._await_arrival()
-                with contextlib.suppress(Skipped):  # another fault moves them, or a primary is away
+                # Another fault migrates them, or a primary is down.
+                with contextlib.suppress(Skipped):
                     await self._next.begin(self._system)
-                    self._begun = True
-            await asyncio.sleep(POLL_S)  # clients use the slots where they are
+                    self._in_flight = True
+            await asyncio.sleep(POLL_S)  # let clients use the slots on their current shard
 
     async def _await_arrival(self) -> None:
         """Wait until the topology shows the result of the last migration."""
         deadline = self._system.env.now() + PROPAGATION_TIMEOUT_NS
         self._check_arrival()
-        while self._begun and self._system.env.now() < deadline:
+        while self._in_flight and self._system.env.now() < deadline:
             await asyncio.sleep(POLL_S)
             self._check_arrival()
-        if self._begun:
+        if self._in_flight:
             sometimes("slots that moved were taken back")
-        self._taken_back += self._begun  # they are where they were
-        self._begun = False
+        self._rolled_back += self._in_flight  # the migration was rolled back
+        self._in_flight = False
 
     def _check_arrival(self) -> None:
-        """If the slots have arrived, they are to move back next."""
+        """If the slots have arrived, count the migration and reverse the direction of the next."""
         shard = self._system.target.topology().shard_named(self._next.target)
         if shard is not None and shard.serves(self._next.first) and shard.serves(self._next.last):
-            self._moves += self._begun
-            self._begun = False
+            self._moves += self._in_flight
+            self._in_flight = False
             self._next = self._next._replace(source=self._next.target, target=self._next.source)
 
     async def heal(self) -> Effect:
-        """Stop migrating; the shards complete or abort the last migration. If other faults, which
-        are healed by now, kept every migration from finishing, wait briefly for one."""
+        """Stop migrating; the shards complete or abort the last migration.
+
+        If other faults, which are healed by now, kept every migration from finishing, wait briefly
+        for one.
+        """
         self._task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self._task
         deadline = self._system.env.now() + FINISH_TIMEOUT_NS
-        while self._begun and not self._moves and self._system.env.now() < deadline:
+        while self._in_flight and not self._moves and self._system.env.now() < deadline:
             await asyncio.sleep(POLL_S)
             self._check_arrival()
         shard = self._system.target.topology().shard_named(self._next.target)
-        # Slots that move one by one have changed their owners long before the last one arrives.
-        begun = self._begun and shard is not None and shard.serves(self._next.first)
-        measured = {"moves": self._moves, "taken_back": self._taken_back}
-        if self._begun and not self._system.env.simulated:  # there a move takes no second
+        # Slots that migrate one by one change their owner long before the last one arrives.
+        begun = self._in_flight and shard is not None and shard.serves(self._next.first)
+        measured = {"moves": self._moves, "taken_back": self._rolled_back}
+        # Simulated migrations finish within a second.
+        if self._in_flight and not self._system.env.simulated:
             measured["goes_on"] = True
         return Effect(self._moves > 0 or begun, measured)

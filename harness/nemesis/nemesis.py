@@ -16,29 +16,28 @@ from harness.points import sometimes
 
 # Long enough for a node to start and load its data; a fault that takes longer has failed.
 FAULT_TIMEOUT_S = 30.0
-# How long a fault on a primary waits for an election, and how often it tries.
+# How long a fault on a primary waits for an election, and the interval between its attempts.
 ELECTION_S, RETRY_S = 3.0, 0.05
 
 
 class Nemesis:
-    """The interpreter's last worker: operations `start-FAULT` and `stop-FAULT`.
+    """Executes the operations `start-FAULT` and `stop-FAULT`, as the interpreter's last worker.
 
-    Their completions are always `info`, as a fault guarantees nothing; the value is what was done
-    or measured. Faults are identified by number, so that several of one kind may overlap.
+    Their completions are always `info`, because a fault guarantees nothing. The value records what
+    was done or measured. Faults are identified by number, so that several of one kind may overlap.
     """
 
     def __init__(
         self, faults: Sequence[Fault], system: System[Any, Any], election_s: float = ELECTION_S
     ) -> None:
-        """`election_s`: how long a fault on a primary waits for one. No other begins or ends
-        meanwhile."""
+        """`election_s` is how long a fault waits for a primary; other faults wait meanwhile."""
         self._election_s = election_s
         self._faults = {f.name: f for f in faults}
         self._system = system
         self._injected: dict[int, tuple[str, Injected]] = {}
 
     def add(self, fault: Fault) -> None:
-        """Make a kind of fault known that is asked for while the run goes on."""
+        """Register a kind of fault that is requested while the run is in progress."""
         self._faults.setdefault(fault.name, fault)
 
     async def invoke(self, op: Op, /) -> Op:
@@ -64,13 +63,15 @@ class Nemesis:
             sometimes("a fault did not fit the state of the system")
             return FaultBegan(fault=name, number=number, skipped=str(e))
         if self._injected:
-            _mark_meeting(self._system, len(self._injected) + 1)
+            _mark_overlap(self._system, len(self._injected) + 1)
         self._injected[number] = name, injected
         return FaultBegan(fault=name, number=number, did=injected.did, waited=waited)
 
     async def _inject(self, name: str, arguments: dict[str, Any]) -> tuple[Injected, int]:
-        """Inject a fault; if it needs a primary and none is known, wait for an election. Return how
-        long that took, too, in ns."""
+        """Inject a fault, first waiting for an election if it needs a primary and none is known.
+
+        Returns the injection and the time waited, in ns.
+        """
         loop = asyncio.get_running_loop()
         began, waited = loop.time(), 0.0
         while True:
@@ -93,7 +94,7 @@ class Nemesis:
         )
 
     def healing(self) -> list[FaultEnded]:
-        """Return the ends of all active faults, in the order in which to heal them."""
+        """Return an end event for each active fault, in the order in which to heal them."""
         ranked = sorted(
             self._injected.items(), key=lambda item: self._faults[item[1][0]].traits.layer
         )
@@ -103,8 +104,8 @@ class Nemesis:
         return None
 
 
-def _mark_meeting(system: System[Any, Any], count: int) -> None:
-    """Mark what the faults do together that last now."""
+def _mark_overlap(system: System[Any, Any], count: int) -> None:
+    """Record coverage marks for the combination of active faults."""
     sometimes("a fault began while another one lasted")
     if count > 2:
         sometimes("three faults lasted at once")

@@ -49,7 +49,9 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 
-TRIES = 50  # attempts to draw a grudge that blocks a link in use and is tolerated by the target
+MAX_ATTEMPTS = (
+    50  # attempts to draw a grudge that blocks a link in use and is tolerated by the target
+)
 
 
 class Shape(NamedTuple):
@@ -103,8 +105,10 @@ def _replicas(hosts: list[str], system: System[Any, Any], rng: random.Random) ->
         for primary in hosts
         if primary.startswith("primary")
     }
-    able = [primary for primary, replicas in followed.items() if replicas]
-    return grudges.split([primary := rng.choice(able)], followed[primary]) if able else {}
+    candidates = [primary for primary, replicas in followed.items() if replicas]
+    return (
+        grudges.split([primary := rng.choice(candidates)], followed[primary]) if candidates else {}
+    )
 
 
 def _primaries(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
@@ -192,7 +196,7 @@ SHAPES: Mapping[str, Shape] = {
 def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None:
     """Raise `UsageError` for names that are neither a host, a process nor a role of a node."""
     shards = system.target.topology().shards
-    roles = [role for shard in shards for role in _names(shard, of_several=len(shards) > 1)]
+    roles = [role for shard in shards for role in _role_names(shard, of_several=len(shards) > 1)]
     known = (*roles, *system.hosts, *system.env.processes, *system.env.client_hosts)
     for sink, sources in grudge.items():
         for name in (sink, *sources):
@@ -233,12 +237,15 @@ class Partition(Definition):
             )
 
     def draw(self, chance: DrawContext, system: System[Environment, Database]) -> Arguments:
-        """Draw a grudge that cuts a link in use, and that the target tolerates, whichever node is
-        the primary when it is injected. Raises `UsageError` if there is none."""
+        """Choose a grudge that cuts a link in use and that the target tolerates.
+
+        Both must hold whichever node is the primary at injection. Raises `UsageError` if no such
+        grudge is found.
+        """
         kinds = [self.kind] if self.kind is not None else _kinds(chance, system)
         topology = system.target.topology()
         hosts = _roles(system, victims.draw_shard(chance.rng, topology)[0])
-        for _ in range(TRIES):
+        for _ in range(MAX_ATTEMPTS):
             kind = chance.rng.choice(kinds)
             grudge = SHAPES[kind].draw(hosts, system, chance.rng)
             assumed = [topology.with_primary(node) for node in system.env.nodes]
@@ -253,7 +260,7 @@ class Partition(Definition):
     async def inject(self, system: System[Environment, Database], arguments: Arguments) -> Cut:
         topology, kind = system.target.topology(), arguments["kind"]
         grudge = _resolved(system, kind, grudges.from_json(arguments["grudge"]), topology)
-        if not grudges.flows(grudge) & _used(system, topology):
+        if not grudges.flows(grudge) & _links_in_use(system, topology):
             raise Skipped("the partition would not block any link that is in use")
         cut = await prepared(system, grudge, {"kind": kind, "primaries": topology.primaries})
         async with rolled_back_on_failure(cut):
@@ -333,7 +340,7 @@ class Cut:
         try:
             after = await network.stats()
         finally:
-            if not self._is_healed:  # at a second attempt its number may be another cut's
+            if not self._is_healed:  # on a retry, the number may belong to another partition
                 self._system.grudges.pop(self._number, None)
             self._is_healed = True
             await network.apply(self._system.grudge())
@@ -352,11 +359,11 @@ def _roles(system: System[Any, Any], first: Shard) -> list[str]:
     shards = system.target.topology().shards
     roles: list[str] = []
     for shard in sorted(shards, key=lambda shard: shard.name != first.name):
-        roles += _names(shard, of_several=len(shards) > 1)
+        roles += _role_names(shard, of_several=len(shards) > 1)
     return [*roles, *(host for host in system.hosts if host not in system.env.nodes)]
 
 
-def _names(shard: Shard, *, of_several: bool) -> list[str]:
+def _role_names(shard: Shard, *, of_several: bool) -> list[str]:
     """Return the roles in a shard, the primary first."""
     suffix = f" of {shard.name}" if of_several else ""
     replicas = (f"replica {i}{suffix}" for i in range(1, len(shard.nodes)))
@@ -383,7 +390,7 @@ def _kinds(chance: DrawContext, system: System[Any, Any]) -> list[str]:
     ]
 
 
-def _used(system: System[Any, Any], topology: Topology) -> set[tuple[str, str]]:
+def _links_in_use(system: System[Any, Any], topology: Topology) -> set[tuple[str, str]]:
     """Return the links in use."""
     bus = system.target.bus_links() if isinstance(system.target, HasBus) else set()
     return bus | set(system.target.links(topology))
@@ -394,7 +401,7 @@ def _resolved(system: System[Any, Any], kind: str, grudge: Grudge, topology: Top
     names: dict[str, str] = {}
     mentioned = {*grudge, *(source for sources in grudge.values() for source in sources)}
     for shard in topology.shards:
-        roles = _names(shard, of_several=len(topology.shards) > 1)
+        roles = _role_names(shard, of_several=len(topology.shards) > 1)
         if (primary := victims.primary_of(shard, system)) is not None:
             names |= zip(roles, [primary, *(n for n in shard.nodes if n != primary)], strict=True)
         elif mentioned & set(roles):
@@ -414,14 +421,16 @@ def _resolved(system: System[Any, Any], kind: str, grudge: Grudge, topology: Top
 def _fits(
     system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology, chance: DrawContext
 ) -> bool:
-    """Return whether a grudge cuts a link in use, and the target tolerates it, with a topology.
-    If the primary moves, its replication stream to some replica must be cut."""
+    """Return whether, in this topology, a grudge cuts a link in use and is tolerated.
+
+    If the primary moves, its replication stream to some replica must be cut.
+    """
     found = _resolved(system, kind, grudge, topology)
     cut = grudges.flows(found)
     if chance.primary_moves and kind not in ("client", "bus") and not system.azs:
         streams = ((s.primary, replica) for s in topology.shards for replica in s.replicas)
         if not any(stream in cut for stream in streams):
             return False
-    elif not cut & _used(system, topology):
+    elif not cut & _links_in_use(system, topology):
         return False
     return system.tolerated((), found)

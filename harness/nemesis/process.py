@@ -128,8 +128,11 @@ class Restart(Definition):
 
 
 class PauseProbe:
-    """Sends a request to each paused node. A node that replies before it is resumed was not paused,
-    whatever the state of its processes: the server may be no descendant of them."""
+    """Verifies pauses by sending a request to each paused node.
+
+    A node that replies before it is resumed was not paused, whatever the state of its processes:
+    the server may not be a descendant of them.
+    """
 
     def __init__(self, system: System[Environment, Database]) -> None:
         self.replied: list[str] = []
@@ -325,7 +328,7 @@ class Upgrade(Definition):
                 await self._hand_over(process, system)
                 await env.kill(process)
                 await target.restart(process)
-            except EnvironmentFailed as e:  # the others must not stay behind
+            except EnvironmentFailed as e:  # the other processes must still be upgraded
                 failed = e
                 continue
             upgraded.append(process)
@@ -342,20 +345,20 @@ class Upgrade(Definition):
         shard = target.topology().of_node(node)
         if not isinstance(target, HandsOver) or shard is None or shard.primary != node:
             return
-        able = [replica for replica in shard.replicas if replica in system.up]
+        candidates = [replica for replica in shard.replicas if replica in system.up]
         deadline = system.env.now() + HAND_OVER_TIMEOUT_NS
-        while able:  # a replica that was just started has to synchronize before
+        while candidates:  # a replica that has just restarted must synchronize first
             try:
-                await target.hand_over(able[0])
+                await target.hand_over(candidates[0])
                 return
             except EnvironmentFailed as e:
                 if "unknown command" in str(e).lower() and isinstance(target, Failover):
-                    await target.promote(able[0])  # Redis before 6.2
+                    await target.promote(candidates[0])  # Redis before 6.2
                     await target.repoint(shard.nodes)
                     return
                 if system.env.now() > deadline:
                     raise
-            able.append(able.pop(0))
+            candidates.append(candidates.pop(0))
             await asyncio.sleep(0.1)
 
 

@@ -24,8 +24,10 @@ Arguments = dict[str, Any]
 
 
 class Layer(IntEnum):
-    """The order in which the faults of a cycle begin, and in which they are healed. A drawn cycle
-    has at most one fault of PROCESSES."""
+    """The order in which the faults of a cycle begin and are healed.
+
+    A generated cycle has at most one fault in the layer PROCESSES.
+    """
 
     LINKS = 0
     PROCESSES = 1
@@ -72,7 +74,7 @@ class Traits:
 
     @property
     def harms(self) -> list[str]:
-        """What of the data a fault of this kind may harm, as `RunRecord` has it."""
+        """The kinds of data that this fault may harm, as stored in `RunRecord`."""
         harmed = {"disks": "disks" in self.disturbs, "memory": self.ends_processes,
                   "slots": self.moves_slots}  # fmt: skip
         return [name for name, is_harmed in harmed.items() if is_harmed]
@@ -83,14 +85,14 @@ class Skipped(Exception):
 
 
 class NoPrimary(Skipped):
-    """A fault acts on a primary, and no node is known to be it: an election may be under way."""
+    """A fault needs a primary, but none is known; an election may be in progress."""
 
     def __init__(self) -> None:
         super().__init__("no node is known to be the primary")
 
 
 class Effect(NamedTuple):
-    """What was measured of a fault on healing. `effective`: whether it had an effect."""
+    """The measurements of a fault, taken when it heals, and whether it was `effective`."""
 
     effective: bool
     measured: dict[str, Any]
@@ -108,8 +110,12 @@ class Injected(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class DrawContext:
-    """Inputs for drawing the arguments of a fault. `strength_percent`: scales their maximum.
-    `together`: the faults of the same cycle."""
+    """The inputs for generating the random arguments of a fault.
+
+    Attributes:
+        strength_percent: Scales the maximum of each argument.
+        together: The faults of the same cycle.
+    """
 
     rng: random.Random
     strength_percent: int = 100
@@ -159,7 +165,7 @@ class Fault(Protocol):
         ...
 
     def draw(self, chance: DrawContext, system: System[Any, Any], /) -> Arguments:
-        """Draw arguments, as JSON. Nothing has started yet: victims are roles or process names."""
+        """Return random arguments, as JSON. Nothing runs yet, so victims are roles or names."""
         ...
 
     async def inject(self, system: System[Any, Any], arguments: Arguments, /) -> Injected:
@@ -172,5 +178,5 @@ class Lasting(Fault, Protocol):
     """A fault whose injection takes a while."""
 
     def injection_ms(self, arguments: Arguments, target: Database, /) -> int:
-        """Return about how long, in ms: no other fault of a plan begins meanwhile."""
+        """Return the approximate duration in ms. A plan begins no other fault meanwhile."""
         ...

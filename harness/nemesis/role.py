@@ -78,9 +78,9 @@ class PromoteReplica(Definition):
                 "the shard owns no slots, so the cluster would not accept a new primary for it"
             )
         cut = grudges.flows(system.grudge())
-        able = [n for n in shard.replicas if n in system.up]
-        separated = [n for n in able if (shard.primary, n) in cut]
-        candidates = separated or able
+        running_replicas = [n for n in shard.replicas if n in system.up]
+        separated = [n for n in running_replicas if (shard.primary, n) in cut]
+        candidates = separated or running_replicas
         if not candidates and target.features.hands_over:  # it needs no running replica
             candidates = shard.replicas
         if not candidates:
@@ -89,9 +89,9 @@ class PromoteReplica(Definition):
         if new in separated:
             sometimes("a replica was promoted that faults separated from its primary")
         done = await self._promote(target, new)
-        near = [n for n in shard.nodes
+        reachable = [n for n in shard.nodes
                 if n in system.up and n != new and not {(new, n), (n, new)} & cut]  # fmt: skip
-        repointed = await target.repoint(near)
+        repointed = await target.repoint(reachable)
 
         async def heal() -> Effect:
             running = [n for n in system.env.nodes if n not in system.down]

@@ -1,4 +1,4 @@
-"""A plan as a generator of the nemesis' operations."""
+"""A generator that turns a fault plan into operations for the nemesis."""
 
 from __future__ import annotations
 
@@ -15,7 +15,12 @@ from harness.history.record import PlannedFault
 
 
 class PlanStep(msgspec.Struct, frozen=True):
-    """A begin or an end. `at`: its planned time in ns. `number`: the fault's index in the plan."""
+    """The start or the end of a fault.
+
+    Attributes:
+        at: The planned time, in ns.
+        number: The fault's index in the plan.
+    """
 
     at: int
     begins: bool
@@ -23,11 +28,14 @@ class PlanStep(msgspec.Struct, frozen=True):
 
 
 class Planned(msgspec.Struct, frozen=True):
-    """Begins and heals the faults of a plan in the order of the plan.
+    """Begins and heals the faults of a plan, in order.
 
-    A fault that begins late, because the nemesis was busy with another one, keeps its length. One
-    that was skipped or could not be injected is not healed. None begins at `limit` or later, in ns.
-    `began`: begin times by fault number.
+    A fault that begins late, because the nemesis was busy, keeps its duration. A fault that was
+    skipped or could not be injected is not healed.
+
+    Attributes:
+        limit: The time, in ns, from which no fault begins.
+        began: The actual start times, by fault number.
     """
 
     faults: tuple[PlannedFault, ...]
@@ -76,8 +84,11 @@ class Planned(msgspec.Struct, frozen=True):
 
 
 def planned(faults: Sequence[PlannedFault], limit: int | None = None) -> Planned:
-    """Return the generator of a plan. Faults with the same end are healed in the order in which
-    they began, and before any fault that begins then. `limit`: see `Planned`."""
+    """Return the generator for a plan. For `limit`, see `Planned`.
+
+    Faults with the same end time are healed in the order in which they began, and before any fault
+    that begins at that time.
+    """
     steps = []
     for number, fault in enumerate(faults):
         steps.append(PlanStep(round(fault.at_s * NANOS), True, number))

@@ -1,4 +1,4 @@
-"""Which of the faults that a run asks for are possible, and in which order they are injected."""
+"""Selects the available faults among those requested, and orders them."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ def in_order(faults: Iterable[Fault]) -> list[Fault]:
 
 
 def possible(text: str, faults: Sequence[Fault], target: Database, env: Environment) -> list[Fault]:
-    """Return the faults that a target and an environment allow, of those that `--nemesis` names.
-    Raises `UsageError` if one that is named alone is not among them, or if none is."""
+    """Return the available faults among those that `--nemesis` names.
+
+    Raises `UsageError` if an explicitly named fault is unavailable, or if `all` finds none.
+    """
     if text == ALL:
         found = [f for f in faults if f.traits.in_all and f.available(target, env) is None]
         found = [f for f in found if not (f.traits.preloads and isinstance(env, Preloads))]

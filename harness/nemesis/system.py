@@ -44,7 +44,7 @@ class System(Generic[E_co, T_co]):
 
     @property
     def helpers(self) -> list[str]:
-        """Processes of the target that are not nodes."""
+        """The auxiliary processes of the target: those that are not nodes."""
         return [p for p in self.env.processes if p not in self.env.nodes]
 
     @property
@@ -65,7 +65,7 @@ class System(Generic[E_co, T_co]):
 
     @property
     def azs(self) -> list[str]:
-        """The processes of the target's log."""
+        """The replicas of the target's transaction log, one for each availability zone."""
         return list(self.target.features.azs)
 
     @property
@@ -85,8 +85,10 @@ class System(Generic[E_co, T_co]):
         return [p for p, h in self.env.processes.items() if h == host]
 
     def tolerated(self, more: Iterable[str], grudge: Grudge | None = None) -> bool:
-        """Return whether the target tolerates the active faults and the loss of these processes.
-        `grudge`: all that is cut then; None: the active grudges."""
+        """Return whether the target tolerates the active faults plus the loss of `more`.
+
+        `grudge` replaces the union of the active grudges.
+        """
         if self.beyond_tolerance:
             return True
         out = self.down | self.paused | self.wiped | self.failing | set(more)

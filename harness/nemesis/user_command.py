@@ -1,4 +1,4 @@
-"""Faults that are commands of the user's."""
+"""Faults that the user defines as shell commands (--fault-command)."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 
-COMMAND_S = 9.0  # healing takes three commands within the time limit of a fault
-ENDS_S = 2.0  # within which the effect must be gone after healing
-SHOWN = 200  # characters of what a command prints, in the history
+COMMAND_TIMEOUT_S = 9.0  # healing runs three commands within a fault's timeout
+HEAL_TIMEOUT_S = 2.0  # for the effect to disappear after healing
+MAX_OUTPUT_CHARS = 200  # of a command's output, in the history
 _PART = re.compile(r"(?:^|;)\s*(begin|heal|probe)=")
 PARTS = ("begin", "heal", "probe")
 
@@ -92,6 +92,8 @@ class UserCommand(Definition):
 
 
 class Commanded:
+    """An active --fault-command fault."""
+
     def __init__(
         self,
         name: str,
@@ -99,19 +101,19 @@ class Commanded:
         variables: Mapping[str, str],
         system: System[Any, Any],
     ) -> None:
-        self.did: dict[str, Any] = {"command": commands["begin"][:SHOWN]}
+        self.did: dict[str, Any] = {"command": commands["begin"][:MAX_OUTPUT_CHARS]}
         self._name = name
         self._commands = commands
         self._variables = variables
         self._system = system
         self._guard = system.env.guard if isinstance(system.env, Guarded) else None
         self._begun = False
-        self._effect: Effect | None = None  # measured once, also if healing is tried again
+        self._effect: Effect | None = None  # measured once, even if healing is retried
 
     async def begin(self) -> None:
         if self._guard is not None:
-            told = [f"{name}={value}" for name, value in self._variables.items()]
-            heal = ["env", *told, "HARNESS_STEP=heal", "sh", "-c", self._commands["heal"]]
+            assignments = [f"{name}={value}" for name, value in self._variables.items()]
+            heal = ["env", *assignments, "HARNESS_STEP=heal", "sh", "-c", self._commands["heal"]]
             await self._guard.register(self._name, heal)
         self.did["said"] = await _run(self._commands["begin"], "begin", self._variables)
         self._begun = True
@@ -123,19 +125,19 @@ class Commanded:
         try:
             await _run(self._commands["heal"], "heal", self._variables)
         except EnvironmentFailed:
-            # Where `begin` failed, there may be nothing to heal; the guard tries again at the end.
+            # If `begin` failed, there may be nothing to heal; the guard retries at the end.
             healed = False
             if self._begun or (await self._probe()).effective:
                 raise
-        await self._wait_for_the_end()
+        await self._wait_until_healed()
         if self._guard is not None and healed:
             await self._guard.withdraw(self._name)
         self._system.borrowed.discard(self._name)
         return self._effect or Effect(False, {})
 
-    async def _wait_for_the_end(self) -> None:
+    async def _wait_until_healed(self) -> None:
         """Wait until the probe fails. Raises `EnvironmentFailed`."""
-        deadline = self._system.env.now() + round(ENDS_S * 1e9)
+        deadline = self._system.env.now() + round(HEAL_TIMEOUT_S * 1e9)
         while (await self._probe()).effective:
             if self._system.env.now() > deadline:
                 raise EnvironmentFailed(
@@ -146,14 +148,14 @@ class Commanded:
 
     async def _probe(self) -> Effect:
         try:
-            said = await _run(self._commands["probe"], "probe", self._variables)
+            text = await _run(self._commands["probe"], "probe", self._variables)
         except EnvironmentFailed as e:
-            return Effect(False, {"probe": str(e)[:SHOWN]})
-        return Effect(True, {"probe": said})
+            return Effect(False, {"probe": str(e)[:MAX_OUTPUT_CHARS]})
+        return Effect(True, {"probe": text})
 
 
 def _variables(system: System[Any, Any]) -> dict[str, str]:
-    """Return the environment variables that tell a command about the system."""
+    """Return the environment variables that describe the system to a command."""
     env = system.env
     addresses = {node: env.control_address(node) for node in env.nodes}
     at = {n: a[0] if is_socket(a) else f"{a[0]}:{a[1]}" for n, a in addresses.items()}
@@ -165,9 +167,12 @@ def _variables(system: System[Any, Any]) -> dict[str, str]:
 
 
 async def _run(command: str, step: str, variables: Mapping[str, str]) -> str:
-    """Run a command and return the end of what it prints. What it has started in the background
-    goes on. Raises `EnvironmentFailed`."""
-    with tempfile.TemporaryFile() as output:  # a pipe would end with what goes on
+    """Run a command, and return the end of its output. Raises `EnvironmentFailed`.
+
+    Processes that it starts in the background keep running.
+    """
+    # A pipe would stay open as long as its background processes.
+    with tempfile.TemporaryFile() as output:
         process = await asyncio.create_subprocess_shell(
             command,
             stdin=subprocess.DEVNULL,
@@ -177,21 +182,21 @@ async def _run(command: str, step: str, variables: Mapping[str, str]) -> str:
             start_new_session=True,
         )
         try:
-            async with asyncio.timeout(COMMAND_S):
+            async with asyncio.timeout(COMMAND_TIMEOUT_S):
                 await process.wait()
         except TimeoutError as e:
             raise EnvironmentFailed(
-                f"the fault command `{command}` timed out after {COMMAND_S:g} s"
+                f"the fault command `{command}` timed out after {COMMAND_TIMEOUT_S:g} s"
             ) from e
         finally:
-            if process.returncode is None:  # what it has started must not go on either
+            if process.returncode is None:  # also kill the processes that it started
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
                 await process.wait()
         output.seek(0)
-        said = output.read().decode(errors="replace").strip()[-SHOWN:]
+        text = output.read().decode(errors="replace").strip()[-MAX_OUTPUT_CHARS:]
     if process.returncode != 0:
         raise EnvironmentFailed(
-            f"the fault command `{command}` failed with exit code {process.returncode}: {said}"
+            f"the fault command `{command}` failed with exit code {process.returncode}: {text}"
         )
-    return said
+    return text

@@ -1,10 +1,14 @@
-"""Victims: the processes that a fault acts on, drawn as roles and resolved on injection.
+"""Victims: the processes that a fault acts on, planned as roles and resolved on injection.
 
-A victim is the name of a process, or a role. `primary`: the primary, or the first node that is up
-if the primary is not. `replica 2`: the second of the nodes that are up and not the primary.
-`helper 1`: the first process that is not a node and whose loss the target tolerates now; of
-Sentinels, if there is one, such that the others can still elect: else nothing would happen. Numbers
-beyond the last one wrap around. With several shards a role names its shard: `primary of s2`.
+A victim is the name of a process, or one of these roles:
+
+    `primary`: The primary, or the first running node if the primary is down.
+    `replica 2`: The second of the running nodes that are not the primary.
+    `helper 1`: The first auxiliary process whose loss the target tolerates now. Among Sentinels,
+        those whose loss still allows an election are preferred; otherwise nothing would happen.
+
+Numbers beyond the last process wrap around. With several shards, a role names its shard: `primary
+of s2`.
 """
 
 from __future__ import annotations
@@ -22,12 +26,12 @@ from harness.nemesis.protocol import DrawContext, NoPrimary, Skipped
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 
-HELPERS_PERCENT = 40  # how often a process that is not a node is drawn, if there are any
+HELPERS_PERCENT = 40  # the chance of choosing an auxiliary process, if there is one
 _ROLE = re.compile(r"(primary|replica ([1-9]\d*)|helper ([1-9]\d*))(?: of (\S+))?")
 
 
 def draw_shard(rng: random.Random, topology: Topology) -> tuple[Shard, str]:
-    """Draw a shard, if there are several; return it and the suffix of roles in it."""
+    """Choose a shard at random. Return it and the suffix for its roles."""
     shards = topology.shards
     if len(shards) == 1:
         return shards[0], ""
@@ -36,19 +40,22 @@ def draw_shard(rng: random.Random, topology: Topology) -> tuple[Shard, str]:
 
 
 def draw_primary(chance: DrawContext, system: System[Any, Any]) -> str:
-    """Draw the primary of a shard."""
+    """Return the role of a random shard's primary."""
     return f"primary{draw_shard(chance.rng, system.target.topology())[1]}"
 
 
 def draw_replica(chance: DrawContext, system: System[Any, Any]) -> str:
-    """Draw a replica of a shard."""
+    """Return the role of a random replica."""
     shard, suffix = draw_shard(chance.rng, system.target.topology())
     return f"replica {chance.rng.randint(1, max(1, len(shard.nodes) - 1))}{suffix}"
 
 
 def draw_node(chance: DrawContext, system: System[Any, Any]) -> str:
-    """Draw a node, the primary of a shard at least half of the time. If the primary moves in the
-    same cycle: always the primary, or never if the primary itself performs the hand-over."""
+    """Return the role of a random node, which is a primary at least half of the time.
+
+    If the primary moves in the same cycle, it is always the primary, or always a replica if the
+    primary itself performs the planned failover.
+    """
     rng, target = chance.rng, system.target
     shard, suffix = draw_shard(rng, target.topology())
     count = len(shard.nodes)
@@ -63,7 +70,7 @@ def draw_node(chance: DrawContext, system: System[Any, Any]) -> str:
 
 
 def draw_process(chance: DrawContext, system: System[Any, Any]) -> str:
-    """Draw a node, or sometimes (`HELPERS_PERCENT`) another process."""
+    """Return the role of a random node, or sometimes of an auxiliary process."""
     helpers = system.helpers
     if helpers and chance.rng.randrange(100) < HELPERS_PERCENT:
         return f"helper {chance.rng.randint(1, len(helpers))}"
@@ -107,15 +114,14 @@ def _can_elect_without(process: str, system: System[Any, Any]) -> bool:
     """Return whether some Sentinel would still reach a majority, if the target has any."""
     if not system.target.features.sentinels:
         return True
-    all, cut = system.target.features.sentinels, flows(system.grudge())
-    left = [each for each in all if each not in {process, *system.down, *system.paused}]
+    sentinels, cut = system.target.features.sentinels, flows(system.grudge())
+    left = [each for each in sentinels if each not in {process, *system.down, *system.paused}]
     reached = (sum(cut.isdisjoint({(one, other), (other, one)}) for other in left) for one in left)
-    return max(reached, default=0) > len(all) // 2
+    return max(reached, default=0) > len(sentinels) // 2
 
 
 def shard_of(role: str, system: System[Any, Any]) -> Shard:
-    """Return the shard of a role: the first one, unless the role names another. Raises
-    `Skipped`."""
+    """Return the shard that a role names, by default the first. Raises `Skipped`."""
     topology: Topology = system.target.topology()
     found = _ROLE.fullmatch(role)
     name = found[4] if found is not None else None
@@ -126,8 +132,7 @@ def shard_of(role: str, system: System[Any, Any]) -> Shard:
 
 
 def choose(victim: str, candidates: list[str]) -> str:
-    """Return one of the candidates: by name, or by the number of the role. Raises `Skipped` for
-    any other name."""
+    """Return the candidate with the victim's name or role number. Raises `Skipped` otherwise."""
     if victim in candidates:
         return victim
     if victim.startswith("primary") or not _ROLE.fullmatch(victim):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.history.record import Plan, PlannedFault
-from harness.nemesis.move_slots import Move, chosen
+from harness.nemesis.move_slots import Move, resolve_migration
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from harness.topology import slot_of
@@ -17,7 +17,7 @@ def move(keys: list[str], slot: int, count: int, aimed: bool = True) -> Move:
     spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
     system = assemble(spec, Path("/nonexistent")).system
     system.keys.update(dict.fromkeys(keys))
-    return chosen(system, {"slot": slot, "count": count, "to": 0, "aimed": aimed})
+    return resolve_migration(system, {"slot": slot, "count": count, "to": 0, "aimed": aimed})
 
 
 def test_without_keys_the_range_is_the_one_that_was_drawn() -> None:
