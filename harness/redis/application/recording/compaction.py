@@ -43,11 +43,11 @@ _raw_decoder = msgspec.json.Decoder(_RawOperation)
 
 
 class InterningDecoder:
-    """Decodes the lines of a history, in their order."""
+    """Decodes the lines of a history in order, so that equal values share one object."""
 
     def __init__(self) -> None:
         self._open: dict[int | str, Op] = {}
-        self._replies: dict[bytes, Any] = {}  # long ones by digest
+        self._replies: dict[bytes, Any] = {}  # long replies, by digest
         self._numbers: dict[int, int] = {}  # recent times and process numbers
 
     def decode(self, line: bytes) -> Op:
@@ -102,7 +102,7 @@ class InterningDecoder:
 
 
 def _has_command(op: Op) -> bool:
-    """Return whether the value is [group of keys, [words, reply, …]]."""
+    """Return whether the value has the form [key group, [arguments, reply, two times]]."""
     value = op.value
     return (
         type(value) is list and len(value) == 2 and type(value[1]) is list
@@ -116,13 +116,16 @@ def _has_command(op: Op) -> bool:
 # such a key hold anything until a command overwrites it: it finds less, but has no false positives.
 # The same holds for the commands in traces.
 
-# A text of JSON in which so many bytes may be a long word.
+# Matches a JSON string that is long enough to be a long argument.
 _MAY_BE_LONG: Final = re.compile(rb'"(?:[^"\\]|\\.){%d}' % (LONG + 1))
 
 
 def shorten(path: Path, server: Server) -> int:
-    """Write a history again without long values; return how many operations had some. If that
-    fails, the history is as it was. Raises `HistoryError`."""
+    """Rewrite a history without long values, and return how many operations contained any.
+
+    Raises:
+        HistoryError: The rewrite failed. The history is then unchanged.
+    """
     made, count = path.with_name(f"{path.name}.shorter"), 0
     try:
         with path.open("rb") as before, made.open("wb") as after:

@@ -42,13 +42,20 @@ Trace = Sequence[Command]
 
 
 class Exchange(msgspec.Struct, gc=False):
-    """A command and its reply. `name`: the first word in capital letters. `called`, `returned`:
-    when it came from the application and when its reply came from the server, in the recorder's
-    time. `at`: where its frame begins in the file. `reply` is None if none came; `number`: which
-    reply of the connection it was, from 1. `silent`: the server was told not to answer.
+    """A command and its reply.
 
-    `traces`: the commands that each of its scripts or functions executed, as MONITOR showed them;
-    None if they were not observed completely."""
+    Attributes:
+        name: The command name in upper case.
+        words: The command name and its arguments.
+        called: When the recorder received the command, on the recorder's clock.
+        at: The file offset of the command's frame.
+        returned: When the recorder received the reply.
+        reply: The raw reply, or None if there was none.
+        number: The position of the reply on its connection, starting at 1.
+        silent: The reply was suppressed, for example by CLIENT REPLY.
+        traces: The commands that each script or function executed, according to MONITOR. None if
+            they were not observed completely.
+    """
 
     name: bytes
     words: Command
@@ -62,11 +69,11 @@ class Exchange(msgspec.Struct, gc=False):
 
 
 class Conversation:
-    """One connection.
+    """Matches the replies on one connection with its commands.
 
     Attributes:
         lost: Why later replies cannot be matched with commands; None while they can.
-        replicates: The client follows the server as a replica, and so writes nothing.
+        replicates: The client replicates from the server, and so writes nothing.
     """
 
     def __init__(self, done: Callable[[Exchange], None]) -> None:
@@ -83,7 +90,7 @@ class Conversation:
         self._queued: list[tuple[int, Exchange]] = []  # stateful commands, by index in EXEC's reply
         self._subscribed: tuple[set[bytes], ...] = (set(), set(), set())
         self._confirmed = 0  # channels of the oldest pending command
-        self._databases = {b"0"}  # which the server is known to have
+        self._databases = {b"0"}  # databases that are known to exist
         # When a slot moves, the server pushes `sunsubscribe`, which looks like the reply to a
         # pending SUNSUBSCRIBE. The real reply then follows: a second confirmation, or MOVED.
         self._unsubscribed: Exchange | None = None

@@ -1,10 +1,11 @@
-"""The file of frames: what went over the connections of an application, and when.
+"""The recording file: timestamped frames of the traffic on an application's connections.
 
-Each frame has a head of 17 bytes (little-endian: kind, connection, time, size) and `size` bytes.
-The recorder only appends, and knows nothing of commands but where one ends, so that it costs next
-to nothing: what the bytes mean is read when the application has ended. Rejected: a capture of
-packets (pcap), which would leave it to the reader to join them and to tell what a kill cut off; and
-lines of JSON, as values are bytes, and long ones.
+Each frame has a 17-byte header (little-endian: kind, connection, time, size) and `size` bytes of
+data. To keep its overhead low, the recorder only finds message boundaries and appends. The bytes
+are interpreted after the application has ended.
+
+A packet capture (pcap) would leave it to the reader to reassemble the stream and to detect messages
+truncated by a kill. JSON lines are a poor fit for long binary values.
 """
 
 from __future__ import annotations
@@ -18,25 +19,32 @@ import msgspec
 
 from harness.errors import HistoryError
 
-OPENED: Final = 1  # the name of the process that the connection leads to
-REQUEST: Final = 2  # a command, whole, as it was sent: when its last byte came
-REPLY: Final = 3  # a reply or a push message, whole: when its last byte reached the recorder
-HEARD: Final = 4  # how many replies of the connection the application was given so far, whole
+OPENED: Final = 1  # the name of the node that the connection leads to
+REQUEST: Final = 2  # a complete raw command, timed at the arrival of its last byte
+REPLY: Final = 3  # a complete reply or push message, timed at the arrival of its last byte
+HEARD: Final = 4  # the number of complete replies delivered to the application so far
 CLOSED: Final = 5  # `BY_APPLICATION` or `BY_SERVER`
-LOST: Final = 6  # why the rest of the connection can't be followed
+LOST: Final = 6  # why the rest of the connection cannot be recorded
 PORT: Final = 7  # the connection's source port as the server sees it, in decimal digits
 BY_APPLICATION: Final = b"a"
 BY_SERVER: Final = b"s"
 
 _HEAD: Final = struct.Struct("<BIQI")
-_SHARED_BYTES: Final = 13  # of the head: the kind, the connection and the time
+_SHARED_BYTES: Final = 13  # the start of the header: kind, connection and time
 _SPLIT_HEAD: Final = struct.Struct(f"<{_SHARED_BYTES}sI")
 HEAD_BYTES: Final = _HEAD.size
 _CHUNK: Final = 1 << 16
 
 
 class Frame(msgspec.Struct, frozen=True, gc=False):
-    """`connection`: its number, from 1. `time`: nanoseconds of `time.monotonic_ns()`."""
+    """One event on a recorded connection.
+
+    Attributes:
+        kind: One of the constants `OPENED` to `PORT`.
+        connection: The connection number, starting at 1.
+        time: A reading of `time.monotonic_ns()`.
+        data: The payload, whose meaning depends on `kind`.
+    """
 
     kind: int
     connection: int
@@ -61,7 +69,7 @@ def batch_of(frame: Frame) -> Batch:
 
 
 def heard(connection: int, time: int, replies: int) -> Frame:
-    """Return the frame that says how many replies the application was given so far."""
+    """Return a frame with the number of replies delivered to the application so far."""
     return Frame(HEARD, connection, time, replies.to_bytes(4, "little"))
 
 
@@ -77,7 +85,7 @@ def write_batch(file: IO[bytes], batch: Batch) -> None:
 
 
 def data_at(file: IO[bytes], at: int) -> bytes:
-    """Return the data of the frame that begins at a byte of a file."""
+    """Return the data of the frame at the file offset `at`."""
     file.seek(at)
     return file.read(_HEAD.unpack(file.read(_HEAD.size))[3])
 

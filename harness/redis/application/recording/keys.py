@@ -1,7 +1,7 @@
-"""The keys of a recording, and which of them were used together.
+"""Numbers the keys of a recording, and groups the keys that were used together.
 
-Keys that a command, a transaction or a script has used together are one group, as only their common
-state explains the replies. Groups are found by union-find, which takes next to no time a command.
+Keys that one command, transaction or script used form a group, because only their combined state
+explains the replies. Union-find builds the groups in nearly constant time per command.
 """
 
 from __future__ import annotations
@@ -11,20 +11,20 @@ from typing import Any, Final
 
 from harness.redis.application.recording.values import word_of
 
-NAMED: Final = 80  # characters of a key in the name of its group
+NAMED: Final = 80  # maximum characters of a key in the name of its group
 Group = str | tuple[int, str]
 
 
 class Keys:
-    """Keys by number. A key of another database is another key."""
+    """Assigns a number to each (database, key) pair, and tracks the key groups."""
 
     def __init__(self) -> None:
         self.names: list[tuple[int, bytes]] = []  # database and key
         self._numbers: dict[int, dict[bytes, int]] = {}
-        self._above: list[int] = []  # in its group; the first one is its own
+        self._above: list[int] = []  # union-find parent of each key; a root is its own parent
 
     def number(self, database: int, key: bytes) -> int:
-        """Return the number of a key, which gets one if it has none."""
+        """Return the number of a key, assigning one if the key is new."""
         of_database = self._numbers.setdefault(database, {})
         found = of_database.get(key)
         if found is None:
@@ -38,18 +38,18 @@ class Keys:
         return self._numbers.get(database, {}).get(key)
 
     def word(self, key: int) -> Any:
-        """Return a key as a word of a history."""
+        """Return a key in the form in which histories store arguments."""
         return word_of(self.names[key][1])
 
     def first(self, key: int) -> int:
-        """Return the key that stands for the group of a key."""
+        """Return the representative of a key's group (the union-find root)."""
         above = self._above
         while above[key] != key:
             above[key] = key = above[above[key]]
         return key
 
     def join(self, keys: Sequence[int]) -> None:
-        """Make the groups of some keys one."""
+        """Merge the groups of the given keys."""
         one = self.first(keys[0])
         for each in keys[1:]:
             other = self.first(each)
@@ -57,14 +57,17 @@ class Keys:
             self._above[other] = one
 
     def named_groups(self) -> dict[int, Group]:
-        """Return a name for each group, by the key that stands for it: the first that was used.
-        Those of another database than 0 are (its number, name)."""
+        """Return the name of each group, indexed by the group's representative.
+
+        A group is named after the first key that was used. Outside database 0, the name is a pair
+        (database, name).
+        """
         found: dict[int, Group] = {}
         taken: set[tuple[int, str]] = set()
         for key, (database, content) in enumerate(self.names):
             if self._above[key] == key:
                 name = text = shown(content)
-                while (database, name) in taken:  # a long key may begin like another one
+                while (database, name) in taken:  # truncated keys may collide
                     name = f"{text} ({len(taken)})"
                 taken.add((database, name))
                 found[key] = (database, name) if database else name
@@ -72,6 +75,6 @@ class Keys:
 
 
 def shown(key: bytes) -> str:
-    """Return a key as people read it."""
+    """Return a key as text for display, truncated if it is long."""
     text = key.decode("utf-8", "backslashreplace")
     return text if len(text) <= NAMED else f"{text[:NAMED]}…"

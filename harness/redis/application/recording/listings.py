@@ -1,8 +1,8 @@
-"""Commands that tell of the server: KEYS, RANDOMKEY, DBSIZE, WAIT, and iterations with SCAN.
+"""Server-wide reads: KEYS, RANDOMKEY, DBSIZE, WAIT, and SCAN iterations.
 
-An iteration returns every key that was there from its first command to its last, and no other than
-one that was there at some time. So it is a single read, which takes as long. A server keeps nothing
-of it: whoever sends the cursor goes on with it, on any connection.
+A SCAN iteration returns every key that existed from its first command to its last, and only keys
+that existed at some time in between. It is therefore treated as one read that spans the whole
+iteration. The server keeps no iteration state, so any connection can continue with the cursor.
 """
 
 from __future__ import annotations
@@ -15,12 +15,17 @@ from harness.redis.resp import Command
 
 LISTING: Final = frozenset({b"DBSIZE", b"KEYS", b"RANDOMKEY", b"WAIT"})
 SCAN: Final = b"SCAN"
-_BEGIN: Final = b"0"  # the cursor, and that of the end
+_BEGIN: Final = b"0"  # the cursor that starts and ends an iteration
 
 
 class Iteration(msgspec.Struct):
-    """`called`: when it began. `names`: the keys so far, some perhaps twice. `replies`: how many
-    there were."""
+    """One SCAN iteration.
+
+    Attributes:
+        called: When the first SCAN was sent.
+        names: The keys returned so far, possibly with duplicates.
+        replies: The number of replies so far.
+    """
 
     called: int
     names: list[Any]
@@ -28,21 +33,23 @@ class Iteration(msgspec.Struct):
 
 
 class Iterations:
-    """The iterations under way, by where they take place, their arguments and the next cursor."""
+    """The SCAN iterations in progress, indexed by node, database, arguments and next cursor."""
 
     def __init__(self) -> None:
         self._open: dict[tuple[tuple[str, int], tuple[bytes, ...], bytes], Iteration] = {}
 
     @property
     def replies(self) -> int:
-        """How many replies were those of iterations that have not ended."""
+        """The number of replies that belong to unfinished iterations."""
         return sum(each.replies for each in self._open.values())
 
     def take(
         self, place: tuple[str, int], words: Command, reply: Any, called: int
     ) -> Iteration | None:
-        """Take a reply to SCAN; return the iteration if it ends with that. `place`: the node, and
-        the database."""
+        """Add a reply to SCAN, and return the iteration if this reply completes it.
+
+        `place` is the pair (node, database).
+        """
         rest = words[2:]
         new = Iteration(called, []) if words[1] == _BEGIN else None
         iteration = new or self._open.pop((place, rest, words[1]), None)

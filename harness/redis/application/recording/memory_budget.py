@@ -18,8 +18,10 @@ _LINE_BYTES: Final = 50  # for each line of a command and of its reply
 
 
 class MemoryBudget:
-    """Attributes:
-    operations: How many short operations fit into the budget.
+    """Estimates the memory that the frames read so far need, and enforces a limit.
+
+    Attributes:
+        operations: How many short operations fit into the budget.
     """
 
     def __init__(self, max_bytes: int) -> None:

@@ -1,9 +1,9 @@
 """Turns recorded frames into the operations of a history.
 
-Each connection is followed separately (`conversations`, `sessions`), and its operations are
-collected (`performed`) until the last frame, because only then is it known which keys belong
-together and which replies the application received. With a streaming check, most operations are
-verified while they are read and are not collected (`sampling`).
+Each connection is tracked separately (`conversations`, `sessions`). Its operations are collected
+(`performed`) until the last frame, because only then is it known which keys belong together and
+which replies the application received. With a streaming check, most operations are verified while
+they are read and are not collected (`sampling`).
 """
 
 from __future__ import annotations
@@ -31,25 +31,31 @@ from harness.redis.application.recording.sessions import Session
 from harness.redis.application.recording.values import Values
 from harness.redis.resp import Command, unpack_all
 
-NAMED: Final = 20  # commands and reasons in what is said of the whole
-LONG: Final = 80  # characters of each reason
+NAMED: Final = 20  # maximum unknown commands, and reasons for lost connections, in the summary
+LONG: Final = 80  # maximum characters of each reason
 UNSEEN: Final = "another connection could not be followed from then on"
-MAX_LAG_NS: Final = 500_000_000  # for which the streaming check waits for a late reply
+MAX_LAG_NS: Final = 500_000_000  # how long the streaming check waits for a late reply
 Calls = Counter[tuple[str, bytes]]  # by node and name of the command
 Last = Callable[[Sequence[tuple[int, bytes]], int], Iterable[Batch]]
 
 
 def nothing_last(written: Sequence[tuple[int, bytes]], number: int) -> Iterable[Batch]:
-    """Add nothing to a file of frames."""
+    """Return no frames: the default for a recording without a final read."""
     return ()
 
 
 class Recording(NamedTuple):
-    """What an application said to servers. `seen`: what the history says of it as a whole.
-    `executed`: how often each node executed each command, by (node, name); `unanswered`: how often
-    it may have, beside. `keys`: those that were used, each with its database; None if scripts may
-    have used any. `cut`: when it ends, in ns of the history, if there was no room for more.
-    `verified_keys`: the written keys of which the history has only a sample of the operations."""
+    """The interpreted traffic of an application.
+
+    Attributes:
+        operations: The operations for the history.
+        seen: The summary of the traffic that the history stores.
+        executed: How often each node executed each command, by (node, command name).
+        unanswered: How many more commands got no reply and may have been executed.
+        keys: The (database, key) pairs that were used; None if scripts may have used any key.
+        cut: The history time in ns at which the memory limit truncated the recording, if it did.
+        verified_keys: The written keys for which the history has only a sample of the operations.
+    """
 
     operations: Operations
     seen: TrafficSeen
@@ -127,12 +133,12 @@ class _Connection:
 
 
 class _Connections:
-    """One pass over the connections of a file.
+    """One pass over the connections of a recording file.
 
     Attributes:
         opened: When each connection was opened, and to which node.
-        lost: How many connections could not be followed to their end, by reason.
-        until: When the first connection was lost, or the recording was cut.
+        lost: How many connections could not be tracked to their end, by reason.
+        until: When the first connection was lost, or the recording was truncated.
         is_cut: When the memory limit was reached.
     """
 
@@ -235,7 +241,7 @@ class _Connections:
             self.until = batch.time if self.until is None else self.until
 
     def cut(self, time: int) -> None:
-        """Follow no connection from this time on."""
+        """Truncate the recording at `time`."""
         self.is_cut = time
         self.until = time if self.until is None else self.until
 
@@ -260,18 +266,24 @@ def operations(
     check: StreamingCheck | None = None,
     commands: int = 0,
 ) -> Recording:
-    """Read a file of frames.
+    """Read a recording file and return its operations.
 
-    `since`: returns a time of the recorder's clock as one of the history, in ns. `ahead_ms`: by how
-    much the server's wall clock is ahead of the recorder's. `primaries`: since when, in ns of the
-    history, a shard has had which primary, if that is known; `said`: what nodes said of their
-    roles. `whole`: long values are never replaced by their digests. The file is read again for long
-    values while the operations are taken. `last`: returns frames that are added to the file, given
-    the keys that were written, each with its database, and a number for a new connection; `ANY`
-    stands for those that scripts may have written without naming them. `most_bytes`: of memory that
-    a verdict may take; later commands are left out. `monitor`: returns the nodes' MONITOR output
-    from its beginning. `check`: verifies operations, of which only a sample is kept; `commands` is
-    then the approximate size of the recording. Raises `HistoryError`.
+    The file is read again for long values whenever the operations are iterated.
+
+    Args:
+        since: Converts a time of the recorder's clock to history time, in ns.
+        ahead_ms: How far the server's wall clock is ahead of the recorder's clock.
+        primaries: The known changes of each shard's primary, in history time.
+        said: The roles that the nodes reported.
+        whole: Never replace long values with their digests.
+        last: Returns the frames of the final read, given the written (database, key) pairs and a
+            new connection number. `ANY` stands for undeclared keys that scripts may have written.
+        most_bytes: The memory limit of the check. Commands beyond it are omitted.
+        monitor: Returns the nodes' MONITOR output from its beginning.
+        check: Verifies operations while they are read, so that only a sample is kept.
+        commands: The approximate size of the recording; used with `check`.
+
+    Raises `HistoryError` if the file cannot be read or written.
     """
 
     def read(check: StreamingCheck | None) -> _Connections:
@@ -331,8 +343,10 @@ def _append_final_read(path: Path, connections: _Connections, last: Last) -> Non
 
 
 def _before(performed: list[Performed], time: int) -> list[Performed]:
-    """Return the operations until a time. What came later may have met with writes that nobody
-    followed, and so may the answers to what was under way."""
+    """Return the operations invoked before `time`, and discard the replies after it.
+
+    Later replies may reflect writes that were not recorded.
+    """
     for each in performed:
         if each.returned >= time and each.type == "ok":
             each.type, each.error = ("info" if each.writes else "fail"), UNSEEN

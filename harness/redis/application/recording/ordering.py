@@ -28,8 +28,10 @@ from harness.redis.application.recording.values import Values, has_long, takes_w
 
 
 def looked_into(keys: Keys, made: Collection[Performed]) -> dict[int, bool]:
-    """Return the groups that have long words, and whether a command looked into values of them: the
-    digests of these would not do."""
+    """Return, for each key group with long arguments, whether a command inspects their content.
+
+    If so, digests cannot stand in for the group's long values.
+    """
     found = {keys.first(each.keys[0]): False for each in made if has_long(each.words)}
     if found:
         for each in made:
@@ -47,13 +49,14 @@ def grouped(collected: Collected) -> list[Performed]:
     for each in made:
         if len(each.keys) > 1:
             keys.join(each.keys)
-    if collected.sweeps:  # those of a transaction come first, or its commands are not followed
+    # Sweeps go first, so that a flush in a transaction sorts before the transaction's commands.
+    if collected.sweeps:
         made = [*_swept(collected, made), *made]
     return made
 
 
 def _swept(collected: Collected, made: Sequence[Performed]) -> Iterator[Performed]:
-    """Yield the operations on whole databases, one for each group that they concern."""
+    """Yield a copy of each database-wide operation for each key group that it affects."""
     keys = collected.keys
     members: dict[int, list[int]] = {}
     for key in range(len(keys.names)):
@@ -74,8 +77,12 @@ def _swept(collected: Collected, made: Sequence[Performed]) -> Iterator[Performe
 
 
 class _Sweeps:
-    """What concerned all keys of a database. `certain`: what did so, in order of invocation;
-    `late`: what may do so at any later time."""
+    """The operations that affect all keys of one database.
+
+    Attributes:
+        certain: The operations that completed, in order of invocation.
+        late: The operations of unknown outcome, which may take effect at any later time.
+    """
 
     def __init__(self, sweeps: Iterable[Sweep], database: int) -> None:
         its = [s.done for s in sweeps if s.databases is None or database in s.databases]
@@ -85,7 +92,7 @@ class _Sweeps:
         self._ends = list(accumulate((sweep.returned for sweep in self.certain), max))
 
     def beside(self, made: Performed) -> range:
-        """Return which of `certain` came last before an operation, during it, and first after."""
+        """Return the indices in `certain` from the last sweep before `made` to the first after."""
         before = bisect_left(self._ends, made.called) - 1
         after = bisect_right(self._calls, made.returned)
         return range(max(0, before), min(after + 1, len(self.certain)))
@@ -95,7 +102,7 @@ CONNECTIONS_MAX: Final = 1_000_000  # `process % CONNECTIONS_MAX` is the connect
 
 
 class Operations:
-    """Operations of a history, without index. They can be taken again and again."""
+    """The operations of a history, without indices. They can be iterated repeatedly."""
 
     def __init__(
         self,
@@ -136,7 +143,7 @@ class Operations:
         group = keys.first(made.keys[0])
         words = self._values.filled(made.words, group, changed=changed is not None)
         value = [self._groups[group], [words, changed, self._ms(made.called), None]]
-        # A read that was meant for a replica is one for this node.
+        # A replica read names its node in the invocation.
         node = made.node if self._by_replica(made) else None
         return Op(0, self._since(made.called), "invoke", process, made.f, value, node=node)
 
@@ -165,8 +172,11 @@ class Operations:
 
 
 class _Lanes:
-    """Numbers of processes, which tell the connection: it has as many as it has commands under way
-    at a time, as the operations of one process don't overlap. One of unknown outcome never ends."""
+    """Assigns process numbers, from which the connection number can be recovered.
+
+    The operations of one process must not overlap, so a connection needs one process for each
+    command in flight. A process is never reused after an operation of unknown outcome.
+    """
 
     def __init__(self) -> None:
         self._free: dict[int, list[int]] = {}

@@ -1,4 +1,4 @@
-"""What connections did, collected as operations whose groups of keys are not known yet."""
+"""Collects the commands of all connections as operations, before their keys are grouped."""
 
 from __future__ import annotations
 
@@ -40,22 +40,22 @@ from harness.redis.resp import Command, decode, error_text
 
 # Errors that are results: the server has executed the command, and the model knows them.
 _RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
-# Any other code may be one that a script has made up.
+# Error codes that mean a refusal. A script may have produced any other code itself.
 _REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
 # Texts of errors with which a server refuses to execute a command that the model may know.
 _NOT_DONE: Final = ("ERR unknown command", "ERR Can't execute")
 # Errors with which a server rejects the arguments of a command before it changes anything.
 _BAD_ARGUMENTS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
 FLUSHES: Final = frozenset({b"FLUSHALL", b"FLUSHDB"})
-SWEEPING: Final = FLUSHES | {b"SWAPDB"}  # concern all keys, as DEBUG POPULATE does
+SWEEPING: Final = FLUSHES | {b"SWAPDB"}  # affect all keys, as DEBUG POPULATE does
 ANYWHERE: Final = SCRIPTS | {b"PFCOUNT"}  # may write, but replicas execute them, too
-# Stands for the keys of scripts that declare none: all of their database.
+# Stands for all keys of a database, for scripts that declare no keys.
 ANY: Final = b"(any key)"
-NO_KEY: Final = b"(no key)"  # the group of traced scripts that used none
-DATABASES: Final = 16  # by default
+NO_KEY: Final = b"(no key)"  # the key group of traced scripts that used no key
+DATABASES: Final = 16  # the Redis default
 _WRITING_CALLS: Final = frozenset(name for name in CALLING if not name.endswith("_RO"))
-KEY_MAX: Final = 1024  # bytes of a word that may be a key
-# Commands that name no keys, of which models of data may know nothing.
+KEY_MAX: Final = 1024  # maximum bytes of an argument that is considered a possible key
+# Commands that name no keys. The data model need not implement them.
 KEYLESS: Final = frozenset(
     b"ACL ASKING AUTH BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG DBSIZE DEBUG ECHO FAILOVER "
     b"FUNCTION HELLO INFO KEYS LASTSAVE LATENCY LOLWUT MEMORY MODULE MONITOR PFDEBUG "
@@ -66,11 +66,20 @@ KEYLESS: Final = frozenset(
 
 
 class Performed(msgspec.Struct, gc=False):
-    """An operation. `called`, `returned`: in the recorder's time; the latter is that of the end of
-    the connection if no reply came. `at`: orders those that were called at one time. `reply`: in
-    the form of histories. `keys`: their numbers. `by_replica`: a replica has answered, or may have,
-    until `roles` knows it. `needs_primary`: a replica would have refused it. `heard`: the
-    application got the whole reply."""
+    """A recorded operation.
+
+    Attributes:
+        f: The kind of operation. "other" means that the model cannot execute it.
+        words: The command name and arguments, as histories store them.
+        keys: The key numbers, see `Keys`.
+        called: When the command was sent, on the recorder's clock.
+        returned: When the reply arrived or, without a reply, when the connection ended.
+        at: The file offset, which orders operations with the same `called`.
+        reply: The reply, as histories store it.
+        by_replica: A replica served the operation. Only a possibility until `roles` has decided.
+        needs_primary: A replica would have refused the operation.
+        heard: The application received the complete reply.
+    """
 
     f: str
     words: tuple[Any, ...]
@@ -90,16 +99,22 @@ class Performed(msgspec.Struct, gc=False):
 
 
 class Sweep(msgspec.Struct):
-    """A command that concerns all keys of some databases; None: of all."""
+    """An operation on all keys of `databases`, or of every database if that is None."""
 
     done: Performed
     databases: frozenset[int] | None
 
 
 class Use(NamedTuple):
-    """How a command uses keys. `f`: the kind of operation that it is alone. `writes`: it may write;
-    `needs_primary`: a replica refuses it. `trace`: what a script executed, if the model can execute
-    that too."""
+    """How a command uses keys.
+
+    Attributes:
+        f: The kind of operation that the command is outside a transaction.
+        keys: The key numbers.
+        writes: The command may write.
+        needs_primary: A replica refuses the command.
+        trace: The commands that a script executed, if the model can execute them too.
+    """
 
     f: str
     keys: tuple[int, ...]
@@ -117,10 +132,12 @@ class Queued(NamedTuple):
 
 
 class Collected:
-    """Collects what all connections did.
+    """Collects the operations of all connections.
 
-    `operations`: in the order in which they ended; `sweeps`: those on whole databases. `asked`: how
-    often each command came that names no keys.
+    Attributes:
+        operations: The operations in order of completion.
+        sweeps: The operations on whole databases.
+        asked: How often each keyless command was sent.
     """
 
     def __init__(self, server: Server) -> None:
@@ -134,7 +151,7 @@ class Collected:
         self._replies = Replies(server)
         self._watches = count(1)
         self._swept = count(1)
-        # Of unknown commands, the words that may be keys.
+        # Operations with unknown commands, and their arguments that may be keys.
         self._odd: list[tuple[Performed, set[tuple[int, bytes]]]] = []
 
     # --- the commands of a session
@@ -243,7 +260,7 @@ class Collected:
             name = words[0].upper()
             if (
                 name == b"SELECT"
-            ):  # a failed one looks the same, so its database must be a usual one
+            ):  # a failed SELECT looks the same, so accept only the default databases
                 if len(words) != 2 or not words[1].isdigit() or int(words[1]) >= DATABASES:
                     return None
                 selected, f = int(words[1]), "other"
@@ -266,7 +283,7 @@ class Collected:
         return tuple(dict.fromkeys([self.keys.number(database, key) for key in named]))
 
     def _words(self, sent: Sent, use: Use, session: Session, exchange: Exchange) -> tuple[Any, ...]:
-        """Return the words of a command as histories have them."""
+        """Return the name and arguments of a command as histories store them."""
         words = sent.words
         name = words[0].upper()
         if name in FUNCTION_CALLS and len(words) > 1:
@@ -288,11 +305,11 @@ class Collected:
         return with_long(words, sent.at, names, self._shown)
 
     def _shown(self, content: bytes) -> str:
-        """Return what a reply shows of some bytes."""
+        """Return how a value appears in a stored reply: as a digest if it is long."""
         return str(self._server.reply_to("read", ("GET", ""), content))
 
     def _lists(self, session: Session, exchange: Exchange, sent: Sent) -> bool:
-        """Note a command that tells of the whole server; return whether it is one."""
+        """Record the command if it is a server-wide read, and return whether it is."""
         name, words = exchange.name, sent.words
         if (name not in LISTING and name != SCAN) or exchange.reply is None:
             return False
@@ -319,8 +336,10 @@ class Collected:
     def _keyless(
         self, session: Session, exchange: Exchange, sent: Sent, place: int | None = None
     ) -> bool:
-        """Note a command without keys. `place`: in its transaction. Return whether it may have
-        changed whole databases."""
+        """Record a keyless command, and return whether it may have changed whole databases.
+
+        `place` is the command's index in its transaction.
+        """
         words = sent.words
         name = words[0].upper()
         if name not in SWEEPING and list(map(bytes.upper, words[:2])) != [b"DEBUG", b"POPULATE"]:
@@ -339,7 +358,7 @@ class Collected:
             if len(swapped) == 2 and len(databases) == 1:
                 return False
         use = Use("write" if name in FLUSHES else "other", (), True, True)
-        # The number tells it apart, as each group of keys gets one.
+        # Each key group gets a copy of this operation; the number identifies the original.
         numbered = word_of(name), f"#{next(self._swept)}", *map(str, swapped)
         made = _performed(use, numbered, session, exchange)
         made.at = sent.at
@@ -351,7 +370,7 @@ class Collected:
     def _function(
         self, session: Session, exchange: Exchange, words: Command, place: int | None
     ) -> None:
-        """Note a command FUNCTION that changes or lists the libraries."""
+        """Record a FUNCTION command that changes or lists the libraries."""
         action = words[1].upper()
         if action in scripts.CHANGING and _may_have_happened(exchange.reply, place):
             change = scripts.change_of(words)
@@ -388,7 +407,7 @@ class Collected:
     def _finish(
         self, made: Performed, exchange: Exchange, form: Form, kept: Sequence[int] = ()
     ) -> None:
-        """Add an operation with its outcome. `kept`: which replies of a transaction count."""
+        """Add an operation and its outcome. `kept`: the indices of its results in EXEC's reply."""
         self.operations.append(made)
         made.type, made.error, done = _outcome(exchange, form, writes=made.writes)
         if form == "script" and made.writes and not done and exchange.reply is not None:
@@ -407,7 +426,7 @@ class Collected:
             made.type, made.error = "info" if made.writes else "fail", wrong
             return
         if reply is not None and len(reply) <= kept[-1]:
-            made.f = "other"  # nobody knows which command has which reply
+            made.f = "other"  # the replies cannot be matched with the commands
             return
         if reply is not None:
             texts = made.words[2]
@@ -433,15 +452,17 @@ class Collected:
             made.type, made.error = "info", f"{AMBIGUOUS_ERROR}: {error[:100]}"
         return made.type == "ok"
 
-    # --- what is clear only at the end
+    # --- analysis that needs the complete recording
 
     def _note_odd(self, made: Performed, commands: Sequence[Sent]) -> None:
         words = {(each.database, w) for each in commands for w in each.words if len(w) <= KEY_MAX}
         self._odd.append((made, words))
 
     def clear_up(self) -> None:
-        """Find the keys that unknown commands name, which are words that other commands have used
-        as keys, and the scripts that can't be followed."""
+        """Resolve the keys of unknown commands, and find the scripts that cannot be replayed.
+
+        An argument of an unknown command counts as a key if another command used it as a key.
+        """
         for made, words in self._odd:
             found = {self.keys.known(*each) for each in words} - {None, *made.keys}
             named = [*made.keys, *sorted(key for key in found if key is not None)]
@@ -461,7 +482,7 @@ class Collected:
                 self.sweeps.append(Sweep(made, databases))
             elif None in left:
                 self.sweeps.append(Sweep(made, frozenset({self.keys.names[made.keys[0]][0]})))
-            elif left == {FLUSHALL}:  # in its own database, the script is followed
+            elif left == {FLUSHALL}:  # the script can still be replayed in its own database
                 others = databases - {self.keys.names[made.keys[0]][0]}
                 self.sweeps.append(Sweep(replace(made, f="other"), others))
 
@@ -476,8 +497,10 @@ class Collected:
         ]
 
     def _left(self, made: Performed) -> set[str | None]:
-        """Return by which commands the scripts of an operation may use other databases, with None
-        if nobody saw the text of one."""
+        """Return the commands with which an operation's untraced scripts may use other databases.
+
+        The set contains None if the source of a script was not recorded.
+        """
         found: set[str | None] = set()
         for command in self._untraced(made):
             leaves = self.scripts.leaves(command)
@@ -485,8 +508,7 @@ class Collected:
         return found
 
     def needs_primary(self, made: Performed) -> bool:
-        """Return whether a replica would have refused an operation for a script in it, whatever its
-        data."""
+        """Return whether a replica would have refused an operation, regardless of its data."""
         return made.needs_primary or any(
             command[0] == "EVALSHA"
             and (text := self.scripts.text(command[1])) is not None
@@ -508,8 +530,7 @@ class Collected:
         return sorted(found.union(*(sweep.databases or () for sweep in swaps)))
 
     def anys(self) -> set[int]:
-        """Return the numbers that stand for no single key: for all keys of a database, or for the
-        libraries."""
+        """Return the numbers of the pseudo-keys: `ANY` of each database, and the libraries."""
         return {
             number
             for number, (database, name) in enumerate(self.keys.names)
@@ -523,7 +544,7 @@ def _period(session: Session, exchange: Exchange) -> scripts.Period:
 
 
 def _probable_keys(name: bytes, words: Command) -> Command:
-    """Return the keys that a command names which the model lacks: mostly the first argument."""
+    """Guess the keys of a command that the model lacks: usually its first argument."""
     if name == b"FCALL":
         count = int(words[2]) if len(words) > 2 and words[2].isdigit() else 0
         return words[3 : 3 + count] or (ANY,)
@@ -550,8 +571,11 @@ def _performed(use: Use, words: tuple[Any, ...], session: Session, exchange: Exc
 
 
 def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
-    """Return whether a command may have had an effect. `place`: in the transaction that got the
-    reply, which is nil if it was aborted."""
+    """Return whether a command may have had an effect.
+
+    For a command in a transaction, `reply` is that of EXEC (nil if the transaction was aborted),
+    and `place` is the command's index.
+    """
     if reply is None:
         return True
     result = decode(reply)

@@ -14,10 +14,11 @@ from harness.history.operations import wrong_reply
 from harness.redis.application.recording.server import Server
 from harness.redis.resp import decode
 
-LONG: Final = 500  # bytes of a reply that is looked up
-SHORT: Final = 40  # characters of a text that probably recurs
+LONG: Final = 500  # minimum bytes of a reply that is cached
+SHORT: Final = 40  # strings with fewer characters probably recur, and are interned
 
-# Commands whose map is a list of pairs in RESP2, and those whose pairs are no lists there.
+# Replies that differ between RESP3 and RESP2. `_BY_NAME`: a map becomes a list of pairs. `_PAIRED`:
+# a list of pairs becomes a flat list.
 _BY_NAME: Final = frozenset({b"XREAD", b"XREADGROUP"})
 _PAIRED: Final = frozenset(
     {b"HRANDFIELD", b"ZDIFF", b"ZINTER", b"ZPOPMAX", b"ZPOPMIN", b"ZRANDMEMBER", b"ZRANGE",
@@ -26,7 +27,7 @@ _PAIRED: Final = frozenset(
 
 
 def shaped(name: bytes, reply: Any) -> Any:
-    """Return the reply to a command, given in capital letters, in the form that RESP2 has."""
+    """Return a reply in its RESP2 shape. `name` is the command name in upper case."""
     if type(reply) is not list or not reply:
         return reply
     if name in _BY_NAME and type(reply[0]) is bytes and len(reply) % 2 == 0:
@@ -37,8 +38,7 @@ def shaped(name: bytes, reply: Any) -> Any:
 
 
 def shared(reply: Any) -> Any:
-    """Return a reply whose short texts are one object with equal ones, as a list that grows is
-    mostly the same whenever it is read."""
+    """Intern the short strings of a reply: successive reads of a list repeat most elements."""
     if type(reply) not in (list, tuple):
         return reply
     return type(reply)([intern(t) if type(t) is str and len(t) < SHORT else t for t in reply])
@@ -50,7 +50,7 @@ class Replies:
         self._long: dict[tuple[bytes, Sequence[Any]], Any] = {}
 
     def of(self, f: str, words: Sequence[Any], name: bytes, data: bytes) -> Any:
-        """Return the reply to a single command. `name`: its first word in capital letters."""
+        """Convert the reply to a single command. `name` is the command name in upper case."""
         if len(data) < LONG:
             return self._server.reply_to(f, words, shaped(name, decode(data)))
         known = self._long.get((data, words))
@@ -64,7 +64,7 @@ class Replies:
 # proxy that mixes up the replies to a pipeline, may send any other shape. That is an incorrect
 # reply, whatever the keys hold.
 
-SHOWN: Final = 60  # characters of a wrong reply
+SHOWN: Final = 60  # maximum bytes of an incorrect reply in the error message
 
 
 def _is_number(reply: Any) -> bool:
@@ -76,7 +76,7 @@ def _are_names(reply: Any) -> bool:
 
 
 def _is_step(reply: Any) -> bool:
-    """Return whether it is a cursor, with names."""
+    """Return whether a reply has the shape of a SCAN reply: a cursor and key names."""
     is_pair = type(reply) is list and len(reply) == 2
     return is_pair and type(reply[0]) is bytes and _are_names(reply[1])
 
@@ -92,8 +92,13 @@ _SHAPES: Final[Mapping[bytes, Callable[[Any], bool]]] = {
 
 
 def misshapen(name: bytes, reply: Any, data: bytes) -> str | None:
-    """Return the error of an operation whose reply, which is no error, has a shape that its command
-    never gives; else None. `name`: in capital letters. `data`: the reply as it came."""
+    """Return an error message if a reply has a shape that its command never returns, else None.
+
+    Args:
+        name: The command name in upper case.
+        reply: The decoded reply, which must not be an error reply.
+        data: The raw reply.
+    """
     if _SHAPES[name](reply):
         return None
     shown = " ".join(data[:SHOWN].decode("ascii", "backslashreplace").split())

@@ -1,11 +1,13 @@
-"""What a replica has answered, because the application asked for that.
+"""Identifies the reads that an application deliberately sent to replicas.
 
-Replies don't tell. An application that reads from replicas on purpose says READONLY in a cluster,
-or connects to a node that is no primary. Such reads may be old, so around a failover they count as
-those of a replica, and as those of a primary once the node certainly is one: each is decided by its
-own time. Transactions and scripts may be such reads, too. Where an application stays with a primary
-that was replaced, or comes to one that is replaced a moment later and never hears of it, it did not
-ask for old data: these are reads of a primary.
+A reply does not show the role of its server. An application that wants replica reads sends READONLY
+in a cluster, or connects to a node that is not a primary. Such reads may be stale. Around a
+failover they count as replica reads, and once the node is certainly a primary they count as primary
+reads; each read is classified by its own time. Transactions and scripts can be replica reads too.
+
+An application has not opted into stale data if it stays connected to a replaced primary, or
+connects to a primary just before its replacement and is never notified. Those reads count as
+primary reads.
 """
 
 from __future__ import annotations
@@ -17,15 +19,18 @@ from typing import Final
 from harness.history.events import NodeRole
 from harness.redis.application.recording.performed import Performed
 
-MARGIN_NS: Final = 1_000_000_000  # in which a failover is noticed by everybody
-# Since when (in ns of the history) a shard has had which primary.
+MARGIN_NS: Final = 1_000_000_000  # time within which everyone is assumed to notice a failover
+# Changes of primary: (history time in ns, shard, new primary).
 Primaries = Sequence[tuple[int, str, str | None]]
 
 
 class Terms:
-    """From when until when nodes were certainly the primary of a shard. The harness sees a new one
-    only when it is one. When the former one ended, nobody knows within `MARGIN_NS`, unless it
-    accepted a write then. `written`: when nodes did so."""
+    """The intervals in which each node was certainly the primary of a shard.
+
+    The harness observes a new primary only after its promotion. The end of the previous term is
+    uncertain by `MARGIN_NS`, unless the old primary accepted a write in that period. `written` has
+    the times at which each node accepted writes.
+    """
 
     def __init__(self, primaries: Primaries, written: Mapping[str, Sequence[int]]) -> None:
         self._terms: dict[str, list[tuple[float, float]]] = {}
@@ -44,11 +49,11 @@ class Terms:
                 self._terms.setdefault(node, []).append((begin, end))
 
     def has(self, node: str, begin: int, end: int) -> bool:
-        """Return whether a node certainly was a primary from one time to another."""
+        """Return whether a node was certainly a primary throughout an interval."""
         return any(since <= begin and end <= until for since, until in self._terms.get(node, ()))
 
     def may_have(self, node: str, begin: int, end: int) -> bool:
-        """Return whether a node may have been a primary at some time between two."""
+        """Return whether a node may have been a primary at any time in an interval."""
         return not self._terms or any(
             since - MARGIN_NS <= end and begin <= until + 2 * MARGIN_NS
             for since, until in self._terms.get(node, ())
@@ -85,9 +90,16 @@ def find_replicas(
     since: Callable[[int], int],
     refused: Callable[[Performed], bool],
 ) -> None:
-    """Find what replicas have answered. `opened`: when connections were opened, and the node at
-    their end. `said`: see `RolesSeen`. `since`: returns a time as one of the history. `refused`:
-    returns whether a replica would have refused a script, whatever its data."""
+    """Set `by_replica` on the operations that count as replica reads.
+
+    Args:
+        performed: The operations, which are updated in place.
+        opened: When each connection was opened, and to which node.
+        primaries: The changes of each shard's primary.
+        said: The roles that the nodes reported, see `RolesSeen`.
+        since: Converts a time of the recorder's clock to history time.
+        refused: Returns whether a replica would have refused an operation, regardless of its data.
+    """
     terms = Terms(primaries, _written(performed, since))
     reported = _ReportedRoles(said)
     writers = {
@@ -109,7 +121,7 @@ def find_replicas(
     for each in performed:
         asked = each.by_replica or each.connection in to_replicas
         each.by_replica = False
-        if each.needs_primary or not asked or each.words[0] == "WATCH":  # which tells no data
+        if each.needs_primary or not asked or each.words[0] == "WATCH":  # WATCH returns no data
             continue
         called, returned = since(each.called), since(each.returned)
         if terms.has(each.node, called, returned):
@@ -120,14 +132,17 @@ def find_replicas(
             if terms.may_have(each.node, called, returned) or not reported.was_replica(
                 each.node, called, returned
             ):
-                each.f = "other"  # a script may have changed the primary's data, or read old ones
+                each.f = "other"  # a script may have written on a primary, or read stale data
             else:
                 each.by_replica = True
 
 
 def _stayed_primary(node: str, time: int, primaries: Primaries, said: Sequence[NodeRole]) -> bool:
-    """Return whether clients were sent to a node at a time, and it called itself a primary from
-    before then until `MARGIN_NS` later."""
+    """Return whether a node was a stable primary at `time`.
+
+    Clients must have been routed to it, and it must have reported the primary role from before
+    `time` until `MARGIN_NS` later.
+    """
     routed = {shard: its for since, shard, its in primaries if since <= time}
     if node not in routed.values():
         return False
@@ -139,7 +154,7 @@ def _stayed_primary(node: str, time: int, primaries: Primaries, said: Sequence[N
 def _written(
     performed: Sequence[Performed], since: Callable[[int], int]
 ) -> Mapping[str, Sequence[int]]:
-    """Return when nodes had accepted writes that a replica refuses."""
+    """Return, by node, the sorted times of accepted writes that a replica would refuse."""
     found: dict[str, list[int]] = {}
     for each in performed:
         if each.needs_primary and each.writes and each.type == "ok":

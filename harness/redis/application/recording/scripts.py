@@ -94,29 +94,33 @@ BY_SHA: Final = frozenset({b"EVALSHA", b"EVALSHA_RO"})
 FUNCTION_CALLS: Final = frozenset({b"FCALL", b"FCALL_RO"})
 SCRIPTS: Final = BY_SHA | BY_TEXT.keys() | FUNCTION_CALLS
 FLUSHALL: Final = "flushall"
-_ELSEWHERE: Final = frozenset({FLUSHALL, "move", "select", "swapdb"})  # use other databases
+_ELSEWHERE: Final = frozenset({FLUSHALL, "move", "select", "swapdb"})  # these use other databases
 _COPIED: Final = frozenset({"copy", "db"})  # and so does COPY with DB
 _QUOTED: Final = re.compile(r"""['"\[](\w+)['"\]]""")
-_CALL: Final = re.compile(r"""call\s*\(\s*[^'"\s]""")  # of a command that the text does not name
+_CALL: Final = re.compile(r"""call\s*\(\s*[^'"\s]""")  # a call with a computed command name
 
 
 class Scripts:
-    """Scripts of all connections. `used`: the SHA-1 of those that were called. `loads`: the
-    commands that may have defined functions."""
+    """The scripts and function libraries of all connections.
+
+    Attributes:
+        used: The SHA-1s of the scripts that were called.
+        loads: The commands that may have defined functions.
+    """
 
     def __init__(self) -> None:
         self.used: set[str] = set()
         self.loads: list[Load] = []
         self._calls: list[ScriptCall] = []
-        self._numbers: dict[tuple[tuple[bytes, ...], ...], int] = {}  # of scripts, by their trace
+        self._numbers: dict[tuple[tuple[bytes, ...], ...], int] = {}  # call numbers, by trace
         self._function_calls: list[tuple[ScriptCall, bytes, Period]] = []
         self._texts: dict[str, str] = {}
         self._shas: dict[bytes, str] = {}
-        # The words that a text quotes, and whether it calls commands that it does not name.
+        # By SHA-1: the quoted words in the source, and whether it computes command names.
         self._named: dict[str, tuple[frozenset[str], bool]] = {}
 
     def learn(self, text: bytes) -> str:
-        """Note a text; return its SHA-1."""
+        """Record the source of a script, and return its SHA-1."""
         sha = self._shas.get(text)
         if sha is None:
             sha = self._shas[text] = hashlib.sha1(text).hexdigest()

@@ -1,4 +1,4 @@
-"""What is asked of the model of a server; `harness.models` has one by the name `application`."""
+"""The interface that recording needs from a server model, such as the model `application`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, Protocol
 
 
 class Server(Protocol):
-    """A model that knows the commands of a server. Words are as histories have them."""
+    """A model of a server's commands. `words` are arguments as histories store them."""
 
     def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, the keys that it names); None if the server has no
@@ -15,8 +15,10 @@ class Server(Protocol):
         ...
 
     def begins_with_write(self, text: str, words: Sequence[Any]) -> bool:
-        """Return whether a replica would have refused a script, whatever its data. `words`: the
-        command by which it was called."""
+        """Return whether a replica would have refused a script, regardless of its data.
+
+        `text` is the script's source, and `words` is the command that called it.
+        """
         ...
 
     def functions_in(self, code: bytes) -> Container[bytes] | None:
@@ -24,5 +26,5 @@ class Server(Protocol):
         ...
 
     def reply_to(self, f: str, words: Sequence[Any], reply: Any) -> Any:
-        """Return the reply to an operation in the form that histories have."""
+        """Convert the reply to an operation to the form that histories store."""
         ...

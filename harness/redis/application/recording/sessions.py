@@ -1,7 +1,7 @@
-"""The state of a connection: what earlier commands decide of later ones.
+"""Tracks the connection state that affects the meaning of later commands.
 
-`Session` follows the exchanges of one connection in their order. Databases, transactions and
-watched keys end here: what it hands on are single commands and whole transactions.
+`Session` processes the exchanges of one connection in order. It handles the selected database,
+MULTI and WATCH, and passes single commands and complete transactions to its listener.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from harness.redis.resp import Command, decode
 
 
 class Sent(NamedTuple):
-    """A command in a database. `at`: where its frame begins."""
+    """A command, the database that it was sent to, and the file offset of its frame (`at`)."""
 
     database: int
     words: Command
@@ -22,14 +22,14 @@ class Sent(NamedTuple):
 
 
 class Watch(NamedTuple):
-    """A command WATCH: its number, and those of its keys."""
+    """A WATCH command: its sequence number, and the numbers of its keys."""
 
     number: str
     keys: Sequence[int]
 
 
 class Listener(Protocol):
-    """Hears of what a connection did. `session`: of the connection."""
+    """Receives the commands and transactions of a session."""
 
     def command(self, session: Session, exchange: Exchange, /) -> None: ...
 
@@ -43,13 +43,19 @@ class Listener(Protocol):
         watches: Sequence[Watch],
         /,
     ) -> None:
-        """Hear of EXEC. `watches`: those since the last transaction."""
+        """Handle an EXEC. `watches` are the WATCH commands since the last transaction."""
         ...  # fmt: skip
 
 
 class Session:
-    """`node`: the process at the other end. `number`: of the connection. `database`: the one that
-    is selected. `readonly`: a replica may answer."""
+    """The state of one recorded connection.
+
+    Attributes:
+        number: The connection number.
+        node: The node that the connection leads to.
+        database: The selected database.
+        readonly: The client has sent READONLY, so a replica may serve its reads.
+    """
 
     def __init__(self, number: int, node: str, listener: Listener) -> None:
         self.number = number
@@ -66,8 +72,11 @@ class Session:
         return self._queue is not None
 
     def take(self, exchange: Exchange) -> None:
-        """Follow an exchange. One without a reply is taken as executed, so that what came after it
-        is understood."""
+        """Process an exchange.
+
+        A command without a reply is assumed to have been executed, so that later commands can be
+        interpreted.
+        """
         if self._queue is None and exchange.name not in _STATEFUL:
             self._listener.command(self, exchange)
             return

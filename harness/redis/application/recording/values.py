@@ -1,9 +1,9 @@
-"""The words of commands as histories have them, of which the long ones stay in the file of frames.
+"""Converts command arguments for histories, leaving long arguments in the recording file.
 
-A value that is only set and read whole can be judged by its digest, as nothing looks into it. Only
-when all was read is it known which values these are, and until then their bytes would fill the
-memory. So a long word is its place in the file, and what replies show in its stead; the bytes are
-read again if they are needed.
+A value that is only written and read as a whole can be checked by its digest. Which values qualify
+is known only after the whole recording has been read, and keeping all bytes until then would
+exhaust memory. A long argument is therefore represented by its file position and its digest, and
+its bytes are read again if they are needed.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ import msgspec
 from harness.redis.application.recording.frames import data_at
 from harness.redis.resp import Command, unpack
 
-LONG: Final = 100  # bytes of a word that replies show as a whole
-_INTERNED: Final = 40  # of one that probably recurs
-# Commands that take and return values whole, and compare them at most.
+LONG: Final = 100  # maximum bytes of a value that stored replies show in full
+_INTERNED: Final = 40  # arguments with fewer bytes probably recur, and are interned
+# Commands that treat values as opaque: they only store, return or compare them.
 _TAKING_WHOLE: Final = """
     SET SETEX PSETEX SETNX GETSET MSET MSETNX GET MGET GETDEL GETEX HSET HMSET HSETNX HGET HMGET
     HGETALL HVALS HKEYS HDEL HEXISTS HLEN LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP LRANGE LINDEX LSET
@@ -34,8 +34,13 @@ _WHOLE: Final = frozenset(_TAKING_WHOLE.split())
 
 
 class Long(msgspec.Struct, frozen=True, gc=False):
-    """A long word. `shown`: as replies show it. `at`: where its frame begins, `index`: which word
-    of the command it is."""
+    """A reference to a long argument in the recording file.
+
+    Attributes:
+        shown: The digest that stands for the value in stored replies.
+        at: The file offset of the command's frame.
+        index: The position of the argument in the command.
+    """
 
     shown: str
     at: int
@@ -43,7 +48,7 @@ class Long(msgspec.Struct, frozen=True, gc=False):
 
 
 def word_of(content: bytes) -> Any:
-    """Return bytes as a word of a history: text, or in a tuple one character for each byte."""
+    """Return an argument as histories store it: UTF-8 text, or else a 1-tuple of Latin-1 text."""
     try:
         text = content.decode()
     except UnicodeDecodeError:
@@ -54,8 +59,14 @@ def word_of(content: bytes) -> Any:
 def with_long(
     words: Command, at: int, keys: Container[bytes], shown: Callable[[bytes], str]
 ) -> tuple[Any, ...]:
-    """Return the words of a command of which some are long. `at`: where its frame begins. `keys`:
-    those words that are never shortened. `shown`: returns what replies show of bytes."""
+    """Convert the arguments of a command, replacing each long argument with a `Long`.
+
+    Args:
+        words: The raw command.
+        at: The file offset of the command's frame.
+        keys: Arguments that are never replaced.
+        shown: Returns the digest of a value.
+    """
     return tuple(
         [
             word_of(word) if len(word) <= LONG or word in keys else Long(shown(word), at, index)
@@ -74,13 +85,18 @@ def has_long(words: Sequence[Any]) -> bool:
 
 
 def takes_whole(words: Sequence[Any]) -> bool:
-    """Return whether an operation takes and returns values whole."""
+    """Return whether all commands of an operation treat values as opaque."""
     return all(command[0].upper() in _WHOLE for command in commands_in(words))
 
 
 class Values:
-    """Gives long words back. `looked_into`: the groups of keys that have any, and whether their
-    digests would not do. `whole`: they never do."""
+    """Resolves `Long` references to digests or to the full values.
+
+    Args:
+        path: The recording file.
+        looked_into: For each key group with long arguments, whether it needs the full values.
+        whole: Use the full values in all groups.
+    """
 
     def __init__(self, path: Path, looked_into: Mapping[int, bool], *, whole: bool) -> None:
         self._path = path
@@ -88,8 +104,10 @@ class Values:
         self._whole = whole
 
     def filled(self, words: tuple[Any, ...], group: int, *, changed: bool) -> tuple[Any, ...]:
-        """Return the words of an operation on a group, with long ones whole or as replies show
-        them. `changed`: nobody will execute it."""
+        """Return the arguments of an operation on a key group, with `Long` references resolved.
+
+        `changed` means that the model will not execute the operation, so digests are sufficient.
+        """
         looked_into = self._looked_into.get(group)
         if looked_into is None:
             return words

@@ -1,4 +1,4 @@
-"""What servers that ran already have beside what an application says: old keys, and other users."""
+"""Detects pre-existing keys and foreign clients on servers that the run did not start."""
 
 from __future__ import annotations
 
@@ -20,11 +20,17 @@ from harness.redis.redirections import REDIRECTIONS
 from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
 
-ASK_S: Final = 2.0  # the longest that a server may take to answer
+ASK_S: Final = 2.0  # timeout for a server's reply
 
 
 class Beside:
-    """`others`: is watching them. `existing`: the keys that there were, None if nobody knows."""
+    """Tracks the data and writes on existing servers that are not the application's.
+
+    Args:
+        run: The current run.
+        others: The probe that detects writes which bypass the recorder.
+        existing: The keys that existed before the application started; None if unknown.
+    """
 
     def __init__(self, run: RunContext, others: BypassProbe, existing: Existing | None) -> None:
         self._run, self._others, self._existing = run, others, existing
@@ -35,7 +41,7 @@ class Beside:
         return self._existing is not None and not any(self._existing.values())
 
     def before(self, recording: Recording) -> dict[str, list[str]] | None:
-        """Return by database the keys that were used and existed before; None if nobody knows."""
+        """Return, by database, the used keys that existed before the run; None if unknown."""
         if self._existing is None:
             return None
         if self.began_empty:
@@ -50,7 +56,7 @@ class Beside:
         return found
 
     async def others(self, recording: Recording, *, whole: bool) -> OthersSeen:
-        """Return what others did. `whole`: all that the application said was recorded."""
+        """Return the activity of other clients. `whole`: the recording is complete."""
         if not whole:
             return OthersSeen(untold="some of the application's traffic was not recorded")
         own = Counter({(node, b"DEL"): count for node, count in self._run.tried.items()})
@@ -79,8 +85,10 @@ class Beside:
 
 
 async def beside(run: RunContext, env: ServesApplications) -> Beside | None:
-    """Look at what there is before the application runs; None if the run has started the servers,
-    which are empty, and which nobody else knows."""
+    """List the existing keys and start the bypass probe, before the application runs.
+
+    Returns None if the run started the servers itself: they are empty and have no other clients.
+    """
     if isinstance(env, CanStart):
         return None
 

@@ -27,8 +27,10 @@ RETRY_DELAY_S: Final = 1.0
 
 
 def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> Iterator[Batch]:
-    """Read the written keys and yield the frames. `number`: that of the first connection. A key
-    that cannot be read may be lost, so it makes the run unknown."""
+    """Read the written keys and yield the frames, numbering connections from `number`.
+
+    A key that cannot be read may be lost, so it makes the verdict unknown.
+    """
     run.note(FinalBegan())
     numbers = itertools.count(number)
     unread = dict.fromkeys(written, "")
@@ -65,8 +67,7 @@ def _read(
 def _by_node(
     run: RunContext, wanted: Sequence[Key]
 ) -> tuple[dict[str, dict[int, list[bytes]]], dict[Key, str]]:
-    """Return the keys by the primary that has them, and by their database; and those that no
-    primary has."""
+    """Return the keys grouped by primary and database, and the keys that have no primary."""
     found: dict[str, dict[int, list[bytes]]] = {}
     without: dict[Key, str] = {}
     topology = run.target.topology()
@@ -86,7 +87,7 @@ def _by_node(
 
 
 def connected(address: Address, credentials: Credentials) -> socket.socket:
-    """Return a connection that has logged in. Raises OSError, `EnvironmentFailed`."""
+    """Return an authenticated connection. Raises `OSError` or `EnvironmentFailed`."""
     if is_socket(address):
         server = socket.socket(socket.AF_UNIX)
         server.settimeout(TIMEOUT_S)

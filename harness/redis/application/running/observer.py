@@ -27,7 +27,7 @@ RECONNECT_S: Final = 0.05
 ATTACH_S: Final = 2.0  # the longest wait for a node at the start and at the end
 MAX_BYTES: Final = 8 << 30  # of one node's output; the rest of the run is not observed
 RECEIVE_BYTES: Final = 1 << 20
-# A server writes its output between commands, and so little of it in one piece.
+# A server flushes its output between commands, and a flush below this size is taken to be complete.
 WHOLE_WRITE_BYTES: Final = 1 << 15
 
 

@@ -27,13 +27,13 @@ POLL_S: Final = 0.05  # while waiting for the first write
 
 
 def environment_of(run: RunContext) -> ServesApplications:
-    """Return the environment, which has admitted other programs."""
+    """Return the run's environment, which must be able to serve applications."""
     assert isinstance(run.env, ServesApplications), "assemble has seen to it"
     return run.env
 
 
 async def apply(run: RunContext) -> None:
-    """Run the application while faults happen, and heal these."""
+    """Run the application, record its traffic and inject the planned faults."""
     assert run.spec.application is not None
     env = environment_of(run)
     program = Program(
@@ -64,7 +64,7 @@ async def recorded_on_request(run: RunContext) -> AsyncIterator[None]:
 
 
 def unheard(heard: Heard) -> str:
-    """Return what it means that no write was heard."""
+    """Return the reason for an unknown verdict when no write was recorded."""
     if heard.commands:
         return f"the application sent {heard.commands} commands, but none of them was a write"
     return (
@@ -79,13 +79,13 @@ class _ApplicationRun:
     def __init__(self, run: RunContext, env: ServesApplications, program: Program) -> None:
         self._run, self._env, self._program = run, env, program
         self._codes: list[int] = []
-        self._said: list[str] = []  # when it failed first, or else when it ended last
+        self._said: list[str] = []  # output of the first failed run, or else of the last run
         self._stopped = False
         self._over = asyncio.Event()
         self.heard = Heard()
 
     async def run(self) -> None:
-        """Run the application until it ends, or the time is over; then begin no more faults."""
+        """Run the application until it exits or the time limit expires, then stop injecting."""
         limit_s = self._run.spec.time_limit_s
         others: list[asyncio.Task[None]] = []
         try:
@@ -106,7 +106,7 @@ class _ApplicationRun:
             self._over.set()
             await asyncio.gather(*others, return_exceptions=True)
         for task in others:
-            task.result()  # raises what went wrong in it
+            task.result()  # re-raises the task's exception
         self.heard = await self._env.heard()
 
     async def _repeat(self) -> None:
@@ -120,7 +120,7 @@ class _ApplicationRun:
                 return
 
     async def _inject_faults(self, until: asyncio.Timeout, limit_s: float) -> None:
-        """Wait for the first write, from which the time counts, and inject the faults."""
+        """Wait for the first write, restart the time limit, and inject the faults."""
         while not (self._over.is_set() or (await self._env.heard()).writes):
             await wait(POLL_S, self._over)
         if self._over.is_set():
@@ -129,7 +129,7 @@ class _ApplicationRun:
         await inject(self._run, planned(self._run.parts.plan.faults), self._over)
 
     def ended(self) -> ApplicationEnded:
-        """Return how it ended."""
+        """Return the event that describes how the application ended."""
         failed = [code for code in self._codes if code]
         return ApplicationEnded(
             code=next(iter(failed), 0) if self._codes else None,

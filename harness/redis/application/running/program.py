@@ -1,8 +1,9 @@
-"""An application or a driver of the user's, as a process that the harness starts and ends.
+"""Starts and stops a user's application or driver as a subprocess.
 
-It gets a process group of its own, which ends as a whole: a test suite may start workers. No shell
-is in between, so that a word means the same wherever the command is typed. It runs in the user's
-folder with his environment, as he would run it himself, but for addresses of other databases.
+The program gets its own process group, which is terminated as a whole, because a test suite may
+start workers. No shell is involved, so arguments mean the same wherever the command is typed. The
+program inherits the user's working directory and environment, except for the addresses of other
+databases.
 """
 
 from __future__ import annotations
@@ -24,20 +25,23 @@ from harness.redis.application.running.variables import users_environment
 from harness.running.hiding import Redactor
 
 FLAG: Final = "--application"
-MOMENT_S: Final = 1.0  # between the end of its input and SIGTERM
+MOMENT_S: Final = 1.0  # between closing stdin and SIGTERM
 GRACE_S: Final = 5.0  # between SIGTERM and SIGKILL
-LINES, LINE, READ = 8, 240, 1 << 16  # of the output that is kept: lines, characters of each; bytes
+# limits of the output tail: lines, characters per line, bytes read
+LINES, LINE, READ = 8, 240, 1 << 16
 _STYLE: Final = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
-_FILL: Final = re.compile(r"^=+ | =+$|(?<= ) +")  # to the width of a terminal
-_WIDTH: Final = {"COLUMNS": "200"}  # of the terminal that it has not: pytest cuts its last lines
+_FILL: Final = re.compile(r"^=+ | =+$|(?<= ) +")  # padding to the terminal width
+_WIDTH: Final = {"COLUMNS": "200"}  # without a terminal, pytest would truncate its summary lines
 
-# Has a process group killed when the harness ends, or no longer.
+# Enables or disables killing a process group when the harness exits.
 Guard = Callable[[int, bool], Awaitable[None]]
 
 
 def words_of(command: str, flag: str = FLAG) -> Sequence[str]:
-    """Return the program and its arguments. `flag`: the option that names it. Raises
-    `UsageError`."""
+    """Split a command line into the program and its arguments.
+
+    Raises `UsageError`, which names the option `flag`, if the command is empty or malformed.
+    """
     try:
         words = shlex.split(command)
     except ValueError as e:
@@ -48,8 +52,10 @@ def words_of(command: str, flag: str = FLAG) -> Sequence[str]:
 
 
 def program_of(command: str, flag: str = FLAG) -> str:
-    """Return the path of the program that a command starts. `flag`: see `words_of`. Raises
-    `UsageError`."""
+    """Return the path of a command's executable.
+
+    Raises `UsageError`, which names the option `flag`, if it is not found.
+    """
     name = words_of(command, flag)[0]
     found = shutil.which(name)
     if found is None:
@@ -62,9 +68,18 @@ def program_of(command: str, flag: str = FLAG) -> str:
 
 
 class Program:
-    """A command that can be run again and again. `log`: the file for its output. `variables`: added
-    to the user's environment. `flag`: see `words_of`. `hide`: takes the password of the servers out
-    of what it prints."""
+    """A user's command, which can be run repeatedly.
+
+    Args:
+        command: The command line.
+        log: The file for the program's output.
+        variables: Variables to add to the user's environment.
+        guard: See `Guard`.
+        flag: The option to name in error messages.
+
+    Attributes:
+        hide: Redacts the servers' password from the output.
+    """
 
     def __init__(
         self,
@@ -80,14 +95,16 @@ class Program:
         self.hide = Redactor(variables.get("REDIS_PASSWORD"))
 
     async def run(self) -> int:
-        """Run it to its end; return its exit code. If that is cancelled, it is ended."""
+        """Run the program and return its exit code. Cancellation terminates the program."""
         async with self.started() as process:
             return await process.wait()
 
     @contextlib.asynccontextmanager
     async def started(self, *, talks: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
-        """Start it, and end it with the block. `talks`: its input and its output are pipes, and
-        only its errors are logged."""
+        """Start the program, and terminate it when the block exits.
+
+        With `talks`, stdin and stdout are pipes, and only stderr is logged.
+        """
         self._file.parent.mkdir(parents=True, exist_ok=True)
         pipe, none = subprocess.PIPE, subprocess.DEVNULL
         async with self.hide.written(self._file) as log:
@@ -106,12 +123,12 @@ class Program:
                 await self._guard(process.pid, False)
 
     def log(self, line: bytes) -> None:
-        """Add a line to what it printed."""
+        """Append a line to the program's log, with the password redacted."""
         with self._file.open("ab") as log:
             log.write(self.hide(line))
 
     def said(self) -> list[str]:
-        """Return the last lines that it printed, without colours."""
+        """Return the last lines of the program's log, without colour codes."""
         with contextlib.suppress(OSError), self._file.open("rb") as log:
             log.seek(max(0, log.seek(0, os.SEEK_END) - READ))
             text = _STYLE.sub("", log.read().decode(errors="replace"))
@@ -121,7 +138,7 @@ class Program:
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
-    """End a process that still runs, and in any case what it has started."""
+    """Terminate a process if it is still running, and always kill its process group."""
     if process.stdin is not None:
         process.stdin.close()
         await _wait(process, MOMENT_S)
