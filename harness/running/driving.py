@@ -9,8 +9,8 @@ from harness.nemesis.schedule import planned
 from harness.running.client_processes import run_client_processes
 from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
+from harness.running.planned_operations import repeated
 from harness.running.record import begin_time
-from harness.running.repeating import repeated
 from harness.streams import stream
 from harness.workloads.base import ScriptContext, Scripted
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.redis.drivers.calls import is_cached, key_of
-from harness.running.hiding import Redactor
+from harness.running.redaction import Redactor
 
 ENDED: Final = "the driver program exited"
 MAX_SHOWN_CHARS: Final = 80  # of an invalid line

@@ -22,7 +22,7 @@ from typing import Final
 
 from harness.errors import UsageError
 from harness.redis.application.running.variables import users_environment
-from harness.running.hiding import Redactor
+from harness.running.redaction import Redactor
 
 FLAG: Final = "--application"
 MOMENT_S: Final = 1.0  # between closing stdin and SIGTERM
