@@ -132,7 +132,7 @@ class Driven(Application):
     told its caller what a server had answered; of `cache`, that the driver's cache was fresh."""
 
     def __init__(self, name: str, options: WorkloadOptions) -> None:
-        """Raises `UsageError` if no workload of this name can be played through a driver."""
+        """Raises `UsageError` if the workload `name` does not support `--driver`."""
         super().__init__(options)
         if name not in COMMANDS:
             known = ", ".join(COMMANDS)
@@ -145,7 +145,7 @@ class Driven(Application):
         return recording_phases(call)
 
     def claims(self) -> dict[str, Checker]:
-        # What an application's claims suspect of connections is known of calls.
+        # A driver's calls are recorded, so they replace the connection-based heuristics.
         own: dict[str, Checker] = {"driver": OncePerCall(self.analyzer, REPEATABLE)}
         if self.name == CACHE:
             own = {"fresh-cache": FreshCache()}

@@ -1,4 +1,4 @@
-"""What the claims about an application ask of the model of its server."""
+"""The interface that the application checks need from a server model."""
 
 from __future__ import annotations
 
@@ -30,14 +30,18 @@ class PartialScript(Protocol):
 
 
 class Keyspace(Protocol):
-    """The keys of a database as far as operations tell, changed in place.
+    """The contents of a database, as far as the operations determine them. Updated in place.
 
-    `watches`, `broken`: those WATCHes of which no key has changed since, with their keys, and those
-    of which one has. `unknown`: the keys that may hold anything; `reasons`: by key the last command
-    that could not be followed. `written`: the keys that have changed; `used`: those that scripts
-    have used without naming them, with what they held before; who calls `execute` empties it.
-    `has_unnamed_keys`: whether there may be keys that no operation has named. `unbounded`: whether
-    a script may have written any key.
+    Attributes:
+        watches: The WATCHes whose keys are unchanged, with those keys.
+        broken: The WATCHes of which a key has changed.
+        unknown: The keys that may hold any value.
+        reasons: For each key, the last command that could not be modelled.
+        written: The keys that have changed.
+        used: The undeclared keys that scripts used, with their previous contents. The caller of
+            `execute` clears it.
+        has_unnamed_keys: Whether keys may exist that no operation has named.
+        unbounded: Whether a script may have written any key.
     """
 
     watches: dict[str, frozenset[bytes]]
@@ -60,8 +64,10 @@ class Keyspace(Protocol):
         ...
 
     def execute(self, f: str, value: Any, known: bool) -> bool:
-        """Execute an operation; return whether its reply is right. If not, the keys that it has
-        written are of no use any more."""
+        """Execute an operation, and return whether its reply is correct.
+
+        After an incorrect reply, the contents of the keys that it wrote are undefined.
+        """
         ...
 
     def counts_records(self) -> bool:
@@ -73,35 +79,35 @@ class Keyspace(Protocol):
         ...
 
     def expire(self, keys: Iterable[bytes]) -> None:
-        """Take some keys to have expired."""
+        """Treat the keys as expired."""
         ...
 
     def forget(self, keys: Iterable[bytes]) -> None:
-        """Take some keys to hold anything from now on."""
+        """Mark the values of the keys as unknown."""
         ...
 
     def listed(self, words: Any, seen: Any) -> Sequence[tuple[bytes, bool]]:
-        """Return (key, whether a listing has it) for keys that it should not have, or should."""
+        """Return (key, is listed) for each key that a listing unexpectedly includes or omits."""
         ...
 
     def counts(self, seen: int, unsure: Collection[bytes]) -> bool:
-        """Return whether there may be so many keys. `unsure`: those that may exist, or not."""
+        """Return whether `seen` is a possible key count. Keys in `unsure` may or may not exist."""
         ...
 
     def copy(self, key: bytes) -> Any:
-        """Return what a key holds, to be put back."""
+        """Return a snapshot of a key, for `put_back`."""
         ...
 
     def until(self, key: bytes) -> int:
-        """Return until when a key stays at least, in Unix milliseconds, if nobody changes it."""
+        """Return the earliest time at which a key can expire, in Unix milliseconds."""
         ...
 
     def lifetime(self, key: bytes) -> int:
-        """Return like `until`, but 0 for an absent key, and no limit if it may have no TTL."""
+        """Like `until`, but 0 for an absent key, and unlimited if the key may have no TTL."""
         ...
 
     def put_back(self, copies: Mapping[bytes, Any]) -> None:
-        """Let keys hold again what they held."""
+        """Restore keys from the snapshots that `copy` returned."""
         ...
 
 
@@ -156,8 +162,13 @@ class Guesses(Protocol):
 
 
 class ServerModel(Model, Protocol):
-    """A model of a server that judges any commands. `slack_ms`: by how much clocks may err.
-    `clustered`: each node has only some of the keys; `shared`: others may have keys there, too."""
+    """A server model that can check arbitrary commands.
+
+    Attributes:
+        slack_ms: The tolerated clock error.
+        clustered: Each node has only some of the keys.
+        shared: The database may contain keys that the history does not show.
+    """
 
     is_engine: bool  # the server is built on the model's engine
     slack_ms: int
@@ -169,19 +180,23 @@ class ServerModel(Model, Protocol):
         ...
 
     def served(self, f: str, words: Sequence[Any], seen: Any) -> Any:
-        """Return what a command does that waited for several keys, on the one that served it; None
-        if it is no such command, or none did."""
+        """Return a blocking multi-key command, narrowed to the key that served it.
+
+        Returns None for other commands, and if no key served it.
+        """
         ...
 
     def given(
         self, f: str, words: Sequence[Any]
     ) -> Iterable[tuple[bytes | None, Sequence[str] | None]]:
-        """Return (key, values as replies would show them) of what an operation may store. None
-        stands for any key, and for any value."""
+        """Return the (key, values) pairs that an operation may store.
+
+        Values have the form in which replies show them. None stands for any key, or any value.
+        """
         ...
 
     def shown(self, words: Sequence[Any], seen: Any) -> Iterable[tuple[bytes, str]]:
-        """Return (key, value) of what a reply shows as it was stored."""
+        """Return the stored (key, value) pairs that a reply reveals."""
         ...
 
     def learn(self, scripts: Mapping[str, Any]) -> None:
@@ -197,7 +212,7 @@ class ServerModel(Model, Protocol):
         ...
 
     def new_transfers(self) -> Transfers:
-        """Begin with the transfers between the databases of another history."""
+        """Return an empty `Transfers` for a new history."""
         ...
 
     def guessing(self) -> AbstractContextManager[Guesses]:
@@ -217,12 +232,14 @@ class ServerModel(Model, Protocol):
         ...
 
     def bound(self, f: str, value: Any, *, known: bool) -> Sequence[tuple[bytes, ...]]:
-        """Return the keys of an operation, those together that it can't be told apart for."""
+        """Partition the keys of an operation into groups that must be checked together."""
         ...
 
     def within(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
-        """Return (f, value) of what an operation does to some keys, at one moment; None, or another
-        empty value, if nothing. It must not bind them to others."""
+        """Return (f, value) of an operation restricted to `keys`; falsy if nothing remains.
+
+        The operation must not tie these keys to other keys, see `bound`.
+        """
         ...
 
     def keyspace(self, unknown: Iterable[bytes] = ()) -> Any:
@@ -230,19 +247,25 @@ class ServerModel(Model, Protocol):
         ...
 
     def state_of(self, kept: Mapping[bytes, Any], watched: Any) -> Any:
-        """Return the state in which some keys hold what was kept of them. `watched`: the items of
-        `watches`, and `broken`, as tuples."""
+        """Return the model state for the key snapshots `kept`.
+
+        `watched` is the pair (items of `watches`, `broken`), both as tuples.
+        """
         ...
 
     def fixed(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
-        """Return the state of some keys after an operation that was answered, whatever it was
-        before; None if it depends on that."""
+        """Return the state of `keys` after a completed operation.
+
+        Returns None if that state depends on the previous state.
+        """
         ...
 
     def differences(self, before: Any, after: Any) -> Mapping[Hashable, Any] | None:
-        """Return for each part of a key in which two copies differ by how many elements, or (what
-        it was, what it is); None if nobody knows what the key holds. The part None is the order of
-        elements, if that alone differs."""
+        """Return the differences between two snapshots of a key; None if its value is unknown.
+
+        Each differing part maps to a change in its element count, or to (old, new). The part None
+        stands for the order of the elements, if only the order differs.
+        """
         ...
 
     def values_differ(self, first: Any, second: Any) -> bool:
@@ -254,7 +277,7 @@ class ServerModel(Model, Protocol):
         ...
 
     def width(self, state: Any) -> int:
-        """Return for how many states one stands, where the server chose and did not tell."""
+        """Return how many alternatives a state represents, due to unobserved server choices."""
         ...
 
     def is_open(self, state: Any) -> bool:
@@ -262,5 +285,5 @@ class ServerModel(Model, Protocol):
         ...
 
     def load(self, keyspace: Any, state: Any, keys: Iterable[bytes]) -> None:
-        """Let some keys hold what they hold in a state."""
+        """Set keys of a keyspace to their values in a model state."""
         ...

@@ -16,7 +16,7 @@ from harness.redis.application.checking.replay_state import ReplayState
 
 SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)  # the numbers of spans that a search reorders
 MAX_MOVED_SPANS: Final = 6  # spans over which an operation may move
-MAX_REEXECUTED: Final = 2_000  # operations that are executed again to find the place of one
+MAX_REEXECUTED: Final = 2_000  # operations that are executed again to find one operation's position
 STEPS_PER_OP: Final = 20
 MAX_FOLLOWING: Final = 32  # operations of its connection that move with it
 BUDGET: Final = Budget(configurations=2_000)

@@ -1,8 +1,8 @@
-"""Whether there may be keys that no operation has named.
+"""Tracks whether keys may exist that no operation has named.
 
-Functions, commands of modules and SWAPDB may have made any, and so may a script that nobody can
-follow. Then a listing may have more keys than are known, and nobody knows how many there are. Only
-a flush that came after all of these ends it.
+Functions, module commands, SWAPDB and scripts that cannot be modelled may create arbitrary keys. A
+listing may then contain unknown keys, and the key count is unknown. Only a flush that follows all
+such operations ends this uncertainty.
 """
 
 from __future__ import annotations
@@ -77,20 +77,20 @@ def _try_unanswered(keyspace: Keyspace, op: Done) -> None:
 
 
 class UnnamedKeys:
-    """Notes in a keyspace whether it may have such keys, from the operations on it."""
+    """Maintains `Keyspace.has_unnamed_keys` as operations begin and end."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._keyspace = keyspace
-        self._until = -1  # the latest return of what may have made them
-        self._scripts: set[int] = set()  # under way, by call
+        self._until = -1  # the latest completion of an operation that may create such keys
+        self._scripts: set[int] = set()  # in flight, by call
 
     @property
     def may_come(self) -> bool:
-        """Whether scripts are under way, which may make keys that they don't name."""
+        """Whether scripts are in flight, which may create undeclared keys."""
         return bool(self._scripts)
 
     def begin(self, op: Done) -> None:
-        """Hear of an operation that is called: it may have happened before it is answered."""
+        """Handle an invocation. The operation may take effect before its reply arrives."""
         calls = op.is_scripted
         if op.f == "other" or (calls and not op.known):
             self._until = max(self._until, op.ret)
@@ -101,13 +101,12 @@ class UnnamedKeys:
             self._scripts.add(op.call)
 
     def _extend(self, op: Done) -> None:
-        """Add the keys to an operation without an answer that its scripts would use now without
-        naming them: it may have written these."""
+        """Add to an unanswered operation the undeclared keys that its scripts may have written."""
         _try_unanswered(self._keyspace, op)
         op.keys |= self._keyspace.used.keys()
 
     def end(self, op: Done) -> None:
-        """Hear of an operation that was answered, and executed."""
+        """Handle an operation that has completed and was executed."""
         calls = op.is_scripted
         if calls:
             self._scripts.discard(op.call)
@@ -115,5 +114,5 @@ class UnnamedKeys:
             return
         if op.whole and op.call > self._until:
             self._keyspace.has_unnamed_keys = False
-        elif calls:  # the keyspace has noted it if this one could not be followed
+        elif calls:  # the keyspace has noted it if this script could not be modelled
             self._until = max(self._until, op.ret)

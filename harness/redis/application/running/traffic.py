@@ -47,13 +47,16 @@ GC_THRESHOLD: Final = 100_000  # allocations between garbage collections while a
 
 @contextlib.asynccontextmanager
 async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[None]:
-    """Let other programs use the database in this block, then heal it. The history's time begins,
-    and has what they said at the end, however that comes."""
+    """Record the programs that use the database during the block, then heal the faults.
+
+    History time starts on entry. The recorded commands are written to the history on exit, even
+    after an error or cancellation.
+    """
     run.owns_keys = False
     begin_time(run)
     await run.probes.watch_clocks()
     ahead_ms = await _clock_ahead_ms(run)
-    if ahead_ms is None:  # they have the clock of this machine
+    if ahead_ms is None:  # assume that the servers share this machine's wall clock
         ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
     model = model_of_commands(run.target.describe().version)
     found = await beside(run, env)
@@ -92,8 +95,7 @@ async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
 
 
 async def _clock_ahead_ms(run: RunContext) -> float | None:
-    """Return by how much the servers' clock is ahead of this machine's monotonic one; None if they
-    don't tell."""
+    """Return the offset of the servers' clock from the local monotonic clock, if available."""
     ahead: float | None = None
 
     async def ask(connection: RedisConnection) -> None:
@@ -121,8 +123,11 @@ async def write(
     found: Beside | None = None,
     observer: Observer | None = None,
 ) -> None:
-    """Write what was said, and what was recorded meanwhile. `last`: see `operations`. `found`: on
-    servers that ran already."""
+    """Write the recorded commands and the buffered events to the history.
+
+    `last` produces the final read, see `operations`. `found` is set only for servers that the run
+    did not start.
+    """
     run.begin("read-traffic", "reading the application's recorded commands")
     lost: str | None = None
     commands = 0
@@ -132,7 +137,7 @@ async def write(
         await env.end_recording()
     except EnvironmentFailed as e:
         lost = f"some of the application's traffic was not recorded: {e}"
-        last = nothing_last  # it would find values that nobody was seen to write
+        last = nothing_last  # a final read would find values from unrecorded writes
     if observer is not None:
         await asyncio.to_thread(observer.stop)
     ahead_now_ms = await _clock_ahead_ms(run)
@@ -200,9 +205,12 @@ def _omissions(recording: Recording) -> Iterator[str]:
 
 
 def widened(found: Iterable[Op], moved_ms: int) -> Iterator[Op]:
-    """Yield operations with the earliest and the latest time of the servers at which they can have
-    happened. `moved_ms`: by how much their clock was moved meanwhile, or went on while this machine
-    slept: when is not known, and keys expire by it."""
+    """Yield operations with their server-time intervals widened by a clock jump.
+
+    `moved_ms` is how far the servers' clock jumped during the run, or advanced while this machine
+    was suspended. The time of the jump is unknown and key expiry depends on that clock, so every
+    interval is widened.
+    """
     for op in found:
         if moved_ms:
             group, (words, reply, called, returned) = op.value
@@ -214,7 +222,7 @@ def widened(found: Iterable[Op], moved_ms: int) -> Iterator[Op]:
 
 
 def _with_keys(run: RunContext, found: Iterable[Op]) -> Iterator[Op]:
-    """Yield operations, and remember their keys, which the nodes are asked for in the end."""
+    """Yield operations, and register their keys for the queries at the end of the run."""
     for op in found:
         if op.type == "invoke":
             run.keys_of(op)

@@ -1,4 +1,4 @@
-"""Where an application finds the database: environment variables, by the names that people use."""
+"""The environment variables through which an application finds the database."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from harness.errors import UsageError
 from harness.host import Address
 from harness.redis.client import Credentials
 
-# What leads to a database, or to the faults of one that `harness up` keeps running.
+# Variables that point to a database, or to the fault API of `harness up`.
 LEADING: Final = frozenset(
     {"REDIS_URL", "REDIS_HOST", "REDIS_PORT", "REDIS_USERNAME", "REDIS_PASSWORD",
      "REDIS_SENTINELS", "REDIS_SENTINEL_MASTER", "REDIS_CLUSTER_NODES", "REDIS_TLS_CA",
@@ -25,8 +25,10 @@ TRUSTING: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 
 
 def users_environment() -> dict[str, str]:
-    """Return the user's environment without what leads to another database, as he has it after
-    `harness up --export`. Certificates that he trusts himself stay."""
+    """Return the user's environment without the variables that point to another database.
+
+    Such variables remain after `harness up --export`. The user's own CA settings are retained.
+    """
     ca = os.environ.get("REDIS_TLS_CA")
     bundle = str(Path(ca).parent / BUNDLE) if ca else None
     return {
@@ -39,8 +41,11 @@ def users_environment() -> dict[str, str]:
 def variables(
     env: ServesApplications, target: Database, asked: Mapping[str, str] | None = None
 ) -> dict[str, str]:
-    """Return the variables for an application, with their values now. `asked`: more of them, whose
-    values name these in braces, as in `redis://{host}:{port}/1`. Raises `UsageError`."""
+    """Return the environment variables for an application, based on the current topology.
+
+    `asked` has additional variables, whose values may contain placeholders, as in
+    `redis://{host}:{port}/1`. Raises `UsageError` for an invalid placeholder.
+    """
     credentials = credentials_of(target)
     topology = target.topology()
     nodes = [node for shard in topology.shards for node in shard.nodes]
@@ -66,21 +71,23 @@ def variables(
 
 
 def credentials_of(target: Database) -> Credentials:
-    """Return how clients log in to the servers of a target, which may have made a password."""
+    """Return the credentials for a target's servers. The target may have generated a password."""
     options = getattr(target, "options", None)
     return options.credentials if isinstance(options, TargetOptions) else Credentials()
 
 
 def has_one_address(target: Database) -> bool:
-    """Return whether applications reach the primary at one address, wherever it is: where nobody
-    tells them who it is."""
+    """Return whether applications need a fixed address that follows the primary.
+
+    They do unless Sentinel or Cluster provides topology discovery.
+    """
     return not target.features.sentinels and not isinstance(target, MovesSlots)
 
 
 def _url(address: Address, credentials: Credentials, *, tls: bool) -> str:
     host, port = address
     login = quote(os.fsencode(credentials.username or ""), safe="")
-    if credentials.password:  # redis-cli takes an empty name for one
+    if credentials.password:  # redis-cli would treat an empty user name as a real name
         login = (login or "default") + ":" + quote(os.fsencode(credentials.password), safe="")
     scheme = "rediss" if tls else "redis"
     return f"{scheme}://{login}{'@' if login else ''}{host}:{port}"
@@ -91,7 +98,7 @@ def _listed(env: ServesApplications, processes: Sequence[str]) -> str:
 
 
 def _filled(name: str, text: str, found: Mapping[str, str]) -> str:
-    """Return the value of a variable that the user has asked for. Raises `UsageError`."""
+    """Expand the placeholders in a user-defined variable. Raises `UsageError`."""
     known = {each.removeprefix("REDIS_").lower(): value for each, value in found.items()}
     try:
         return text.format_map(known)
