@@ -19,6 +19,7 @@ from harness import pipeline
 from harness.checkers.health.exit_code import ExitCode
 from harness.cli.commands import cli
 from harness.cli.run import make_spec
+from harness.db import Features
 from harness.environments.protocol import PRIMARY
 from harness.errors import UsageError
 from harness.history import History, Op, read_history
@@ -178,6 +179,7 @@ def test_a_command_that_can_not_run_is_refused_before_anything_starts(command: s
 class OneDatabase:
     """Servers of which one is the primary, as far as variables are made of them."""
 
+    features = Features()
     trusted = None
 
     def topology(self) -> Topology:

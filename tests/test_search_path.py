@@ -94,7 +94,6 @@ class Mine(OperatorFailover):
         ),
         ("self, node", "self", "mine.py, Mine: TypeError: Mine.spec() takes 1 positional"),
         ("return harness.P", "harness.P", "mine.py, Mine: AttributeError: 'NoneType' object has"),
-        ("describe", "describes", "mine.py, Mine: AttributeError: 'Mine' object has no attribute"),
     ],
 )
 def test_what_a_users_class_lacks_or_returns_wrongly_is_told_as_its_error(

@@ -24,6 +24,8 @@ from harness.inputs.credentials import Credentials
 
 EXECUTABLES = "harness.executables"
 
+SELECTION_FLAG = "--label"  # selects containers; for the messages of a discovery
+
 
 class Executable(NamedTuple):
     """A server's program.

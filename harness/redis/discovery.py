@@ -29,7 +29,7 @@ from harness.environments.docker.containers import (
     started_at,
 )
 from harness.environments.docker.engine import has_local_gateway, remote_engine_error
-from harness.environments.plugins import Found, Server
+from harness.environments.plugins import SELECTION_FLAG, Found, Server
 from harness.errors import UsageError
 from harness.host import Address
 from harness.inputs.addresses import PORT, is_socket
@@ -79,7 +79,7 @@ def find(containers: Sequence[Any], port: int | None, credentials: Credentials) 
         echo(
             "the nodes are monitored by Sentinels that are outside the selected containers or that "
             "reject the login, so a failover may happen without the harness; use credentials that "
-            "all Sentinels accept, or a --label that includes them",
+            f"all Sentinels accept, or a {SELECTION_FLAG} that includes them",
             err=True,
         )
     ignored = [
@@ -139,7 +139,7 @@ def _monitored_nodes(
     if len(nodes_by_primary) > 1:
         raise UsageError(
             f"the Sentinels monitor several primaries ({', '.join(nodes_by_primary)}); use "
-            "--label to select the containers of one primary and its replicas"
+            f"{SELECTION_FLAG} to select the containers of one primary and its replicas"
         )
     monitored = next(iter(nodes_by_primary.values()), [])
     candidates = nodes if monitored else sentinels

@@ -93,23 +93,7 @@ def assemble(
     if isinstance(env, HasMonitors) and env.monitors:
         resolved = resolved.with_sentinels()
     spec = resolved.spec
-    target: Database = resolved.target(
-        env,
-        TargetOptions(
-            binary=spec.binary,
-            program=spec.program,
-            options=spec.options,
-            credentials=resolved.credentials,
-            timeout_s=spec.timeout_s or 1.0,
-            bug=spec.bug,
-            given=_given_addresses(spec),
-        ),
-    )
-    if spec.clients is not None and target.features.client_discovery:
-        raise UsageError(
-            f"--clients cannot be used with target {spec.target}, whose clients discover the "
-            "primary by querying the servers"
-        )
+    target = _database(resolved, env)
     moving = spec.nemesis != ALL and any(f.traits.moves_slots for f in resolved.faults.values())
     workload = _workload(
         spec, env, target, folder, resolved.workload, resolved.protocol, moving=moving
@@ -138,6 +122,29 @@ def assemble(
         faults=[resolved.faults[kind] for kind in full_plan.kinds], concern=resolved.concern,
         prefix=key_prefix(env, folder), protocol=resolved.protocol, worker=resolved.worker,
     )  # fmt: skip
+
+
+def _database(resolved: Resolved, env: Environment) -> Database:
+    """Create the database of a run. Raises `UsageError` for options that it does not support."""
+    spec = resolved.spec
+    target: Database = resolved.target(
+        env,
+        TargetOptions(
+            binary=spec.binary,
+            program=spec.program,
+            options=spec.options,
+            credentials=resolved.credentials,
+            timeout_s=spec.timeout_s or 1.0,
+            bug=spec.bug,
+            given=_given_addresses(spec),
+        ),
+    )
+    if spec.clients is not None and target.features.client_discovery:
+        raise UsageError(
+            f"--clients cannot be used with target {spec.target}, whose clients discover the "
+            "primary by querying the servers"
+        )
+    return target
 
 
 def workload_for(parts: Parts, spec: Spec, folder: Path) -> Workload:

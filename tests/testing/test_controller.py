@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from harness.db import Features
 from harness.errors import HarnessError
 from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, completed, fault_of, read
@@ -69,8 +70,8 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
     nemesis, recorder = SlowNemesis(rng), Recorded()
     run: Any = SimpleNamespace(
         spec=SimpleNamespace(seed=seed, fault_commands={}), parts=SimpleNamespace(system=system),
-        target=SimpleNamespace(settle=settle), faults=[], nemesis=nemesis, recorder=recorder,
-        now=lambda: len(recorder), records=True,
+        target=SimpleNamespace(settle=settle, features=Features()), faults=[], nemesis=nemesis,
+        recorder=recorder, now=lambda: len(recorder), records=True,
     )  # fmt: skip
     run.perform = partial(RunContext.perform, run)
 
