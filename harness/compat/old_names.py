@@ -507,6 +507,8 @@ NAMES: Final = {
     "harness.checkers.consistency.sessions:Broken": "harness.checkers.consistency.sessions:SessionViolation",
     "harness.checkers.consistency.sessions:Seen": "harness.checkers.consistency.sessions:ListRead",
     "harness.checkers.files:judged": "harness.checkers.history_files.check:check_subject",
+    "harness.checkers.isolation.checker:Judge": "harness.checkers.isolation.excerpt_checker:ExcerptChecker",
+    "harness.checkers.isolation.checker:Judged": "harness.checkers.isolation.excerpt_checker:LevelResult",
     "harness.checkers.isolation.checker:Limits": "harness.checkers.isolation.checker:LevelBounds",
     "harness.checkers.isolation.cycles:name_of": "harness.checkers.isolation.facts:cycle_name",
     "harness.checkers.isolation.facts:along": "harness.checkers.isolation.facts:facts_along_cycle",

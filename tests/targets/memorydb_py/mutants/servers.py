@@ -37,8 +37,8 @@ MUTANTS = {
         f"{LEASES}::test_wall_clocks",
     ),
     "relative": Mutant(
-        "strings._set_until",
-        "call.instead((b'SET', key, value, b'PXAT', b'%d' % end_ms))",
+        "strings._set_expiry",
+        "call.instead((b'SET', key, value, b'PXAT', b'%d' % expiry_ms))",
         "pass",
         f"{REPLICAS}::test_a_key_that_was_absent",
     ),
