@@ -32,8 +32,8 @@ from targets.control import POLL_S, fields, suppress_unless_refused
 from targets.replicated.cluster.membership import READY_TIMEOUT_S, Membership
 from targets.replicated.cluster.moves import KINDS, Moves
 from targets.replicated.cluster.repair import SlotRepairs
-from targets.replicated.cluster.view import ClusterView
-from targets.replicated.discovery import AWAY, cluster_nodes, members
+from targets.replicated.cluster.view import ClusterView, initial_topology
+from targets.replicated.discovery import AWAY, Member, cluster_nodes, members
 from targets.replicated.guides import ClusterGuide, Questions
 from targets.replicated.promises import OF_CLUSTER
 from targets.replicated.vanilla import Vanilla
@@ -187,23 +187,16 @@ class Cluster(Vanilla):
 
     async def _attach(self) -> None:
         """Find the shards of a cluster that runs already."""
-        said = str(await self.control.ask(self.env.nodes[0], "CLUSTER", "NODES"))
-        shards: dict[str, list[str]] = {}  # nodes by the id of their primary, which comes first
-        own, _ = self.env.control_address(self.env.nodes[0])  # which may not know its own address
-        by_name = self.options.credentials.tls
-        for member in sorted(
-            members(said, by_name=by_name), key=lambda each: (each.id != each.primary, each.slots)
-        ):
-            node = self._node_at((member.address[0] or own, member.address[1]))
+        reply = str(await self.control.ask(self.env.nodes[0], "CLUSTER", "NODES"))
+        # The queried node may not know its own address.
+        own_host, _ = self.env.control_address(self.env.nodes[0])
+        found: dict[str, Member] = {}
+        for member in members(reply, by_name=self.options.credentials.tls):
+            node = self._node_at((member.address[0] or own_host, member.address[1]))
             if node is not None:
                 self._view.ids[member.id] = node
-                shards.setdefault(member.primary, []).append(node)
-        self._known.current = Topology(
-            tuple(
-                Shard(name=f"s{i}", slots=(), nodes=tuple(nodes), primary=nodes[0])
-                for i, nodes in enumerate(shards.values(), 1)
-            )
-        )
+                found[node] = member
+        self._known.current = initial_topology(found)
 
     async def restart(self, node: str) -> None:
         assert self.starter is not None

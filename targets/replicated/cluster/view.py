@@ -13,7 +13,7 @@ from dataclasses import replace
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.inputs.credentials import Credentials
-from harness.topology import SLOTS, Topology
+from harness.topology import SLOTS, Shard, Topology
 from targets.control import ControlPath, Refreshed
 from targets.replicated.discovery import Member, members
 from targets.replicated.replication_state import KnownTopology
@@ -85,6 +85,28 @@ class ClusterView:
     async def close(self) -> None:
         await self.polling.close()
         await self._control.close()
+
+
+def initial_topology(members: Mapping[str, Member]) -> Topology:
+    """Group the nodes of one CLUSTER NODES reply into shards, numbered in the order of their slots.
+
+    Shards without slots come last. Until gossip arrives, a new replica looks like a primary without
+    slots, and its supposed shard would otherwise take the name s1 and then disappear.
+    """
+
+    def rank(node: str) -> tuple[bool, bool, Sequence[tuple[int, int]]]:
+        member = members[node]
+        return member.id != member.primary, not member.slots, member.slots
+
+    shards: dict[str, list[str]] = {}  # nodes by the id of their primary, which comes first
+    for node in sorted(members, key=rank):
+        shards.setdefault(members[node].primary, []).append(node)
+    return Topology(
+        tuple(
+            Shard(name=f"s{i}", slots=(), nodes=tuple(nodes), primary=nodes[0])
+            for i, nodes in enumerate(shards.values(), 1)
+        )
+    )
 
 
 def as_told(before: Topology, members: Mapping[str, Member]) -> Topology:

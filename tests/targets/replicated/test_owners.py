@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from itertools import permutations
+
+import pytest
+
 from harness.topology import Shard, Topology
-from targets.replicated.cluster.view import as_told, with_moved
+from targets.replicated.cluster.view import as_told, initial_topology, with_moved
 from targets.replicated.discovery import Member
 
 BEFORE = Topology(
@@ -69,3 +73,16 @@ def test_a_node_that_was_alone_joins_a_shard_which_it_then_leads() -> None:
     led = as_told(joined, {"n2": replica("b", "e", 3), "n5": primary("e", 3, (8192, 16383))})
     assert led.primaries == ["n1", "n5"]
     assert [s.slots for s in led.shards] == [((0, 8191),), ((8192, 16383),)]
+
+
+@pytest.mark.parametrize("stale", [(), ("n3",), ("n4",), ("n3", "n4")])
+def test_shard_names_do_not_depend_on_stale_gossip_about_replicas(stale) -> None:
+    reports = {
+        "n1": primary("a", 1, (0, 8191)),
+        "n2": primary("b", 2, (8192, 16383)),
+        "n3": replica("c", "a", 1),
+        "n4": replica("d", "b", 2),
+    }
+    gossip = reports | {node: primary(reports[node].id, 0) for node in stale}
+    for lines in permutations(gossip.items()):
+        assert as_told(initial_topology(dict(lines)), reports) == BEFORE
