@@ -57,6 +57,11 @@ _WRITING_FIRST: Final = frozenset(
      "ZINTERSTORE", "ZRANGESTORE", "ZUNIONSTORE"}
 )  # fmt: skip
 _WRITING_SECOND: Final = frozenset({"COPY", "GEORADIUS", "GEORADIUSBYMEMBER", "SORT"})
+# Writes that name several keys but move no data between them.
+_INDEPENDENT: Final = frozenset(
+    {"BLMPOP", "BLPOP", "BRPOP", "BZMPOP", "BZPOPMAX", "BZPOPMIN", "DEL", "LMPOP", "MSET", "MSETEX",
+     "MSETNX", "UNLINK", "XREADGROUP", "ZMPOP"}
+)  # fmt: skip
 # Errors with the code ERR that the stored data cause. All others reject the arguments.
 _OF_DATA: Final = (
     "ERR no such key", "ERR index out of range", "ERR hash value is not", "ERR increment",
@@ -113,6 +118,14 @@ def destinations(name: str, keys: Sequence[bytes]) -> Sequence[bytes]:
     if name in _WRITING_FIRST:
         return keys[:1]
     return keys[1:] if name in _WRITING_SECOND else keys
+
+
+def sources(name: str, keys: Sequence[bytes], words: Any) -> Sequence[bytes]:
+    """Return the keys whose data a write command may store in another key that it names."""
+    if len(keys) < 2 or name in _INDEPENDENT:
+        return ()
+    replaced = replaced_key(name, keys, words)
+    return [key for key in keys if key != replaced]
 
 
 def replaced_key(name: str, keys: Sequence[bytes], words: Any) -> bytes | None:

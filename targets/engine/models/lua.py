@@ -12,6 +12,7 @@ import random
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal
 from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
 
@@ -58,6 +59,7 @@ _BY_VALUE: Final = """
 _DETERMINED: Final = _ON_ANY_TYPE | _EXPIRING | {*_UNORDERED, *_BY_VALUE.split()}
 # Any `pcall` but one around a function of cjson, cmsgpack or struct, which calls no command.
 _CATCHING: Final = re.compile(rb"pcall(?!\s*\(\s*(?:cjson|cmsgpack|struct)\.)")
+_FORMATTED: Final = re.compile(rb"-?(?:0|[1-9]\d*)(?:\.\d*[1-9])?(?:e[+-]?\d{1,3})?")
 OFF_TRACE: Final = "a difference from the trace"  # a reason to stop
 _STOPPED: Final = Error("ERR the model has stopped interpreting the script")
 _UNKNOWN_SITE: Final = Site((None,), spreads=True, discarded=False, returned=False)
@@ -191,8 +193,10 @@ class Interpretation(Call):
         if self._trace is not None:
             if not self._is_next_in_trace(command):
                 # MONITOR omits some commands without keys. It also omits a command that the server
-                # refused, as for an ACL, and after `pcall` the script continues.
-                self.diverged = bool(keys) and not self._may_catch_refusals()
+                # refused, as for an ACL, and after `pcall` the script continues. A server may
+                # also format a number in a way that the model does not know.
+                is_close = _is_same(command, self._trace[len(self.executed) :], _round_alike)
+                self.diverged = bool(keys) and not (is_close or self._may_catch_refusals())
                 self._stop(OFF_TRACE)
                 return _STOPPED
             command = self._trace[len(self.executed)]
@@ -217,7 +221,7 @@ class Interpretation(Call):
 
     def _is_next_in_trace(self, command: Command) -> bool:
         position = len(self.executed)
-        return _is_same(command, (self._trace or ())[position : position + 1])
+        return _is_same(command, (self._trace or ())[position : position + 1], _are_notations)
 
     def _execute(
         self, entry: CommandSpec[Any], command: Command, keys: Sequence[bytes], site: Site
@@ -374,12 +378,29 @@ def _size(reply: Iterable[Any]) -> int:
     return sum(len(each) if isinstance(each, tuple | list) else 1 for each in reply)
 
 
-def _is_same(command: Command, traced: Sequence[Command]) -> bool:
-    """Return whether a command is the first of `traced`, but for the notation of numbers."""
+def _is_same(
+    command: Command, traced: Sequence[Command], is_equal: Callable[[bytes, bytes], bool]
+) -> bool:
+    """Return whether a command is the first of `traced`. `is_equal` compares the arguments that
+    are not identical."""
     if not traced or len(command) != len(traced[0]) or command[0].upper() != traced[0][0].upper():
         return False
+    pairs = zip(command[1:], traced[0][1:], strict=True)
+    return all(ours == theirs or is_equal(ours, theirs) for ours, theirs in pairs)
+
+
+def _round_alike(first: bytes, second: bytes) -> bool:
     try:
-        pairs = zip(command[1:], traced[0][1:], strict=True)
-        return all(ours == theirs or float(ours) == float(theirs) for ours, theirs in pairs)
+        return float(first) == float(second)
     except ValueError:
         return False
+
+
+def _are_notations(first: bytes, second: bytes) -> bool:
+    """Return whether two arguments are ways in which servers format the same Lua number. Stored
+    data can differ and still round to the same double: two 64-bit ids, or `1.1` and `1.10`."""
+    if not (_round_alike(first, second) and all(map(_FORMATTED.fullmatch, (first, second)))):
+        return False
+    number = float(first)
+    notations = {Decimal(number), *map(Decimal, (repr(number), f"{number:.16g}", f"{number:.17g}"))}
+    return {Decimal(first.decode()), Decimal(second.decode())} <= notations

@@ -20,11 +20,11 @@ from targets.engine.frozen_state import Deadline, Frozen, Item, Items, frozen, t
 from targets.engine.history_encoding import bytes_of, encoded
 from targets.engine.lua import functions
 from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
-from targets.engine.models.choices import replaced_key
+from targets.engine.models.choices import destinations, replaced_key, sources
 from targets.engine.models.commands import modelled_commands
 from targets.engine.models.direct import Direct
 from targets.engine.models.guesses import Guesses
-from targets.engine.models.keyspace import FLUSHES, OTHER, Copy, Keyspace, Watch
+from targets.engine.models.keyspace import FLUSHES, OTHER, Copy, Keyspace, Watch, decoded
 from targets.engine.models.lua import FirstCommand, keys_named
 from targets.engine.models.parts import Differences, differences
 from targets.engine.models.protocol import NEVER_MS
@@ -35,7 +35,7 @@ from targets.engine.models.values import Given, given, shown
 from targets.engine.models.waits import alone, served
 from targets.engine.state import State
 from targets.engine.table import find, merged
-from targets.engine.values import Hash, Library, Stream, Value
+from targets.engine.values import Hash, Library, SortedSet, Stream, Value
 from targets.engine.version import REFERENCE, Version, unjudged
 
 NEAR_MAX: Final = 4  # keys that may have expired, of which a step tries all combinations
@@ -133,6 +133,15 @@ class RecordedCommands(EngineModel):
         if entry is None or (keys is None and entry.write):
             return None
         return entry.write or entry.name in WRITING, keys or ()
+
+    def data_flow(self, command: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
+        """Return the keys whose data a command may store in other keys, and the keys that it may
+        change; None if they are not known."""
+        use = self.use_of(command)
+        if use is None:
+            return None
+        name, keys = command[0].upper().decode("latin-1"), use[1] if use[0] else ()
+        return sources(name, keys, decoded(tuple(command))), destinations(name, keys)
 
     def replaced_key(self, words: Sequence[Any], reply: Any) -> bytes | None:
         """Return the key that an answered command has replaced with data from its other keys."""
@@ -290,6 +299,11 @@ class RecordedCommands(EngineModel):
         """Return whether a read of the value alone distinguishes two copies of a key."""
         return _content(first.value) != _content(second.value)
 
+    def totals_differ(self, first: Copy, second: Copy) -> bool:
+        """Return whether two copies of a key still differ after the same increments and appends,
+        which treat an absent key, field or member as zero or empty."""
+        return _totals(first.value) != _totals(second.value)
+
     def encoded(self, words: Sequence[Any]) -> tuple[bytes, ...]:
         """Return a command of a history as the server received it."""
         return encoded(words)
@@ -373,6 +387,17 @@ def _content(value: Value | None) -> object:
     if isinstance(value, Stream):
         return Stream, list(value.entries)
     return None if value is None else Frozen(value)
+
+
+def _totals(value: Value | None) -> object:
+    """Return a value without its zeros and empty strings, for comparison."""
+    if isinstance(value, Hash):
+        return {field: total for field, text in value.items() if (total := _totals(text))} or None
+    if isinstance(value, SortedSet):
+        return [(score, member) for score, member in value.order if score] or None
+    if isinstance(value, bytes):
+        return value if value.strip(b"-0.") else None
+    return _content(value)
 
 
 def _reply_of(words: Sequence[Any], reply: Any) -> Any:

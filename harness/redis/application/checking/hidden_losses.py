@@ -162,7 +162,7 @@ class _Simulation:
         """Return the keys that each write command of an operation names. If its commands are not
         all known, it counts as one write that names all its `keys`."""
         model = self._model
-        if op.whole or op.f == "other" or _has_untraced_script(model, op):
+        if op.whole or op.f == "other" or has_untraced_script(model, op):
             return [keys]
         uses = [*map(model.use_of, self._commands_of(op))]
         return [keys] if None in uses else [use[1] for use in uses if use and use[0]]
@@ -234,7 +234,7 @@ class _Simulation:
             scratch.put_back({key: copy})
             if 0 < scratch.lifetime(key) <= self._end_ms:
                 return False
-        return self._model.values_differ(value, lossless)
+        return self._model.totals_differ(value, lossless)
 
     def _replaced_by(self, command: Sequence[bytes], op: Done) -> Iterable[bytes]:
         """Return the keys on which a command may remove the difference between two values."""
@@ -276,7 +276,8 @@ def _may_be_seen(loss: _Loss, step: _Step, with_loss: Sequence[PartialScript]) -
     return False
 
 
-def _has_untraced_script(model: ServerModel, op: Done) -> bool:
+def has_untraced_script(model: ServerModel, op: Done) -> bool:
+    """Return whether an operation runs a script whose commands were not observed."""
     return op.is_scripted and any(
         str(words[0]).upper().startswith(("EVAL", "FCALL")) and model.trace_of(words) is None
         for words in commands_in(op.value[0])

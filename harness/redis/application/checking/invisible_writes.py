@@ -10,8 +10,10 @@ from harness.redis.application.checking.operations import Done
 
 UNREAD_RECORDS: Final = "idempotency records, which are not read"
 LISTED_CONSUMER: Final = "a deleted consumer that may have been created again"
+MOVED_STREAM: Final = "a stream that moved to another key"
 UNREAD_TTL: Final = "a final read without TTLs"
 UNREAD_GROUPS: Final = "a final read without consumer groups"
+_MOVING: Final = frozenset({b"COPY", b"RENAME", b"RENAMENX"})
 _TTL_READS: Final = frozenset({b"EXPIRETIME", b"PEXPIRETIME", b"PTTL", b"TTL"})
 _TTL_WRITES: Final = frozenset(
     {b"EXPIRE", b"EXPIREAT", b"GETEX", b"PERSIST", b"PEXPIRE", b"PEXPIREAT"}
@@ -44,10 +46,13 @@ def invisible_writes(
     `counts_records` returns whether the model checks the number of idempotency records.
 
     The model accepts consumers that it does not expect, because a blocked XREADGROUP creates one
-    even if it then fails. So XGROUP DELCONSUMER is checked only if the group or consumer is gone.
+    even if it then fails. So XGROUP DELCONSUMER is checked only if the group or consumer is gone,
+    which a read of this key cannot show after the stream has moved to another key.
     """
     consumers: dict[bytes, Any] = {}  # by group: the last reply to XINFO CONSUMERS
+    has_moved = False
     for op, commands in reversed(history):
+        has_moved = has_moved or any(command[0].upper() in _MOVING for command in commands)
         for command in commands:
             name = command[0].upper()
             if name == b"XIDMPRECORD" and not counts_records():
@@ -58,6 +63,8 @@ def invisible_writes(
                     consumers.setdefault(command[3], op.value[1])
                 elif action == b"DELCONSUMER" and _lists(consumers.get(command[3]), command[-1]):
                     yield op, LISTED_CONSUMER
+                elif action == b"DELCONSUMER" and has_moved and command[3] not in consumers:
+                    yield op, MOVED_STREAM
 
 
 def unread_metadata(

@@ -207,6 +207,11 @@ class ServerModel(Model, Protocol):
         """Return (whether a command may write, its keys); None for an unknown command."""
         ...
 
+    def data_flow(self, command: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
+        """Return the keys whose data a command may store in other keys, and the keys that it may
+        change; None if they are not known."""
+        ...
+
     def replaced_key(self, words: Sequence[Any], reply: Any) -> bytes | None:
         """Return the key that an answered command has replaced with data from its other keys."""
         ...
@@ -266,6 +271,11 @@ class ServerModel(Model, Protocol):
         Each differing part maps to a change in its element count, or to (old, new). The part None
         stands for the order of the elements, if only the order differs.
         """
+        ...
+
+    def totals_differ(self, first: Any, second: Any) -> bool:
+        """Return whether two copies of a key still differ after the same increments and appends,
+        which treat an absent key, field or member as zero or empty."""
         ...
 
     def values_differ(self, first: Any, second: Any) -> bool:

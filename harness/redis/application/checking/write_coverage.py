@@ -23,6 +23,7 @@ from harness.redis.application.checking.formatting import command_name, is_error
 from harness.redis.application.checking.hidden_losses import contains, hidden_losses
 from harness.redis.application.checking.invisible_writes import invisible_writes, unread_metadata
 from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.moved_writes import moved_writes
 from harness.redis.application.checking.operations import Done
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.transfers import carries_data
@@ -64,6 +65,8 @@ class TrackingReplay(Replay):
         self._model, self._keyspace = model, keyspace
         self.initially_unknown = frozenset(keyspace.unknown)
         self._existing = set(keyspace.unknown)
+        # A key that receives existing data becomes unknown too, and inherits this reason.
+        keyspace.reasons.update(dict.fromkeys(keyspace.unknown, EXISTING_DATA))
         self._order: list[Done] = []
 
     def _finalize(self, spans: Sequence[Span]) -> None:
@@ -210,6 +213,7 @@ class WriteCoverage:
         self.written_keys += len(written & replay.written)
         listed_at = max((op.pair.invoke.time for op in answered if _lists_all(op)), default=-1)
         keys, commands = set[bytes](), _CommandsByKey(self._model, replay)
+        unread: dict[Done, dict[bytes, str]] = {}
         for key, history in _since_last_flush(answered, written).items():
             unknown_at = replay.unknown_at.get(key, {})
             is_listed = listed_at > history[-1].pair.invoke.time and replay.listing_covers(key)
@@ -218,16 +222,20 @@ class WriteCoverage:
             if self._windows and replay.exists(key):
                 reasons.update(unread_metadata(self._model, key, executed, visible_at.get))
             read_at = listed_at if is_listed else -1
-            reasons.update(self._unchecked_on(key, history, unknown_at, read_at))
+            for op, reason in self._unchecked_on(key, history, unknown_at, read_at):
+                reasons[op] = unread.setdefault(op, {})[key] = reason
             reasons.update(invisible_writes(executed, replay.counts_records))
             unchecked = [(op, reason) for op, reason in reasons.items() if op in writes]
             for op, reason in unchecked:
                 self._note(op, writes[op], reason, [key])
             self.unchecked_keys.update(reason for _, reason in unchecked[:1])
             keys.update([key] if unchecked else ())
-        for op, hidden in self._hidden_losses(writes, replay).items():
-            self._note(op, writes[op], UNCHECKED_READ, hidden)
-            self.unchecked_keys.update(UNCHECKED_READ for _ in hidden - keys)
+        for op, hidden, reason in (
+            *((*each, UNCHECKED_READ) for each in self._hidden_losses(writes, replay).items()),
+            *self._moved_writes(visible_at, unread, replay),
+        ):
+            self._note(op, writes[op], reason, hidden)
+            self.unchecked_keys.update(reason for _ in hidden - keys)
             keys |= hidden
         for op in filter(_has_ambiguous_error, operations):
             self._visible_at[op.call] = self._loss_visible_at(op)
@@ -292,6 +300,37 @@ class WriteCoverage:
             unknown=replay.initially_unknown,
         )  # fmt: skip
 
+    def _moved_writes(
+        self,
+        visible_at: Mapping[Done, int | None],
+        unread: Mapping[Done, Mapping[bytes, str]],
+        replay: TrackingReplay,
+    ) -> Iterator[tuple[Done, frozenset[bytes], str]]:
+        """Yield the writes at risk whose data moved to an unchecked key before a read checked it,
+        each with its own key and the reason."""
+        if not self._windows or not (unread or replay.unknown_at):
+            return
+        order = replay.order()
+        last_gap = {key: max(gaps.items()) for key, gaps in replay.unknown_at.items() if gaps}
+        unanswered = {
+            op: {key: gap[1] for key in op.keys if (gap := last_gap.get(key)) and gap[0] > op.call}
+            for op in order
+            if not op.known and op.f != "read"
+        }
+        writes = {op for op in order if op in visible_at or op in unanswered or _is_unheard(op)}
+
+        def checks_value(read: Done, key: bytes) -> bool:
+            is_known = read.call not in replay.unknown_at.get(key, ())
+            return is_known and _reads_value(self._model, read, key)
+
+        for op, key, reason, read_at in moved_writes(
+            self._model, order, writes=writes, unchecked={**unread, **unanswered},
+            commands_of=replay.commands_of, exists=replay.exists, checks_value=checks_value,
+        ):  # fmt: skip
+            since = visible_at.get(op)
+            if since is not None and (read_at < since or _may_only_set_ttl(op)):
+                yield op, frozenset([key]), reason
+
     def _unchecked_on(
         self, key: bytes, history: Sequence[Done], unknown_at: Mapping[int, str], read_at: int
     ) -> Iterator[tuple[Done, str]]:
@@ -351,7 +390,12 @@ def _is_acknowledged_write(op: Done) -> bool:
         return False
     aborted = op.f == "exec" and reply is None
     failed = op.f == "write" and is_error(reply)
-    return not (aborted or failed or op.pair.done.how == "unheard")
+    return not (aborted or failed or _is_unheard(op))
+
+
+def _is_unheard(op: Done) -> bool:
+    """Return whether the server answered a write, but the application did not get the reply."""
+    return op.f != "read" and op.pair.done is not None and op.pair.done.how == "unheard"
 
 
 def _identities(writes: Iterable[Done]) -> Iterator[tuple[Done, Hashable]]:

@@ -30,8 +30,9 @@ READS = {
 
 
 def run(
-    folder, setup, at_risk, later, *, lost, observed=True, only_values=False, version="redis 7.0.15"
-):
+    folder, setup, at_risk, later, *, lost, observed=True, only_values=False, empty=True,
+    version="redis 7.0.15",
+):  # fmt: skip
     """Check commands around a failover from n1 to n2, which may lose the commands `at_risk`.
     A function in place of a command is called with the server."""
     folder.mkdir(exist_ok=True)
@@ -68,7 +69,7 @@ def run(
         replace(op, node="n2") if op.time > failover and op.node else op
         for op in recording.operations
     ]
-    for event in (replace(recording.seen, empty=True), primaries):
+    for event in (replace(recording.seen, empty=empty), primaries):
         operations += events.operations(event, None, 0, server.tape.time + 1)
     for op in operations:
         op.index = len(history)
@@ -342,3 +343,80 @@ def test_a_loss_reaches_an_unknown_key_only_through_a_command_that_names_both(
 def test_an_empty_result_deletes_its_destination_even_if_a_source_is_unknown(tmp_path, lost):
     at_risk = [("SINTERSTORE", "k", "j", "absent")]
     assert verdict(run(tmp_path, [*SET[0], *UNKNOWN_J], at_risk, [], lost=lost)) is not lost
+
+
+POP_J = script("$('SPOP', 'j')")
+
+
+def unanswered_rename(server):
+    server.unanswered(("RENAME", "k", "j"), durable=True)
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        [("RENAME", "k", "j"), POP_J],
+        [("RENAME", "k", "s"), ("RENAME", "s", "j"), POP_J],
+        [unanswered_rename, ("EXISTS", "j"), POP_J],
+        [("COPY", "k", "j"), ("SET", "k", 1), POP_J],
+        [script("$('SUNIONSTORE', 'j', 'k') $('DEL', 'k')"), POP_J],
+    ],
+)
+def test_a_write_is_unchecked_if_its_data_moves_to_an_unchecked_key(tmp_path, later):
+    assert verdict(run(tmp_path / "lost", *SET, later, lost=True)) == UNKNOWN
+    assert verdict(run(tmp_path / "kept", *SET, later, lost=False)) is True
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        [("COPY", "k", "j")],
+        [("SMEMBERS", "k"), ("RENAME", "k", "j")],
+        [("DEL", "k"), ("SADD", "k", 1, 2), ("RENAME", "k", "j")],
+        [("DEL", "k", "j")],
+    ],
+)
+def test_a_write_that_is_read_or_overwritten_in_its_own_key_stays_checked(tmp_path, later):
+    assert verdict(run(tmp_path, *SET, [*later, *UNKNOWN_J], lost=False)) is True
+
+
+def test_a_deleted_consumer_is_unchecked_after_its_stream_is_renamed(tmp_path):
+    create, delete = (("XGROUP", f"{verb}CONSUMER", "k", "g", "c") for verb in ("CREATE", "DEL"))
+    found = run(tmp_path, [*GROUP, create], [delete], [("RENAME", "k", "j")], lost=True)
+    assert verdict(found) == UNKNOWN
+
+
+def test_sort_moves_the_data_of_the_keys_that_its_patterns_match(tmp_path):
+    setup = [("SET", "w1", 1), ("RPUSH", "k", 1)]
+    later = [("SORT", "k", "GET", "w*", "STORE", "j"), ("DEL", "w1")]
+    assert verdict(run(tmp_path, setup, [("INCR", "w1")], later, lost=True)) == UNKNOWN
+
+
+def test_a_key_that_receives_existing_data_is_unchecked(tmp_path):
+    setup = [("DEL", "filler", "k"), *[("INCR", "filler")] * 9, ("RPUSH", "j", "x"), *LIST[0]]
+    found = run(tmp_path, setup, LIST[1], [("RPOPLPUSH", "j", "k")], lost=True, empty=False)
+    assert verdict(found) == UNKNOWN
+    assert found["judged-keys"].evidence["unchecked_at_risk"] == 1
+
+
+@pytest.mark.parametrize(("old", "new"), [(2**60, 2**60 + 1), ("1.1", "1.10"), ("007", "7")])
+def test_a_trace_distinguishes_values_that_round_to_the_same_double(tmp_path, old, new):
+    move = script("$('SET', 'j', $('GETDEL', 'k'))")
+    commands = [("SET", "k", old)], [("SET", "k", new)], [move]
+    assert verdict(run(tmp_path / "kept", *commands, lost=False)) is True
+    assert verdict(run(tmp_path / "lost", *commands, lost=True)) == UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("write", "increment"),
+    [
+        (("SET", "k", 0), ("INCR", "k")),
+        (("SET", "k", ""), ("APPEND", "k", "a")),
+        (("HSET", "k", "f", 0), ("HINCRBY", "k", "f", 1)),
+        (("ZADD", "k", 0, "m"), ("ZINCRBY", "k", 1, "m")),
+    ],
+)
+def test_an_increment_removes_the_evidence_of_a_lost_zero(tmp_path, write, increment):
+    commands = [], [write], [script("T; $('SET', 'j', $('EXISTS', 'k'))"), increment]
+    assert verdict(run(tmp_path / "kept", *commands, lost=False)) is True
+    assert verdict(run(tmp_path / "lost", *commands, lost=True)) == UNKNOWN

@@ -1,0 +1,88 @@
+"""Finds the writes whose data was moved to a key that could not be checked.
+
+After `RENAME a b`, a read of `a` gives the same reply whether or not the earlier writes to `a` were
+lost. Only `b` can show the loss, so those writes are unchecked if the RENAME is unchecked on `b`.
+The same holds for a copy, such as SUNIONSTORE, if its source later changes or expires.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import pairwise
+
+from harness.redis.application.checking.effects import overwrites
+from harness.redis.application.checking.hidden_losses import Commands, has_untraced_script
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import Done
+
+Flow = tuple[Collection[bytes], Collection[bytes]]  # the sources and destinations of a write
+
+
+def moved_writes(
+    model: ServerModel,
+    order: Sequence[Done],
+    *,
+    writes: Collection[Done],
+    unchecked: Mapping[Done, Mapping[bytes, str]],
+    commands_of: Commands,
+    exists: Callable[[bytes], bool],
+    checks_value: Callable[[Done, bytes], bool],
+) -> Iterator[tuple[Done, bytes, str, int]]:
+    """Yield each such write with its key, the reason, and the time in ns of the last read of the
+    value before it moved (-1 if there was none).
+
+    Args:
+        model: The model of the server.
+        order: The operations on one database, in the order in which the replay executed them.
+        writes: The writes among them.
+        unchecked: Why writes are unchecked, by write and key.
+        commands_of: Returns the commands that an operation and its scripts executed.
+        exists: Returns whether a key may exist at the end.
+        checks_value: Returns whether a read compared the whole value of a key with the model.
+    """
+    written = {key for op in writes for key in op.keys}
+    moved: dict[bytes, str] = {}  # the keys whose current value will move, with the reason
+    read_at: dict[bytes, int] = {}
+    changed: set[bytes] = set()  # the keys that later commands write
+    for op in reversed(order):
+        if op.whole and op.known:
+            return
+        reasons = {key: moved[key] for key in sorted(op.keys) if key in moved}
+        if op not in writes:
+            for key in reasons if op.is_read else ():
+                if key not in read_at and checks_value(op, key):
+                    read_at[key] = op.pair.invoke.time
+            continue
+        for key, reason in reasons.items():
+            yield op, key, reason, read_at.get(key, -1)
+            if overwrites(model, op, key):
+                del moved[key]
+        reasons.update(unchecked.get(op, {}))
+        for sources, destinations in reversed([*_flows(model, op, commands_of, written)]):
+            changed.update(destinations)
+            gaps = sorted(key for key in destinations if key in reasons)
+            for key in sources if gaps else ():
+                if gaps != [key] and (key in changed or not exists(key)):
+                    moved[key] = reasons[key] = reasons[gaps[0]]
+                    read_at.pop(key, None)
+
+
+def _flows(
+    model: ServerModel, op: Done, commands_of: Commands, keys: Collection[bytes]
+) -> Iterator[Flow]:
+    """Yield the flow of data in each command of an operation. A script can also pass data in its
+    variables, which only its trace shows. `keys`: the keys that a pattern of SORT may match."""
+    if op.f == "other" or has_untraced_script(model, op):
+        yield op.keys, op.keys
+        return
+    for command in commands_of(op):
+        sources, destinations = model.data_flow(command) or (op.keys, op.keys)
+        if destinations and command[0].upper() == b"SORT":
+            prefixes = tuple(
+                pattern.partition(b"*")[0]
+                for option, pattern in pairwise(command[2:])
+                if option.upper() in (b"BY", b"GET") and b"*" in pattern
+            )
+            if prefixes:
+                sources = [*sources, *(key for key in keys if key.startswith(prefixes))]
+        yield sources, destinations
