@@ -86,8 +86,9 @@ def unread_metadata(
         for command in commands
     }
     types = [op.value[1] for op, _ in history if op.is_read and op.value[0][0] == "TYPE"]
-    if types and types[-1] != "stream":  # consumer groups end with their stream
-        read_at[b"XINFO"] = max(read_at.get(b"XINFO", -1), read_at[b"TYPE"])
+    for kind, read in (("stream", b"XINFO"), ("hash", b"HPTTL")):
+        if types and types[-1] != kind:  # other types have no consumer groups or field TTLs
+            read_at[read] = max(read_at.get(read, -1), read_at[b"TYPE"])
     unread = [
         (position, writes, reason)
         for position, (op, commands) in enumerate(history)

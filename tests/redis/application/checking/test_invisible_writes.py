@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.history.operations import History
-from harness.redis.application.checking.invisible_writes import invisible_writes
+from harness.redis.application.checking.invisible_writes import invisible_writes, unread_metadata
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.recording.values import commands_in
 from harness.redis.resp import pack
@@ -33,3 +33,16 @@ def test_a_deleted_consumer_is_checked_only_if_it_stays_absent(
     history = by_database(pairs, RecordedCommands())["0"]
     executed = [(op, [*map(encoded, commands_in(op.value[0]))]) for op in history]
     assert [op for op, _ in invisible_writes(executed)] == history[:is_listed]
+
+
+@pytest.mark.parametrize("kind", [b"hash", b"list"])
+def test_field_ttls_need_a_read_only_if_the_key_is_still_a_hash(tmp_path, kind):
+    tape, model = Tape(tmp_path / "traffic.bin"), RecordedCommands.of("redis 8.8.0")
+    tape.open()
+    tape.say("HEXPIRE k 100 FIELDS 1 f", b"*1\r\n:1\r\n")
+    tape.say("TYPE k", b"+%b\r\n" % kind)
+    tape.say("PTTL k", b":-1\r\n")
+    history = by_database(History(list(tape.recording(model).operations)).pairs(), model)["0"]
+    executed = [(op, [encoded(op.value[0])]) for op in history]
+    unread = unread_metadata(model, b"k", executed, {history[0]: 0}.get)
+    assert [op for op, _ in unread] == history[: kind == b"hash"]
