@@ -48,7 +48,7 @@ from harness.redis.application.checking.loss_summary import (
     terms,
 )
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done, by_database
+from harness.redis.application.checking.operations import Done, as_delivered, by_database
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.search import Found, Search
 from harness.redis.application.checking.transfers import follow_transfers
@@ -140,6 +140,12 @@ class Analyzer:
             if replay.unexplained or replay.bound:
                 self._search(search, operations, replay, unknown, failovers)
             if search.found.lost:
+                if sum(e.write.is_undelivered for e in search.found.lost) == search.found.count:
+                    # Such losses are harmless only if no delivered reply depends on the writes.
+                    delivered = list(as_delivered(operations))
+                    again = Replay(model, model.keyspace(unknown))
+                    again.run(delivered)
+                    self._search(search, delivered, again, unknown, failovers)
                 replay.ignore_scripts_after_loss(operations)
             coverage.add(operations, replay)
             self._explain(analysis, operations, unknown)
@@ -259,7 +265,7 @@ class KeptWrites:
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis = self._analyzer.of(recorded)
         all_lost = _merged(analysis.found.lost)
-        lost = [each for each in all_lost if not _is_undelivered(each)]
+        lost = [each for each in all_lost if not each.write.is_undelivered]
         undelivered = len(all_lost) - len(lost)
         evidence: dict[str, Any] = {
             "written_keys": analysis.written_keys, "lost_unheard": undelivered,
@@ -363,12 +369,6 @@ def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
         }
         for name, some in sorted(writes.items())
     ]
-
-
-def _is_undelivered(lost: Lost) -> bool:
-    """Return whether the acknowledgement of a write never reached the application."""
-    done = lost.write.pair.done
-    return done is not None and done.how == "unheard"
 
 
 def _merged(lost: Iterable[Lost]) -> list[Lost]:

@@ -87,8 +87,8 @@ class _Part:
             self._count(op, difference)
         elif difference[1] == self._before:
             self.writes = []
-        else:
-            self.writes = [*self.writes, op] if adds else [op]
+        else:  # an undelivered write is not reported, so it must not hide the earlier writes
+            self.writes = [*self.writes, op] if adds or op.is_undelivered else [op]
 
     def _count(self, op: Done, more: int) -> None:
         before, self._before = self._before, self._before + more

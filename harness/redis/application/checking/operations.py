@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -58,6 +58,11 @@ class Done(msgspec.Struct, eq=False, gc=False):
         if self.f == "exec":
             return any(str(words[0]).startswith(_CALLS) for words in self.value[0][2])
         return self.f == "script"
+
+    @property
+    def is_undelivered(self) -> bool:
+        """Whether its reply was recorded, but never reached the application."""
+        return self.pair.done is not None and self.pair.done.how == "unheard"
 
     @property
     def disconnected(self) -> bool:
@@ -118,6 +123,17 @@ def _done(p: Pair, value: Any, known: bool, model: ServerModel) -> Done:
     whole = value[0][0] in FLUSHES
     connection = NO_CONNECTION if value[0][0] == "SCAN" else connection_of(p)
     return Done(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
+
+
+def as_delivered(operations: Iterable[Done]) -> Iterator[Done]:
+    """Yield the operations with only the replies that the application received."""
+    for op in operations:
+        if not op.is_undelivered:
+            yield op
+        elif op.f != "read":
+            words, reply, called_ms, _ = op.value
+            value = words, reply if op.f == "other" else None, called_ms, None
+            yield replace(op, value=value, known=False, ret=OPEN)
 
 
 def as_exists(listing: Done, key: bytes, *, exists: bool) -> Done:

@@ -30,6 +30,7 @@ BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
 SCRIPT_BUDGET: Final = Budget(configurations=20_000, bytes=1 << 28)
 SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
 MAX_CONFIGURATIONS: Final = 400_000  # of all searches: about a minute
+MAX_PROBED_CONFIGURATIONS: Final = 50_000  # to find the unanswered operations that were executed
 MAX_OPS_AFTER_LOSS: Final = 200  # on the keys of a reply that a failover leaves unexplained
 MAX_UNANSWERED: Final = 3  # operations of which all subsets are tried
 MIN_SEGMENT_OPS: Final = 64  # that are searched together
@@ -115,6 +116,8 @@ class Search:
         self.found = Found()
         self._model = model
         self._unexplained: frozenset[int] = frozenset()  # by call
+        # `_maybe_unexecuted` has a separate, smaller budget, so it leaves no search undecided.
+        self._probes = Found(searched=MAX_CONFIGURATIONS - MAX_PROBED_CONFIGURATIONS)
 
     def check(
         self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
@@ -212,10 +215,12 @@ class Search:
         self, keys: frozenset[bytes], operations: Sequence[Done], state: Any
     ) -> Iterator[tuple[list[Done], Any]]:
         """Yield segments of a history that can be checked alone, each with its initial state. A
-        segment ends at an operation that overlaps no other and determines the value of all keys."""
+        segment ends at an operation that overlaps no other and determines the value of all keys,
+        but not between a WATCH and its EXEC."""
+        exec_at = {n: op.call for op in operations if op.f == "exec" for n in op.value[0][1]}
         unknown: list[Done] = []
         segment: list[Done] = []
-        last = -1  # the latest return so far
+        last = -1  # the latest return so far, or the EXEC of a WATCH
         for i, op in enumerate(operations):
             segment.append(op)
             if not op.known:
@@ -223,12 +228,26 @@ class Search:
                 continue
             alone = last < op.call and (i + 1 == len(operations) or operations[i + 1].call > op.ret)
             last = max(last, op.ret)
+            if op.value[0][0] == "WATCH":
+                last = max(last, exec_at.get(op.value[0][1], -1))
             if len(segment) > MIN_SEGMENT_OPS + len(unknown) and alone:
                 fixed = self._model.fixed(op.f, op.value, keys)
                 if fixed is not None:
                     yield segment, state
+                    unknown = self._maybe_unexecuted(unknown, segment, state)
                     segment, state = [*unknown], fixed
         yield segment, state
+
+    def _maybe_unexecuted(self, unknown: list[Done], segment: list[Done], state: Any) -> list[Done]:
+        """Return the unanswered operations, except those that a segment must have executed."""
+
+        def is_valid_without(*omitted: Done) -> bool | None:
+            others = [op for op in segment if op not in omitted]
+            return _Segment(self._model, self._probes, state, others, 0).decided(OPEN - 1)
+
+        if not unknown or is_valid_without(*unknown) or not is_valid_without():
+            return unknown
+        return [op for op in unknown if is_valid_without(op) is not False]
 
 
 class _Loss(NamedTuple):

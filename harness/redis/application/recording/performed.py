@@ -363,6 +363,8 @@ class Collected:
         made = _performed(use, numbered, session, exchange)
         made.at = sent.at
         self.sweeps.append(Sweep(made, databases))
+        if name in FLUSHES:  # so that its connection notes whether the reply was delivered
+            self.operations.append(made)
         made.type, made.error, _ = _outcome(exchange, "command", writes=True)
         made.reply = "OK"
         return made.type != "fail"
