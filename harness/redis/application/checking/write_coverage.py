@@ -395,7 +395,7 @@ def _is_acknowledged_write(op: Done) -> bool:
 
 def _is_unheard(op: Done) -> bool:
     """Return whether the server answered a write, but the application did not get the reply."""
-    return op.f != "read" and op.pair.done is not None and op.pair.done.how == "unheard"
+    return op.f != "read" and op.is_undelivered
 
 
 def _identities(writes: Iterable[Done]) -> Iterator[tuple[Done, Hashable]]:

@@ -24,7 +24,12 @@ from harness.redis.application.recording import scripts
 from harness.redis.application.recording.conversations import Exchange, Trace
 from harness.redis.application.recording.keys import Keys
 from harness.redis.application.recording.listings import LISTING, SCAN, Iterations
-from harness.redis.application.recording.replies import Replies, misshapen, shaped
+from harness.redis.application.recording.replies import (
+    Replies,
+    misshapen,
+    shaped,
+    wrong_result_count,
+)
 from harness.redis.application.recording.scripts import (
     BY_TEXT,
     FLUSHALL,
@@ -199,10 +204,14 @@ class Collected:
             if parts[-1] and parts[-1][-1].sent.database != sent.database:
                 parts.append([])
             parts[-1].append(Queued(place, sent, use))
+        first = len(self.operations)
         for number, part in enumerate(parts):
             if part:
                 at = exchange.at if len(parts) == 1 else part[0].sent.at
                 self._part(session, exchange, part, () if number else watches, at)
+        if error := wrong_result_count([each.words for each in commands], exchange.reply):
+            for op in self.operations[first:]:
+                op.type, op.error, op.reply = "info" if op.writes else "fail", error, None
 
     def _part(
         self, session: Session, exchange: Exchange, part: Sequence[Queued],

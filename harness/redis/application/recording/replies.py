@@ -6,6 +6,7 @@ elements each time; they are parsed and stored once.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from sys import intern
 from typing import Any, Final
@@ -103,3 +104,17 @@ def misshapen(name: bytes, reply: Any, data: bytes) -> str | None:
         return None
     shown = " ".join(data[:SHOWN].decode("ascii", "backslashreplace").split())
     return wrong_reply(f"{name.decode()} returned {shown}")
+
+
+def wrong_result_count(commands: Sequence[Sequence[bytes]], data: bytes | None) -> str | None:
+    """Return an error message unless the reply to EXEC has one result for each queued command.
+
+    The array's header is compared, because a server may put push messages among the results.
+    """
+    header = re.match(rb"\*(\d{1,18})\r", data or b"")
+    if header is None or int(header[1]) == len(commands):
+        return None
+    # These commands can reply several times or not at all.
+    if any(each[0].upper().endswith((b"SUBSCRIBE", b"CLIENT", b"MONITOR")) for each in commands):
+        return None
+    return wrong_reply(f"EXEC returned an array of length {int(header[1])}, not {len(commands)}")

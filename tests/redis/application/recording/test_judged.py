@@ -400,3 +400,15 @@ def test_the_verdict_counts_the_reads_of_replicas(tmp_path):
     verdict = checked(tape)["linearizable"]
     assert verdict.valid is True
     assert "2 commands are linearizable; this excludes 3 replica reads" in verdict.why
+
+
+@pytest.mark.parametrize("results", range(4))
+@pytest.mark.parametrize("commands", [["SET k y"], ["SET k y", "SELECT 0"], ["SET k y", "SET j y"]])
+def test_exec_must_return_one_result_for_each_command(tmp_path, commands, results):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("MULTI")
+    for command in commands:
+        tape.say(command, QUEUED)
+    tape.say("EXEC", b"*%d\r\n" % results + b"+OK\r\n" * results)
+    assert checked(tape)["replies"].valid is (results == len(commands))
