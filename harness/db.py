@@ -150,6 +150,12 @@ class Features:
     by_command: type[Database] | None = None
     by_sentinels: str | None = None
 
+    def __post_init__(self) -> None:
+        # A string is a sequence too, but its single characters would match almost every log.
+        for name in ("alarms", "damage"):
+            if isinstance(pattern := getattr(self, name), str) and pattern:
+                object.__setattr__(self, name, (pattern,))
+
 
 def features_of(kind: type[Database]) -> Features:
     """Return the features that a class declares; the defaults if only its instances know them."""
@@ -298,7 +304,7 @@ class Database:
             cause = _cause(e)
         if any(node not in self.env.nodes for node in leaders):
             leaders, cause = (), f" (leaders() must return node names, not {leaders!r:.60})"
-        self._leaders = leaders
+        self._leaders = list(dict.fromkeys(leaders))  # several nodes may report the same leader
         return cause
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:

@@ -183,6 +183,8 @@ def test_starting_waits_until_nodes_accept_connections(tmp_path: Path) -> None:
     [
         (["n3"], "n3", None),
         (["n3", "n2"], "n3", "n2"),
+        (["n3", "n3", "n3"], "n3", None),
+        (["n3", "n3", "n2"], "n3", "n2"),
         ([], None, None),
         (None, None, None),
         (ConnectionRefusedError(), None, None),
@@ -267,3 +269,9 @@ def test_features_are_read_from_a_class_without_its_properties() -> None:
     assert features_of(Dynamic) == harness.Features()
     cluster = features_of(load("harness.targets", "cluster"))
     assert (cluster.usual_nodes, cluster.failover_ms) == (6, 0)
+
+
+def test_a_single_log_pattern_is_not_split_into_characters() -> None:
+    features = harness.Features(alarms="panic:", damage="bad checksum")
+    assert (*features.alarms, *features.damage) == ("panic:", "bad checksum")
+    assert not harness.Features(alarms="").alarms

@@ -221,3 +221,32 @@ def test_a_subclass_of_a_workload_inherits_its_binding() -> None:
     bound = workload_class(f"{__name__}:Subclassed", "redis")
     assert issubclass(bound, Subclassed)
     assert issubclass(bound, workload_class("register", "redis"))
+
+
+class LostReplies(Registers):
+    """Applies every write, and loses some of the replies."""
+
+    def write(self, key: int, value: int) -> Any:
+        super().write(key, value)
+        if value % 2:
+            raise ConnectionResetError
+        return value
+
+    async def is_definite(self, error: Exception) -> bool:
+        return isinstance(error, ValueError)
+
+
+def test_an_async_is_definite_causes_no_false_positive(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Store, "clients", {"register": LostReplies})
+    results = verdict_from_files(spec_of(), tmp_path)
+    assert results.valid is not False, results.why
+    assert "LostReplies.is_definite() must not be async" in " ".join(results.warnings)
+
+
+def test_occasional_malformed_results_are_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Registers, "read", lambda self, key, _: DATA.get(key, "garbage"))
+    assert "garbage" in " ".join(verdict_from_files(spec_of(), tmp_path).warnings)

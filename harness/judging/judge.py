@@ -49,6 +49,7 @@ from harness.history.events import (
     SlotsSeen,
 )
 from harness.history.faults import REPLIED
+from harness.history.operations import CRASHED
 from harness.history.record import Asked, Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed, measured
@@ -211,6 +212,9 @@ def _notes(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Itera
     if record.asked is not None and record.asked.unchecked:
         checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]
         yield f"not checked, because the target has no probe for it: {', '.join(checks)}"
+    errors = (pair.done.error for pair in recorded.pairs if pair.done is not None)
+    if crashes := [error[error.index(CRASHED) :] for error in errors if error and CRASHED in error]:
+        yield f"the outcome of {counted(len(crashes), 'operation')} is unknown: {crashes[0]}"
     gone = [node for event in recorded.events.of(Compared) for node in event.what.gone]
     if gone:
         were = "they were" if gone[1:] else "it was"

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import inspect
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -344,6 +345,8 @@ class _Guarded(Client):
                 await self._inner.close()
 
     def is_definite(self, error: Exception, /) -> bool:
+        if inspect.iscoroutinefunction(self._inner.is_definite):  # a coroutine would count as True
+            raise TypeError(f"{self._kind.__name__}.is_definite() must not be async")
         return not isinstance(error, TimeoutError | WrongReply) and self._inner.is_definite(error)
 
 
