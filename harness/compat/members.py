@@ -48,10 +48,24 @@ def _restore_queries(context: Any) -> None:
     context.ask_primary, context.with_primary = ask_primary, with_primary
 
 
+def _restore_apply(workload: Any) -> None:
+    """Let the `apply` that built-in workloads inherit send their Redis commands."""
+    current = workload.apply
+
+    async def apply(self: Any, connection: Any, op: Any, /) -> Any:
+        from harness.compat.direct_calls import redis_apply
+
+        return await redis_apply(self, connection, op) or await current(self, connection, op)
+
+    apply.__doc__ = current.__doc__
+    workload.apply = apply
+
+
 # By module: the name of a class, and the function that restores its members.
 MEMBERS: Final[dict[str, tuple[str, Callable[[Any], None]]]] = {
     "harness.environments.local": ("LocalEnvironment", _restore_bus),
     "harness.environments.real": ("OnRealNetwork", _restore_bus),
     "harness.inputs.credentials": ("Credentials", _restore_tls_arguments),
     "harness.running.context": ("RunContext", _restore_queries),
+    "harness.workloads.base": ("Workload", _restore_apply),
 }

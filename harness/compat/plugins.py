@@ -45,6 +45,13 @@ def adapt(kind: str, plugin: type) -> type:
     return plugin
 
 
+def adapt_base(base: type, binding: type) -> None:
+    """Prepare a built-in workload for a user's subclass, which may call its methods by class."""
+    from harness.compat.direct_calls import redirect_base_calls  # slow to import
+
+    redirect_base_calls(base, binding)
+
+
 def extend_document(shown: Any, results: Any, recorded: Any) -> Any:
     """Return the document of a report with the fields that earlier releases had."""
     from harness.compat.report import extended  # only reports need it

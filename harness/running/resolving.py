@@ -26,7 +26,7 @@ from harness.inputs.credentials import Credentials
 from harness.inputs.placement import naming
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
-from harness.registry import load, names
+from harness.registry import compat, load, names
 from harness.running.worker import Worker
 from harness.running.world import with_world
 from harness.spec import ALL, APPLICATION, FLAGS, Spec
@@ -209,6 +209,7 @@ def bound(kind: Any, protocol: str) -> Any:
             if kind is base:
                 return binding
             if not issubclass(kind, binding):
+                compat().adapt_base(base, binding)
                 members = {"__module__": kind.__module__}
                 # A subclass that extends its parent's `forms` has not seen those of the binding.
                 if isinstance(kind.forms, Mapping) and isinstance(binding.forms, Mapping):

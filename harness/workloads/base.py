@@ -173,10 +173,7 @@ class Workload:
 
     async def apply(self, connection: Any, op: Op, /) -> Op:
         """Send an operation's commands on a connection of the protocol; return its completion."""
-        raise NotImplementedError(
-            f"{type(self).__name__} has no commands: define apply(), or call super().apply() "
-            "in a subclass of a built-in workload"
-        )
+        raise NotImplementedError(f"{type(self).__name__} has no commands: define apply()")
 
 
 @runtime_checkable

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -99,6 +100,43 @@ def test_a_wrapper_performs_the_operations_of_its_workload(tmp_path: Path, wrapp
         (p.invoke.f, p.type, p.value) for p in plain.recorded.pairs
     ]
     assert type(Set(harness.WorkloadOptions(nodes=("n1",), concurrency=1))) is Set
+
+
+@pytest.mark.parametrize("name", ["set", "register", "queue", "list-append", "replica-reads"])
+def test_a_subclass_may_call_its_base_by_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    base = harness.load("harness.workloads", name)
+
+    def calling(method: str):
+        return lambda self, *arguments: getattr(base, method)(self, *arguments)
+
+    methods = {m: calling(m) for m in ("__init__", "generator", "claims", "keys_of", "apply")}
+    monkeypatch.setitem(globals(), "ByName", type("ByName", (base,), methods))
+    plain = judged(tmp_path / "plain", "memorydb", name)
+    own = judged(tmp_path / "own", "memorydb", f"{__name__}:ByName")
+    assert own.results.valid == plain.results.valid
+    assert own.results.claims.keys() == plain.results.claims.keys()
+    assert [(p.type, p.value) for p in own.recorded.pairs] == [
+        (p.type, p.value) for p in plain.recorded.pairs
+    ]
+
+
+@pytest.mark.parametrize("kind", [Register, MoreForms])
+def test_a_program_may_call_a_workload_directly(kind: type[Register]) -> None:
+    connection = AsyncMock(**{"call.return_value": "OK"})
+    workload = kind(harness.WorkloadOptions(nodes=("n1",), concurrency=1, prefix="h:"))
+    for key in (3, 4):
+        write = Op(0, 0, "invoke", 0, "write", [key, 7])
+        assert asyncio.run(workload.apply(connection, write)).type == "ok"
+        connection.call.assert_awaited_with("SET", f"h:r{key}", workload.options.values.stored(7))
+    assert list(workload.used) == [3, 4]
+
+
+def test_a_workload_without_a_binding_has_no_commands() -> None:
+    workload = harness.Workload(harness.WorkloadOptions(nodes=("n1",), concurrency=1))
+    with pytest.raises(NotImplementedError, match="has no commands"):
+        asyncio.run(workload.apply(None, Op(0, 0, "invoke", 0, "read", None)))
 
 
 def test_a_subclass_keeps_the_forms_of_the_binding() -> None:
