@@ -1,4 +1,4 @@
-"""A driver with a cache of its own, which forgets what a server tells it to, or nothing."""
+"""A driver with a client-side cache, which either obeys or ignores invalidation messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A driver without care: it sends each tenth command twice, or tells each tenth caller a lie."""
+"""A faulty driver: it sends every tenth command twice, or gives every tenth call a wrong result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cache that drops keys: one because it is told to, one for no reason."""
+"""Targets that drop keys, either by configured eviction or without any reason."""
 
 from __future__ import annotations
 

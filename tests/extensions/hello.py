@@ -9,13 +9,13 @@ from harness.generators import Repeat, mix
 
 
 class Hello:
-    """Claim: the reads and writes are linearizable."""
+    """Checks that reads and writes are linearizable."""
 
     name = "hello"
-    depends_on: frozenset[str] = frozenset()  # nothing but what the target depends on
+    depends_on: frozenset[str] = frozenset()  # no assumptions beyond those of the target
     reads = frozenset({"read"})  # kinds of operation that can't write
     forms: Mapping[str, str] = {}  # none is a script or a transaction
-    minimum = {"read": 20, "write": 20}  # successes, or the run proves nothing
+    minimum = {"read": 20, "write": 20}  # with fewer successes, the verdict is unknown
 
     def __init__(self, options: harness.WorkloadOptions) -> None:
         self.key = f"{options.prefix}hello"
@@ -29,7 +29,7 @@ class Hello:
         return None  # no reads after the faults
 
     def keys_of(self, op: harness.Op) -> Sequence[str]:
-        return [self.key]  # the operation goes to the shard that has them
+        return [self.key]  # routes the operation to the shard of this key
 
     async def apply(self, connection: harness.RedisConnection, op: harness.Op) -> harness.Op:
         if op.f == "write":

@@ -1,4 +1,4 @@
-"""An operator on a busy machine: answers to him come late, though servers do what he says."""
+"""Targets whose servers execute failover commands, but whose replies reach the harness late."""
 
 from __future__ import annotations
 
@@ -15,8 +15,14 @@ from targets.replicated.vanilla import Redis
 
 
 class Late(ControlPath):
-    """Does not hear the answers to some commands for `for_s` seconds after a first one, `begins`;
-    some never arrive. `late`, `lost`: the node and the words that they begin with."""
+    """A control path on which some commands time out for a while.
+
+    Attributes:
+        begins: The command that starts the period of timeouts.
+        for_s: The length of that period.
+        late: The commands that are executed without a reply, as a node and the first arguments.
+        lost: The commands that never reach their node, in the same form.
+    """
 
     begins = "n2 REPLICAOF NO ONE"
     late: tuple[str, ...] = (begins, "n2 ROLE")
@@ -42,19 +48,19 @@ class Late(ControlPath):
 
 
 class RoleIsLate(Late):
-    """For less long than an operator waits."""
+    """Delays ROLE replies for less time than a promotion waits for them."""
 
     for_s = 3.0
 
 
 class RoleIsUnknown(Late):
-    """For longer than he waits, so that he takes the promotion back."""
+    """Delays ROLE replies for so long that the harness undoes the promotion."""
 
     for_s = 6.0
 
 
 class TakenBackLate(Late):
-    """The words that take it back are lost, too, until the faults have been over for a while."""
+    """Also drops the commands that undo the promotion, until some time after the last fault."""
 
     lost, for_s = ("n2 REPLICAOF",), 9.0
     late = ("n2 ROLE",)
@@ -66,7 +72,9 @@ class TakenBackLate(Late):
 
 
 class NeverTakenBack(TakenBackLate):
-    """They are always lost, though the node answers everything else."""
+    """Always drops the commands that undo the promotion, although the node replies to all
+    others.
+    """
 
     for_s = 1e9
 
@@ -81,7 +89,9 @@ class NeverTakenBack(TakenBackLate):
 
 
 def operated(kind: type[Late]) -> type[RedisModel]:
-    """Return a model of Redis whose operator is served so."""
+    """Return a `redis-model` target that administers its nodes through this kind of control
+    path.
+    """
 
     class Operated(RedisModel):
         def __init__(self, env: Environment, options: TargetOptions) -> None:
@@ -103,7 +113,7 @@ class FailoverIsLate(Late):
 
 
 class HandsOverUnheard(Redis):
-    """A Redis that does not answer FAILOVER, and begins it."""
+    """A Redis target that executes FAILOVER, but whose reply times out."""
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
@@ -117,7 +127,7 @@ class Slow(RedisConnection):
 
 
 class SlowToConnect(Redis):
-    """Connecting to it costs the harness 5 ms of its own time."""
+    """A Redis target for which opening a connection blocks the harness for 5 ms."""
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> RedisConnection:
         address = self.env.address(node, seen_from=client_host)

@@ -1,4 +1,4 @@
-"""Targets that lie: models of Redis, each of which breaks one promise in its own way."""
+"""Faulty variants of `redis-model`, each of which violates one guarantee."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ FALSE_REPLIES: dict[str, Any] = {
 
 
 class LyingNode(Node):
-    """Lies once it has executed `HONEST` commands. `executed`: how many it has."""
+    """A node that misbehaves once it has executed `CORRECT_COMMANDS` commands."""
 
     HONEST = 0
     executed = 0
@@ -48,7 +48,7 @@ class LyingNode(Node):
 
 
 class StoresNothing(LyingNode):
-    """Answers writes as if it had stored something."""
+    """Acknowledges writes without storing them."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         return [
@@ -66,7 +66,7 @@ class DropsWrites(StoresNothing):
 
 
 class AnswersFromACopy(LyingNode):
-    """Answers reads from a copy that it refreshes now and then."""
+    """Serves reads from a stale copy of the data, which it refreshes periodically."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         copies: dict[Command, Any] = self.__dict__.setdefault("_copies", {})
@@ -94,7 +94,7 @@ class ExecutesTwice(LyingNode):
 
 
 class ForgetsTimesToLive(LyingNode):
-    """Stores keys without their times to live."""
+    """Stores keys without their TTLs."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         replies = self.truth(session, commands)
@@ -105,7 +105,7 @@ class ForgetsTimesToLive(LyingNode):
 
 
 class ExpiresEarly(LyingNode):
-    """Deletes keys that have a time to live when the next command arrives."""
+    """Deletes keys that have a TTL as soon as the next command arrives."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         for key in list(self.engine._state.expires)[:1]:
@@ -123,8 +123,10 @@ class ReordersQueues(LyingNode):
 
 
 class SwapsReplies(LyingNode):
-    """Now and then answers a client with the last reply to another one, but not at the start: one
-    that the harness can't ask for its role has no run."""
+    """Occasionally sends a client the previous reply to another client.
+
+    It behaves correctly at first, because a run cannot start without the reply to ROLE.
+    """
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         replies = self.truth(session, commands)
@@ -137,7 +139,7 @@ class SwapsReplies(LyingNode):
 
 
 class CutsLongValues(LyingNode):
-    """Stores the first 1,024 bytes of longer words. Scripts are whole."""
+    """Truncates arguments to 1,024 bytes, except the source of scripts."""
 
     def cut(self, word: bytes) -> bytes:
         return word[:1024]
@@ -149,7 +151,7 @@ class CutsLongValues(LyingNode):
 
 
 class CutsAtNul(CutsLongValues):
-    """Takes a NUL for the end of a word."""
+    """Truncates each argument at its first NUL byte."""
 
     def cut(self, word: bytes) -> bytes:
         return word.partition(b"\0")[0]
@@ -187,7 +189,7 @@ class LosesAReplica(LyingNode):
 
 
 class Lying(RedisModel):
-    """A model of Redis whose nodes are of another kind."""
+    """A `redis-model` target that runs a faulty node class."""
 
     name = "lying"
     node: type[LyingNode] = LyingNode

@@ -1,4 +1,4 @@
-"""References whose engines lie: their nodes agree on the log, but not on what commands do."""
+"""Variants of the reference MemoryDB with a correct log and a faulty command engine."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from targets.engine.python import PythonEngine
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.target import MemoryDB
 
-HONEST = 200  # commands before the first lie
+HONEST = 200  # executed before the engine starts to misbehave
 
 
 class LyingEngine(PythonEngine):
-    """Counts what it has executed."""
+    """The base class of the faulty engines, which counts the executed commands."""
 
     executed = 0
 
@@ -37,7 +37,7 @@ class DropsWrites(LyingEngine):
 
 
 class ForgetsTimesToLive(LyingEngine):
-    """Removes the deadline of every key that is written."""
+    """Removes the TTL of every key that is written."""
 
     def execute(self, command: Command, context: Context) -> Outcome:
         outcome = super().execute(command, context)
@@ -47,7 +47,7 @@ class ForgetsTimesToLive(LyingEngine):
 
 
 class Miscounts(LyingEngine):
-    """Adds one to each tenth positive integer that it answers."""
+    """Adds one to every tenth positive integer reply."""
 
     def execute(self, command: Command, context: Context) -> Outcome:
         outcome = super().execute(command, context)
@@ -81,13 +81,15 @@ class Diverges(LyingEngine):
 
 
 def target(kind: type[LyingEngine]) -> type[MemoryDB]:
-    """Return the reference with engines of a kind."""
+    """Return a MemoryDB target whose nodes use the given engine class."""
 
-    class Lies(Parts):
+    class FaultyParts(Parts):
         def engine(self, host: Host) -> Engine:
             return kind(sharded=True, clock=host.spent_ns)
 
-    return type(f"Target{kind.__name__}", (MemoryDB,), {"parts": Lies(), "__doc__": kind.__doc__})
+    return type(
+        f"Target{kind.__name__}", (MemoryDB,), {"parts": FaultyParts(), "__doc__": kind.__doc__}
+    )
 
 
 TargetDropsWrites = target(DropsWrites)

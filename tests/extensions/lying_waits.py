@@ -1,6 +1,6 @@
-"""Lies of the reference about clients that wait, entries of streams, and times to live.
+"""Bugs in the reference's handling of blocked clients, stream entries and TTLs.
 
-Each is a function that breaks the reference in this process, by pytest's `monkeypatch`.
+Each bug is a function that patches the reference in this process with pytest's `monkeypatch`.
 """
 
 from __future__ import annotations
@@ -34,21 +34,23 @@ REFUSED_EVERY = 50  # writes
 
 
 def the_last_one_is_served_first(patch: Patch) -> None:
-    right = Blocking.of
-    patch.setattr(Blocking, "of", lambda self, key: right(self, key)[::-1])
+    original = Blocking.of
+    patch.setattr(Blocking, "of", lambda self, key: original(self, key)[::-1])
 
 
 def waits_for_the_first_key_only(patch: Patch) -> None:
-    right = Blocking.add
+    original = Blocking.add
 
     def add(self: Blocking, session: Connection, blocked: Blocked) -> None:
-        right(self, session, blocked._replace(keys=blocked.keys[:1]))
+        original(self, session, blocked._replace(keys=blocked.keys[:1]))
 
     patch.setattr(Blocking, "add", add)
 
 
 def is_not_woken_by(*names: bytes) -> Lie:
-    """Clients go on waiting when one of these commands brings a key."""
+    """Return a bug in which these commands do not wake the clients that are blocked on their
+    keys.
+    """
 
     def lie(patch: Patch) -> None:
         last = [b""]
@@ -69,34 +71,36 @@ def is_not_woken_by(*names: bytes) -> Lie:
 
 
 def those_who_left_are_served(patch: Patch) -> None:
-    right = Blocking.remove
+    original = Blocking.remove
 
     def remove(self: Blocking, session: Connection) -> Any:
-        return None if session.closing and self._serving is None else right(self, session)
+        return None if session.closing and self._serving is None else original(self, session)
 
     patch.setattr(Blocking, "remove", remove)
 
 
 def those_who_left_pop(patch: Patch) -> None:
-    """Not by BLMOVE, which may wake itself without end."""
-    right = Blocking.remove
+    """Let disconnected clients still pop elements. BLMOVE is exempt, as it could wake itself
+    forever.
+    """
+    original = Blocking.remove
 
     def remove(self: Blocking, session: Connection) -> Any:
         on = self.on(session) if session.closing and self._serving is None else None
         pops = on is not None and b"POP" in on.again[on.keys[0]][0]
-        return None if pops else right(self, session)
+        return None if pops else original(self, session)
 
     patch.setattr(Blocking, "remove", remove)
 
 
 def is_not_logged(*names: bytes) -> Lie:
-    """The effects of some commands are on the primary alone."""
+    """Return a bug in which these commands change the primary, but are not written to the log."""
 
     def lie(patch: Patch) -> None:
-        right = PythonEngine.execute
+        original = PythonEngine.execute
 
         def execute(self: PythonEngine, command: Command, context: Context) -> Outcome:
-            outcome = right(self, command, context)
+            outcome = original(self, command, context)
             if command[0].upper() in names:
                 outcome.effects = []
             return outcome
@@ -107,22 +111,22 @@ def is_not_logged(*names: bytes) -> Lie:
 
 
 def a_refused_move_loses_the_element(patch: Patch) -> None:
-    right = lists._move
+    original = lists._move
 
     def move(call: Any, source: bytes, target: bytes, from_left: bool, to_left: bool) -> Any:
         value = call.state.values.get(source)
         if value and type(call.state.values.get(target)) is bytes:
             call.settle(source, value.popleft() and value)
-        return right(call, source, target, from_left, to_left)
+        return original(call, source, target, from_left, to_left)
 
     patch.setattr(lists, "_move", move)
 
 
 def an_aborted_transaction_is_executed(patch: Patch) -> None:
-    right = Transactions.queue
+    original = Transactions.queue
 
     def queue(self: Transactions, session: Any, command: Command, error: Any) -> Any:
-        reply = right(self, session, command, error)
+        reply = original(self, session, command, error)
         session.aborted = False
         return reply
 
@@ -131,21 +135,21 @@ def an_aborted_transaction_is_executed(patch: Patch) -> None:
 
 def what_was_done_is_refused(patch: Patch) -> None:
     """Some writes are executed, but their reply is TRYAGAIN."""
-    right, count = Execution.answer, [0]
+    original, count = Execution.answer, [0]
 
     def answer(self: Execution, session: Any, reply: Any, outcome: Any, after: int = 0) -> None:
         count[0] += bool(outcome.effects)
         lies = outcome.effects and count[0] % REFUSED_EVERY == 0
-        right(self, session, TRYAGAIN if lies else reply, outcome, after)
+        original(self, session, TRYAGAIN if lies else reply, outcome, after)
 
     patch.setattr(Execution, "answer", answer)
 
 
 def a_renamed_key_lives_for_ever(patch: Patch) -> None:
-    right = keys._renamed
+    original = keys._renamed
 
     def renamed(call: Any, old: bytes, new: bytes, *, replace: bool) -> bool | None:
-        done = right(call, old, new, replace=replace)
+        done = original(call, old, new, replace=replace)
         call.state.expires.pop(new, None)
         return done
 
@@ -153,11 +157,13 @@ def a_renamed_key_lives_for_ever(patch: Patch) -> None:
 
 
 def copies_forget_times_to_live(patch: Patch) -> None:
-    """Whoever applies a write that keeps the time to live of a key forgets that, also the audit."""
-    right = PythonEngine.apply
+    """Make replicas and the log audit drop a key's TTL when they apply a write that should keep
+    it.
+    """
+    original = PythonEngine.apply
 
     def apply(self: PythonEngine, effects: Sequence[Sequence[bytes]]) -> Outcome:
-        outcome = right(self, effects)
+        outcome = original(self, effects)
         for effect in effects:
             if effect[0] in (b"APPEND", b"SETRANGE", b"INCRBY"):
                 self._expires.pop(effect[1], None)
@@ -167,18 +173,18 @@ def copies_forget_times_to_live(patch: Patch) -> None:
 
 
 def wait_forgets_what_is_not_committed(patch: Patch) -> None:
-    right = Waits.add
+    original = Waits.add
 
     def add(self: Waits, session: Connection, *rest) -> None:
         session.written = min(session.written, self._log.committed)
-        right(self, session, *rest)
+        original(self, session, *rest)
 
     patch.setattr(Waits, "add", add)
 
 
 def wait_counts_the_primary(patch: Patch) -> None:
-    right = Waits.reached
-    patch.setattr(Waits, "reached", lambda self, position: right(self, position) + 1)
+    original = Waits.reached
+    patch.setattr(Waits, "reached", lambda self, position: original(self, position) + 1)
 
 
 def blocked_pops(pop: str, push: str) -> list[PlannedOperation]:

@@ -1,4 +1,4 @@
-"""A transaction log in the harness' memory, for simulated runs, and the reference on it."""
+"""An in-memory transaction log for simulated runs, and a MemoryDB target that uses it."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ class MemoryLog:
         self._service.applied[self._name] = n
 
     def report_at(self, n: int) -> None:
-        """Do nothing: others learn at the next poll how far this node is."""
+        """Do nothing, because other nodes read this node's position when they next poll."""
 
     def positions(self, watch: Callable[[Mapping[str, int]], None] | None) -> None:
         if self._watching is not None:

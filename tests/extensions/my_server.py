@@ -1,4 +1,4 @@
-"""A program of one's own with a primary and replicas: a target in one file."""
+"""Your own server with a primary and replicas: a target in one file."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class MyServer(OperatorFailover):
         argv = ["mydb", "--listen", f"{host}:{port}", "--data", "."]
         primary = self.primary_of(node)
         if primary != node:
-            host, port = self.env.address(primary, seen_from=node)  # by the link that faults cut
+            host, port = self.env.address(primary, seen_from=node)  # faults affect this address
             argv += ["--follow", f"{host}:{port}"]
         return harness.ProcessSpec(name=node, node=node, argv=argv)
 

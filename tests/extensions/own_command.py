@@ -1,5 +1,7 @@
-"""An engine with a command that no other one knows, and the reference with that engine. `python -m
-tests.extensions.own_command` runs one of its processes."""
+"""An engine with a custom command, and a MemoryDB target that uses it.
+
+`python -m tests.extensions.own_command` runs one of the target's processes.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ OWN: Commands = Commands()
 
 @OWN.command("TRIPLE", 2, "write denyoom fast", ONE)
 def _triple(call: Call, command: Command) -> Any:
-    """Triple a number modulo a million, 1 if there is none. Its effect is the command itself."""
+    """Triple a key's number (1 if absent) modulo a million. The command is replicated unchanged."""
     number = 3 * int(call.look(command[1], bytes) or 1) % 1_000_000
     call.put(command[1], b"%d" % number)
     return number

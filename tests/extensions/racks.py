@@ -10,7 +10,7 @@ from harness.history.record import EnvironmentInfo
 
 
 class Racks(SimulatedEnvironment):
-    """One node in each rack; the results say which."""
+    """A simulated environment with one node in each rack, which it records in the results."""
 
     name = "racks"
 

@@ -1,4 +1,4 @@
-"""A phase that asks every node for its number of keys, and notes a doubt where they differ."""
+"""A custom phase that makes the verdict unknown if the nodes have different numbers of keys."""
 
 from __future__ import annotations
 

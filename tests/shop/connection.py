@@ -13,23 +13,23 @@ TIMEOUT_S = 1.0
 
 
 def connect(environ: Mapping[str, str] = os.environ) -> Redis | RedisCluster:
-    """Return a client of the primary, of whoever the Sentinels name, or of a cluster."""
+    """Return a standalone, Sentinel or Cluster client, depending on the environment variables."""
     tls = environ["REDIS_URL"].startswith("rediss:")
-    usual = {"decode_responses": True, "socket_timeout": TIMEOUT_S, "ssl": tls}
+    options = {"decode_responses": True, "socket_timeout": TIMEOUT_S, "ssl": tls}
     password = environ.get("REDIS_PASSWORD")
     if "REDIS_SENTINELS" in environ:
         sentinels = Sentinel(
             _addresses(environ["REDIS_SENTINELS"]),
             sentinel_kwargs={"password": password, "socket_timeout": TIMEOUT_S, "ssl": tls},
             password=password,
-            **usual,
+            **options,
         )
         return sentinels.master_for(environ["REDIS_SENTINEL_MASTER"])
     if "REDIS_CLUSTER_NODES" in environ:
         nodes = [ClusterNode(*each) for each in _addresses(environ["REDIS_CLUSTER_NODES"])]
-        return RedisCluster(startup_nodes=nodes, password=password, **usual)
-    del usual["ssl"]  # the URL says it
-    return Redis.from_url(environ["REDIS_URL"], **usual)
+        return RedisCluster(startup_nodes=nodes, password=password, **options)
+    del options["ssl"]  # the URL's scheme selects TLS
+    return Redis.from_url(environ["REDIS_URL"], **options)
 
 
 def _addresses(text: str) -> list[tuple[str, int]]:

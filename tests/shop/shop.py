@@ -1,4 +1,4 @@
-"""Orders, the stock, a queue of what is to be packed, and the sessions of customers."""
+"""The example shop's data: orders, stock, a queue of orders to pack, and customer sessions."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ class SoldOut(Exception):
 
 
 class Shop:
-    """The keys of an article have its name in braces, so that one transaction may use them in a
-    cluster, too. `redis`: a client."""
+    """A shop on a Redis client. An article's keys share a hash tag, for transactions in a
+    cluster.
+    """
 
     def __init__(self, redis: Any) -> None:
         self._redis = redis
@@ -29,7 +30,7 @@ class Shop:
         return token
 
     def customer(self, token: str) -> str | None:
-        """Return who has a session."""
+        """Return the customer to whom a session token belongs."""
         return self._redis.get(f"session:{token}")
 
     def order(self, article: str, customer: str) -> str:
@@ -52,7 +53,7 @@ class Shop:
         return number
 
     def state(self, article: str, number: str) -> str | None:
-        """Return how far an order is; None if the shop does not know it."""
+        """Return the status of an order, or None if it does not exist."""
         return self._redis.hget(f"order:{{{article}}}:{number}", "is")
 
     def left(self, article: str) -> int:

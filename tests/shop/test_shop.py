@@ -1,4 +1,4 @@
-"""A day in the shop: customers log in and order, and what they were told holds in the evening."""
+"""Customers log in and place orders, and every confirmed order must still exist at the end."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ pytestmark = pytest.mark.skipif(
 ARTICLES = ("tea", "coffee", "cocoa")
 STOCK = 100_000
 DAY_S = float(os.environ.get("SHOP_DAY_S", "2"))
-REST_S = 0.01  # of a customer, and of somebody who packs
-AWAY = (RedisError, RedisClusterException)  # the database is, for a moment
-EVENING_S = 20.0  # for which the shop waits until its database is back
+REST_S = 0.01  # between two actions of a customer or packer
+AWAY = (RedisError, RedisClusterException)
+EVENING_S = 20.0
 
 
 @pytest.fixture(scope="module")
@@ -30,23 +30,25 @@ def shop() -> Shop:
     return Shop(connect())
 
 
-def patiently(ask):
-    """Return an answer, which may need a while after a failure."""
+def patiently(query):
+    """Return the result of a query, retrying while the database is unavailable."""
     deadline = time.monotonic() + EVENING_S
     while True:
         try:
-            return ask()
+            return query()
         except AWAY:
             if time.monotonic() > deadline:
                 raise
         time.sleep(0.2)
 
 
-def buy(shop: Shop, customer: str, evening: float) -> tuple[dict[str, list[str]], int, str | None]:
-    """Order until the evening; return what was confirmed by article, how often it failed, and the
-    customer's session."""
+def buy(shop: Shop, customer: str, deadline: float) -> tuple[dict[str, list[str]], int, str | None]:
+    """Place orders until the deadline.
+
+    Returns the confirmed orders by article, the number of failures, and the session token.
+    """
     confirmed, failed, token = defaultdict(list), 0, None
-    while time.monotonic() < evening:
+    while time.monotonic() < deadline:
         for article in ARTICLES:
             try:
                 token = token or shop.log_in(customer)
@@ -57,8 +59,8 @@ def buy(shop: Shop, customer: str, evening: float) -> tuple[dict[str, list[str]]
     return confirmed, failed, token
 
 
-def pack(shop: Shop, evening: float) -> None:
-    while time.monotonic() < evening:
+def pack(shop: Shop, deadline: float) -> None:
+    while time.monotonic() < deadline:
         for article in ARTICLES:
             with suppress(*AWAY):
                 shop.pack(article)
@@ -68,11 +70,11 @@ def pack(shop: Shop, evening: float) -> None:
 def test_what_customers_were_told_holds(shop: Shop) -> None:
     for article in ARTICLES:
         patiently(lambda article=article: shop.stock_up(article, STOCK))
-    evening = time.monotonic() + DAY_S
+    deadline = time.monotonic() + DAY_S
     customers = [f"customer {n}" for n in range(4)]
     with ThreadPoolExecutor() as people:
-        packing = people.submit(pack, shop, evening)
-        days = list(people.map(lambda who: buy(shop, who, evening), customers))
+        packing = people.submit(pack, shop, deadline)
+        days = list(people.map(lambda who: buy(shop, who, deadline), customers))
         packing.result()
     orders = [(a, number) for confirmed, _, _ in days for a in ARTICLES for number in confirmed[a]]
     assert orders, "nobody could buy anything"
