@@ -1,8 +1,8 @@
-"""The doors of the harness, under the name of its distribution, which no file of a user's has.
+"""Entry points of the `harness` command and the pytest plugin.
 
-Where his folder comes first on the search path, as with `python -m pytest` or `PYTHONPATH=.`, his
-`harness.py` hides the package `harness`. What others start is therefore here: the command and the
-pytest plugin. Everything else stays in `harness`.
+If the user's folder comes first on the search path, as with `python -m pytest` or `PYTHONPATH=.`, a
+`harness.py` in that folder shadows the package `harness`. The entry points therefore live under the
+name of the distribution, which is unlikely to be shadowed.
 """
 
 from __future__ import annotations

@@ -54,8 +54,9 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
-    """Run the harness as the markers of a test say, before the test itself: its own, or else those
-    of its class or module."""
+    """Before the test body, run the harness once for each `harness` marker. A test without markers
+    uses those of its class or module.
+    """
     marked = (
         [marker for marker in node.own_markers if marker.name == MARKER]
         for node in reversed(item.listchain())
@@ -77,7 +78,8 @@ def _run(item: pytest.Item, options: Mapping[str, Any]) -> None:
     results = config.rootpath / str(config.getini("harness_results"))
     path = _search_path()
     options, env = dict(options), path.with_users_path()
-    if options.get("password") is not None:  # every user of the machine sees arguments
+    # Pass the password in the environment, because all local users can see arguments.
+    if options.get("password") is not None:
         env["HARNESS_PASSWORD"] = str(options.pop("password"))
     words = [*path.python_command("harness", "run", "--results", str(results)), *_words(options)]
     done = subprocess.run(
@@ -90,17 +92,17 @@ def _run(item: pytest.Item, options: Mapping[str, Any]) -> None:
         item.user_properties.append(("harness_report", run["report"]))  # in pytest's JUnit
     if done.returncode == 0:
         return
-    said = [
+    failures = [
         f"{run['verdict']}: {run['why']}\nreport  {run['report']}\nagain   {run['again']}"
         for run in runs
         if run["exit_code"] != 0
     ]
-    why = "\n\n".join(said) or done.stderr.strip() or "`harness run` failed without any output"
+    why = "\n\n".join(failures) or done.stderr.strip() or "`harness run` failed without any output"
     pytest.fail(why, pytrace=False)
 
 
 def _search_path() -> ModuleType:
-    """Return `harness.inputs.search_path`, which needs nothing else of its package."""
+    """Load `harness.inputs.search_path` without importing `harness`, which may be shadowed."""
     file = Path(__file__).resolve().parents[1] / "harness" / "inputs" / "search_path.py"
     spec = spec_from_file_location(f"{__name__}.search_path", file)
     assert spec is not None
@@ -111,9 +113,11 @@ def _search_path() -> ModuleType:
 
 
 def _words(options: Mapping[str, Any]) -> list[str]:
-    """Return options as words of a command line: `True` for a flag, `False` or None for what is not
-    given, a list for one that is repeated, a mapping for `name=value`, and in a list a tuple for
-    one that takes several words."""
+    """Convert marker options to command-line arguments.
+
+    `True` becomes a flag, and `False` and None are omitted. A list repeats the option, a mapping
+    becomes `name=value` pairs, and a tuple in a list supplies several arguments to one option.
+    """
     words: list[str] = []
     for name, value in options.items():
         flag = f"--{name.replace('_', '-')}"
@@ -133,7 +137,8 @@ def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator
     options of `harness run`, or fields of `harness.spec.Spec`."""
     path = _search_path()
     found = find_spec("harness")
-    if found is not None and not path.is_installed(found.origin or ""):  # a script may end pytest
+    # Do not import a user's `harness.py`: it may be a script that exits pytest.
+    if found is not None and not path.is_installed(found.origin or ""):
         pytest.fail(f"harness_database: {path.namesake('harness')}", pytrace=False)
     try:
         from harness.errors import HarnessError
@@ -147,8 +152,8 @@ def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator
     with ExitStack() as stack:
         try:
             spec, password = spec_of({"password": os.environ.get("HARNESS_PASSWORD"), **options})
-            made = Database(spec, tmp_path / "harness", password=password)
-            running = stack.enter_context(made)
+            database = Database(spec, tmp_path / "harness", password=password)
+            running = stack.enter_context(database)
         except HarnessError as e:
             raise pytest.fail.Exception(f"harness_target: {e}", pytrace=False) from None
         yield running

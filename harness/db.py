@@ -402,7 +402,9 @@ class Probes:
         """Start testing whether each replaced primary still serves."""
 
     async def roles(self) -> Sequence[NodeRole]:
-        """Return the role that each node reports. Polled while clients run, except simulated."""
+        """Return the role that each node reports. Polled during the workload, except in
+        simulations.
+        """
         return ()
 
     async def lag(self) -> Mapping[str, int]:
@@ -414,7 +416,9 @@ class Probes:
         `EnvironmentFailed` when `env.now()` passes the deadline."""
 
     async def check_routes(self, primaries: Sequence[str | None]) -> None:
-        """Record which shard each node reports for the run's keys. `primaries`: all of the run."""
+        """Record which shard each node reports for the run's keys. `primaries` lists every primary
+        that the run has had.
+        """
 
     async def compare_replicas(self) -> None:
         """Record a `Compared` event for each shard that has replicas."""

@@ -20,7 +20,7 @@ class HarnessError(Exception):
 
 
 class UsageError(HarnessError):
-    """The request can't be served as given; the message says what to write instead."""
+    """The user's options or input are invalid; the message says how to fix them."""
 
 
 class HistoryError(HarnessError):
@@ -32,13 +32,15 @@ class EnvironmentFailed(HarnessError):
 
 
 class NotDone(EnvironmentFailed):
-    """A server refused a command or was not reached, so that the command had no effect. After any
-    other error it may have had one, or have it later."""
+    """A command definitely had no effect: the server rejected it or never received it. After any
+    other error, the command may have taken effect or may do so later.
+    """
 
 
 class Unfinished(EnvironmentFailed):
-    """The harness could not end what it had begun, and what follows from that is not the fault of
-    the system under test."""
+    """The harness could not complete one of its own steps, so later anomalies cannot be blamed on
+    the system under test.
+    """
 
 
 class Unreachable(EnvironmentFailed):
@@ -46,7 +48,7 @@ class Unreachable(EnvironmentFailed):
 
 
 class LoginRefused(Unreachable):
-    """A server wants another user or password."""
+    """A server rejected the user name or password."""
 
     @classmethod
     def by(cls, who: str, error: BaseException) -> LoginRefused:

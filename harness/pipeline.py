@@ -1,6 +1,4 @@
-"""The one pipeline: a spec is run, judged and reported.
-
-The command line, the demo and the replay call it, and so may a search over specs and plans:
+"""The pipeline of a test: executes a spec, checks the history and writes the report.
 
     results = pipeline.run(spec, plan_run(Path("results"), spec.directory_name))
 
@@ -39,7 +37,7 @@ MAX_REPLAYS = 3  # per run; removing a model defect can reveal further counterex
 
 @dataclass(frozen=True)
 class Judged:
-    """A judged run, with the data that its report needs."""
+    """A checked run, with the data that its report needs."""
 
     run: Run
     record: RunRecord
@@ -60,10 +58,15 @@ def run(
     phases: Sequence[Phase] | None = None,
     before_checking: Callable[[], None] = lambda: None,
 ) -> Results:
-    """Execute, judge and report. Raises `HarnessError`; raises `KeyboardInterrupt` only after
-    everything was stopped, and what had been recorded was judged and reported. One that comes while
-    this is done ends it: the history can be judged again. `before_checking` is called once the
-    run has stopped, and may raise `KeyboardInterrupt` to skip the checks."""
+    """Execute a spec, check its history and write the report. Raises `HarnessError`.
+
+    After Ctrl-C, the servers are stopped and the partial history is checked and reported before
+    `KeyboardInterrupt` is raised again. A second Ctrl-C aborts the check, which can be repeated
+    later.
+
+    `before_checking` is called once the run has stopped, and may raise `KeyboardInterrupt` to skip
+    the checks. See `execute` for the other arguments.
+    """
     try:
         execute(
             spec, folder, plan=plan, password=password, say=say, trace=trace,
@@ -143,10 +146,15 @@ def execute(
     listeners: Sequence[Listener] = (),
     phases: Sequence[Phase] | None = None,
 ) -> None:
-    """Run a spec in a fresh event loop and leave its files in `folder`. `plan` replaces the spec's
-    own; `say` receives the progress line; `trace`: write each event of a simulation to trace.log.
-    `listeners`: hear each event of the run (`harness.running.events`). `phases`: instead of the
-    usual ones (`harness.running.phases`)."""
+    """Run a spec in a new event loop and store its files in `folder`.
+
+    Args:
+        plan: Replaces the spec's fault plan.
+        say: Receives the progress line.
+        trace: Whether to write each event of a simulation to trace.log.
+        listeners: Receive each event of the run; see `harness.running.events`.
+        phases: Replace the default phases; see `harness.running.phases`.
+    """
     parts = assemble(
         spec, folder.path, password=password, plan=plan, trace=folder.trace if trace else None
     )
@@ -168,7 +176,7 @@ def _write_hashes(folder: Run, env: CanReplay) -> None:
 
 
 def judge(folder: Run, say: Notify = lambda text: None) -> Judged:
-    """Judge a run by the files it left, and write results.json. Raises `HistoryError`."""
+    """Check a stored run and write results.json. Raises `HistoryError`."""
     judged = _judged(folder, say)
     folder.write_results(judged.results)
     return judged
@@ -193,15 +201,16 @@ def _recorded(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recor
 
 
 def judged_before(folder: Run) -> Judged:
-    """Return a run with the verdict that is kept in its folder. Raises `HarnessError`."""
+    """Load a run with its stored verdict, without checking it again. Raises `HarnessError`."""
     record = complete_record(folder.read_record())
     results, workload = folder.read_results(), workload_of(record)
     return Judged(folder, record, _recorded(folder, record, workload)[0], results, workload)
 
 
 def judge_again(folder: Run, say: Notify = lambda text: None) -> Judged:
-    """Judge a run that the user named, whose folder may be read-only. Raises `UsageError` if its
-    history can't be read or is of another workload."""
+    """Check a stored run again; its folder may be read-only. Raises `UsageError` if the history is
+    unreadable or does not match the workload.
+    """
     try:
         judged = _judged(folder, say)
     except HistoryError as e:

@@ -1,9 +1,9 @@
-"""Points: places in the code that only some runs reach, such as a write refused after the lease.
+"""Coverage marks for code that only some runs reach, such as rejecting a write after lease expiry.
 
-A line `sometimes("a write was refused after the lease ended")` marks one. It costs a look at a
-global while nobody listens, and changes nothing in what a run does. A hunt listens, and keeps
-the points of each run: one that no run has reached is code about which the hunt proves nothing.
-In a simulation they can also trigger faults.
+A call such as `sometimes("a write was refused after the lease ended")` is a mark. Without listeners
+it only reads a global variable, and it never affects a run. A hunt records the marks of each run: a
+mark that no run reaches shows untested code. In a simulation, marks also act as failpoints that
+trigger faults.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ _listeners: tuple[Callable[[str], None], ...] = ()
 
 
 def sometimes(what: str) -> None:
-    """Say that a point was reached. `what`: a constant text that tells what happened."""
-    for tell in _listeners:
-        tell(what)
+    """Record that a coverage mark was reached. `what` is a constant description of the event."""
+    for listener in _listeners:
+        listener(what)
 
 
 @contextmanager
-def telling(tell: Callable[[str], None]) -> Iterator[None]:
-    """Call `tell` with each point that this process reaches meanwhile."""
+def telling(listener: Callable[[str], None]) -> Iterator[None]:
+    """Call a listener with each coverage mark that this process reaches during the block."""
     global _listeners
     before = _listeners
-    _listeners = (*before, tell)
+    _listeners = (*before, listener)
     try:
         yield
     finally:
@@ -34,7 +34,7 @@ def telling(tell: Callable[[str], None]) -> Iterator[None]:
 
 @contextmanager
 def listening() -> Iterator[set[str]]:
-    """Yield the points that this process reaches meanwhile, which grow as it does."""
+    """Yield a set that collects the coverage marks reached during the block."""
     reached: set[str] = set()
     with telling(reached.add):
         yield reached

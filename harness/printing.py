@@ -1,14 +1,12 @@
-"""Printing. Text of others is shown, never obeyed: the one way by which text leaves the program.
+"""Prints untrusted text safely. All output goes through this module.
 
-Keys, values, file names and what servers answer may hold anything: line breaks that begin a line
-like ours, sequences by which a terminal hides what follows, letters that turn the reading
-direction, `::error::`, which a CI system takes for a command. All of it is text, so `as_shown`
-replaces what a reader could not see by escapes, as Python and shells write them, and leaves every
-letter, CJK and emoji as they are, so that they can be copied.
+Keys, values, file names and server replies may contain line breaks, terminal escape sequences,
+bidirectional controls, or CI commands such as `::error::`. These are escaped as in Python and
+shells. Letters, CJK and emoji are unchanged, so that they can be copied.
 
-Cleaning each value where it is put into a sentence was rejected: there are hundreds of such places,
-and one forgotten is a hole. So is cleaning the stream: there, colours and line breaks of our own
-can't be told from those of a value. `echo` therefore takes a line in parts and adds both itself.
+Escaping at each of the hundreds of call sites would be easy to forget, and a filter on the stream
+could not distinguish our own colours and line breaks from those in a value. `echo` therefore takes
+a line in parts, and adds the colours and the line break itself.
 """
 
 from __future__ import annotations
@@ -25,8 +23,8 @@ import msgspec
 
 COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # of each verdict
 
-# Controls (C0, DEL, C1), separators of lines, marks of direction, halves of characters, and what
-# is no character at all. The joiners of emoji and of Persian words stay.
+# Control characters (C0, DEL, C1), line separators, bidirectional controls, surrogates and
+# noncharacters. Zero-width joiners stay, because emoji and Persian need them.
 _NOT_SHOWN: Final = re.compile(
     "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
 )
@@ -35,7 +33,7 @@ _COMMAND: Final = re.compile(r"^((?:\s|\x1b\[[\d;]*m)*):(?=:[a-z])|#(?=#(?:vso|t
 
 
 class Styled(NamedTuple):
-    """Text in a colour, or in bold, where there are colours."""
+    """Text with a colour or bold style, which applies if the terminal supports it."""
 
     text: str
     colour: str | None = None
@@ -43,7 +41,7 @@ class Styled(NamedTuple):
 
 
 def as_shown(text: str) -> str:
-    """Return text in which each character can be seen, in one line."""
+    """Escape line breaks, control characters and other invisible characters."""
     return _NOT_SHOWN.sub(lambda found: _escape(found[0]), text)
 
 
@@ -55,7 +53,7 @@ def _escape(character: str) -> str:
 
 
 def as_line(*parts: str | Styled) -> str:
-    """Return a line to print: no part of it ends the line, or is a command to who reads it."""
+    """Join parts into one styled line, escaping control characters and CI log commands."""
     line = "".join(
         as_shown(part)
         if isinstance(part, str)
@@ -74,8 +72,9 @@ def shown(path: Path) -> str:
 
 
 def command_line(words: Iterable[str]) -> str:
-    """Return a command to paste into a shell, in which each character can be seen: a word with
-    others is `$'…'`, as bash and zsh have it."""
+    """Format a command for pasting into a shell. Arguments with unprintable characters use the
+    `$'…'` quoting of bash and zsh.
+    """
     return " ".join(map(_word, words))
 
 
@@ -92,8 +91,9 @@ def echo(*parts: str | Styled, err: bool = False) -> None:
 
 
 def echo_data(line: str) -> None:
-    """Print a line of JSON or EDN. Its value stays: the escapes are those of its strings, the only
-    places where such characters stand."""
+    """Print a line of JSON or EDN with unsafe characters as Unicode escapes. They occur only in
+    strings, so the parsed value is unchanged.
+    """
     line = _NOT_SHOWN.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
     click.echo(re.sub(r"#(?=#(?:vso|teamcity)?\[)", r"\\u0023", line))
 

@@ -1,3 +1,3 @@
-"""The pytest plugin, for those who load it by this name."""
+"""An alias of `consistency_harness.pytest_plugin`, for configurations that load it by this name."""
 
 from consistency_harness.pytest_plugin import *  # noqa: F403

@@ -31,15 +31,14 @@ _REQUIRED = {
     "workload": ("generator", "claims"),
     "model": ("init", "step", "recurs"),
 }
-# What to write for those that are no methods.
+# Hints for required attributes that are not methods.
 _ADVICE = {"recurs": "add `recurs = True` if the model can return to an earlier state, else False"}
 
 
 def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
     """Return the class that is registered in an entry point group, or named as `module:Class`.
 
-    Raises `UsageError`; for an unknown name it lists the registered ones, and `others`, which the
-    caller knows beside them.
+    Raises `UsageError`. For an unknown name, the error lists the registered names and `others`.
     """
     found = _registered(group)
     name = name if name in found else compat().current_name(group, name)
@@ -47,7 +46,7 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
     if name in found:
         try:
             return compat().adapt(kind, found[name].load())
-        except ImportError as e:  # as where a package of the user's has the name of ours
+        except ImportError as e:  # For example, a user's package shadows one of ours.
             raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
     if ":" in name:
         module, _, attribute = name.partition(":")
@@ -57,17 +56,17 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
             )
         admit_users_modules()
         try:
-            made = getattr(importlib.import_module(module), attribute)
+            cls = getattr(importlib.import_module(module), attribute)
         except Exception as e:  # importing a module may raise anything
             raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
-        if not isinstance(made, type):
+        if not isinstance(cls, type):
             raise UsageError(f"cannot load the {kind} {name!r}: it is not a class")
-        made = compat().adapt(kind, made)
-        lacking = [each for each in _REQUIRED[kind] if not hasattr(made, each)]
-        if lacking:
-            advice = "".join(f": {_ADVICE[each]}" for each in lacking if each in _ADVICE)
-            raise UsageError(f"{name!r} is not a {kind}: it has no {', '.join(lacking)}{advice}")
-        return made
+        cls = compat().adapt(kind, cls)
+        missing = [each for each in _REQUIRED[kind] if not hasattr(cls, each)]
+        if missing:
+            advice = "".join(f": {_ADVICE[each]}" for each in missing if each in _ADVICE)
+            raise UsageError(f"{name!r} is not a {kind}: it has no {', '.join(missing)}{advice}")
+        return cls
     known = dict.fromkeys([*sorted(found), *others])
     raise UsageError(
         f"unknown {kind} {name!r}{meant(name, known)}; available: {', '.join(known)}, or pass "
@@ -84,7 +83,7 @@ def built_in(group: str, name: str) -> Any:
 
 
 def meant(name: str, known: Iterable[str]) -> str:
-    """Return the question whether one of the known names was meant; nothing if none is like it."""
+    """Return a "did you mean" suffix with the closest known name, or "" if none is close."""
     near = difflib.get_close_matches(name, list(known), 1)
     return f" (did you mean {near[0]!r}?)" if near else ""
 
@@ -146,5 +145,5 @@ def _registered(group: str) -> Mapping[str, EntryPoint]:
 
 @functools.cache
 def _all() -> Any:  # another type in Python 3.11 than later
-    """Return all entry points: to find those of a group takes as long."""
+    """Return all entry points. Scanning for a single group would be no faster."""
     return entry_points()

@@ -18,14 +18,15 @@ from harness.inputs.placement import named, naming
 from harness.inputs.typed import listed, seconds
 
 NODES = 3
-ALL, NONE = "all", "none"  # of `nemesis`
-WORKLOAD, APPLICATION = "register", "application"  # the usual workload, and that of the user's own
-APPLICATION_S = 600.0  # how long an application may take, unless the user says
-DRIVEN = "counter"  # the usual one through a driver
+ALL, NONE = "all", "none"  # Special values of --nemesis.
+# The default workload, and the workload that records a user's application.
+WORKLOAD, APPLICATION = "register", "application"
+APPLICATION_S = 600.0
+DRIVEN = "counter"
 SENTINEL_PORT = 26379
 VALUE_SIZE_MAX = 10**7
 KEYS_MAX = 10**6
-PROCESSES_MAX = 64  # of clients
+PROCESSES_MAX = 64
 # Fields of a specification, and the options of the command line that set them.
 FLAGS = {
     "concurrency": "concurrency",
@@ -61,12 +62,18 @@ FLAGS = {
 
 
 class World(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of a simulated world, drawn from the seed before the target exists.
+    """The simulator's configuration, generated from the seed before the target is created.
 
-    `client_hosts`: number of hosts that clients connect from. `service_ns`: time a server needs for
-    a command. A segment takes `low_ns` to `high_ns`, and 2 to 17 times that for `slow_per_1024` of
-    1024 segments; a link carries `bytes_per_s`. `reads_percent`: share of the operations; None: the
-    workload's own. `drawn`: fields of the spec that the seed filled in, too."""
+    Attributes:
+        client_hosts: The number of hosts that clients connect from.
+        service_ns: The time that a server needs for one command.
+        low_ns: The minimum latency of a TCP segment.
+        high_ns: The maximum normal latency of a TCP segment.
+        slow_per_1024: How many of 1024 segments take 2 to 17 times as long.
+        bytes_per_s: The bandwidth of each link.
+        reads_percent: The share of reads; None for the workload's default.
+        drawn: The fields of the spec that were also chosen at random.
+    """
 
     client_hosts: int = 3
     service_ns: int = 20_000
@@ -93,31 +100,45 @@ class World(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Spec(msgspec.Struct, kw_only=True, frozen=True):
-    """A test. `concurrency`: workers. `rate`: invocations a second over all of them, 0 for no
-    limit. `time_limit_s`: length of the phase with faults. `interval_s`: mean wait between the
-    steps of a fault cycle; None: 1.5, less in short runs, which need room for a whole cycle.
-    `rest_s`: mean time without a fault before each cycle; None: the interval. `storm`: there are no
-    cycles, each fault begins and ends by itself.
-    `nodes`: None for three, or as many as the seed draws; addresses that are given here become
-    `addresses`: host:port,… of servers that already run, see `inputs.addresses`. `environment`:
-    if it is empty, the one that the addresses or the place ask for. `program`: the command that
-    starts a node, with `{host}`, `{port}` and others, see `--command`; None for the target's own.
-    `workload`: if it is empty, the usual one, see `usual_workload`.
-    `timeout_s`: of an operation; None: drawn for each client. `clients`: `stubborn`, half of them
-    stay with a primary until it fails, or `following`, all go to the newest one; None: what the
-    target promises. `place`: the options that environments declare. `fault_commands`: the user's
-    own faults, by name, each as in `begin=…;heal=…;probe=…`. `beyond_tolerance`: allow faults
-    beyond the tolerance that the target declares. `plan`: a file with the faults to inject instead
-    of a drawn plan. `world`: the parameters of a simulated world, if the seed has drawn them.
-    `bug`: a deliberate one of the target's. `write_concern`: see `parse_concern`. `max_loss_s`,
-    `max_unavailable_s`, `max_recovery_s`: bounds on what a failure may cost, see the claims `loss`,
-    `availability` and `recovers`. `require_ok`: how many operations must succeed, and
-    `require_faults`: how many faults of a kind must have an effect, for the run to be conclusive.
-    `max_p99_s`: the longest time that 99 % of each kind of operation may take. `value_size`: bytes
-    of each value that is stored, 0 for numbers alone; None for a mixture. `keys`: how many keys are
-    written once and read until the end; None for the workload's own number. `env_options`:
-    those that the class of the environment declares. `client_processes`: how many the workers are
-    dealt to; None: they are in that of the harness."""
+    """The configuration of a test. Most fields correspond to an option of `harness run`.
+
+    Attributes:
+        workload: Empty for the default workload.
+        environment: If empty, it is derived from `addresses` and `place`.
+        nodes: The number of nodes; None for three, or a random number in a randomized simulation.
+            Addresses that are passed here move to `addresses`.
+        addresses: The `host:port,…` of running servers; see `inputs.addresses`.
+        concurrency: The number of workers.
+        rate: Total invocations per second; 0 for no limit.
+        time_limit_s: The length of the phase with faults.
+        interval_s: The mean wait between the steps of a fault cycle. None means 1.5, or less in
+            short runs so that a whole cycle fits.
+        rest_s: The mean fault-free time before each cycle; None for the interval.
+        storm: Start and heal faults independently instead of in cycles.
+        timeout_s: The timeout of an operation; None for a random one per client.
+        clients: With `stubborn`, half the clients stay with a primary until it fails. With
+            `following`, all switch to the newest. None chooses by the target's guarantees.
+        program: The command template that starts a node (--command); None for the target's own.
+        place: The options that environments declare through entry points.
+        env_options: The options that the environment's class declares (--env-option).
+        fault_commands: User-defined faults by name, as `begin=…;heal=…;probe=…`.
+        beyond_tolerance: Allow faults that exceed the target's fault tolerance.
+        plan: A file with the faults to inject instead of a random plan.
+        world: The simulator's configuration, if it was generated from the seed.
+        bug: The deliberate bug to enable in the target.
+        write_concern: The acknowledgements required for each write; see `parse_concern`.
+        max_loss_s: The threshold of the check `loss`.
+        max_unavailable_s: The threshold of the check `availability`.
+        max_recovery_s: The threshold of the check `recovers`.
+        max_p99_s: The maximum 99th-percentile latency of each kind of operation.
+        require_ok: The successful operations that a conclusive run needs.
+        require_faults: The effective faults of each kind that a conclusive run needs.
+        value_size: The bytes per stored value; 0 for plain numbers, None for mixed sizes.
+        keys: The number of keys that are written once and read until the end; None for the
+            workload's default.
+        client_processes: The number of processes to run the workers in; None for the harness's own
+            process.
+    """
 
     target: str = "redis"
     workload: str = ""
@@ -185,7 +206,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             msgspec.structs.force_setattr(self, name, value)
 
     def _read_nodes(self, text: str) -> None:
-        """Take a text for `nodes`: a number, or addresses."""
+        """Parse a string value of `nodes`: a number, or a list of addresses."""
         if text.strip().isdecimal():
             self._set(nodes=int(text))
         elif self.addresses is not None:
@@ -196,7 +217,9 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             self._set(nodes=None, addresses=text)
 
     def _read_addresses(self, text: str) -> None:
-        """Keep the addresses as `host:port,…`, and what URLs say beside them in its own fields."""
+        """Normalize addresses to `host:port,…`, and take the user name and TLS setting from
+        URLs.
+        """
         given = read(text, port=usual_port(self.target))
         if given.password is not None:
             raise UsageError(
@@ -207,14 +230,14 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         self._set(addresses=given.text, username=login.username, tls=login.tls)
 
     def _take_application(self) -> None:
-        """Have the time that the application is repeated for as that of the run."""
+        """Use the application's repeat duration (--for) as the time limit of the run."""
         if self.workload != APPLICATION:
             raise UsageError("--application replaces the workload: remove --workload")
         length_s = self.time_limit_s if self.repeat_s is None else self.repeat_s
         self._set(time_limit_s=length_s)
 
     def _check(self) -> None:
-        """Raise `UsageError` for what can't be."""
+        """Raise `UsageError` for values that are out of range or conflict."""
         self._check_nodes()
         checks = [
             (1 <= self.node_count <= 20, "--nodes must be between 1 and 20"),
@@ -329,7 +352,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     @property
     def system(self) -> str:
-        """What is tested, as tables and the names of tests have it."""
+        """The display name of the system under test."""
         return system_name(self.target, self.program)
 
     @property
@@ -338,7 +361,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     @property
     def faults(self) -> str:
-        """The nemesis, as tables and the names of tests have it."""
+        """The display name of the faults: the nemesis, or `plan` if a file lists them."""
         return self.nemesis if self.plan is None else "plan"
 
     def command(self) -> str:
@@ -355,14 +378,15 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             str(self.seed),
         ]
         if self.workload == APPLICATION and self.application is None:
-            words = ["harness", "up", "--target", self.target]  # programs came and went meanwhile
+            # This history was recorded from a background database.
+            words = ["harness", "up", "--target", self.target]
         defaults = Spec()
         drawn = self.world.drawn if self.world is not None else ()
         if self.addresses is not None:
             words += ["--nodes", str(self.addresses)]
         elif self.nodes is not None and "nodes" not in drawn:
             words += ["--nodes", str(self.nodes)]
-        # An application may take longer than other runs, and `--for` says both.
+        # Applications have their own default time limit, and `--for` overrides it.
         own = {} if self.application is None else {"time_limit_s": self.repeat_s or APPLICATION_S}
         for name, flag in FLAGS.items():
             value = getattr(self, name)
@@ -392,25 +416,22 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
 
 def _typed(value: object) -> str:
-    """Return the value of an option as one types it."""
     return repr(value).removesuffix(".0") if isinstance(value, float) else str(value)
 
 
 def fault_names(text: str) -> str:
-    """Return names of faults without blanks around them. One within is a part of a name: that of a
-    fault of the user's own."""
+    """Strip spaces around comma-separated fault names. Custom names may contain inner spaces."""
     return ",".join(name.strip() for name in text.split(","))
 
 
 def usual_workload(application: str | None, driver: str | None) -> str:
-    """Return the workload of a run for which none is given."""
     if application is not None:
         return APPLICATION
     return WORKLOAD if driver is None else DRIVEN
 
 
 def usual_port(target: str) -> int:
-    """Return the port of servers for which none is given."""
+    """Return the port to assume for addresses without one."""
     return SENTINEL_PORT if target == "sentinel" else PORT
 
 
@@ -420,7 +441,7 @@ def system_name(target: str, program: str | None) -> str:
 
 
 def played(workload: str, driver: str | None) -> str:
-    """Return the name of a workload, with that of the driver that plays it."""
+    """Return the workload's name, followed by the driver's name if there is one."""
     return workload if driver is None else f"{workload}-{PurePath(driver.partition(' ')[0]).name}"
 
 
@@ -430,7 +451,7 @@ def directory_name(target: str, workload: str, faults: str) -> str:
 
 
 def parse_concurrency(text: str, nodes: int) -> int:
-    """Return the number in `10`, or in `3n` three times the nodes; raises `UsageError`."""
+    """Parse --concurrency: `10`, or `3n` for three clients per node. Raises `UsageError`."""
     number = text.removesuffix("n")
     if not number.isdecimal() or int(number) == 0:
         raise UsageError(

@@ -1,8 +1,8 @@
-"""What a verdict is called, which one is worse, and which exit code it has.
+"""The names, severity order and exit codes of verdicts.
 
-Invalid is worse than unknown: a violation that was found stays one, whatever else could not be
-decided. Unknown is worse than valid: what was not decided may be a violation. Codes from 130 on
-have no verdict behind them; click's own codes are not used, as its 1 and 2 mean other things.
+Invalid is worse than unknown, because a violation stands even if other checks are inconclusive.
+Unknown is worse than valid, because it may hide a violation. Exit codes of 130 and above mean that
+there is no verdict. click's exit codes are not used, because its 1 and 2 have other meanings.
 """
 
 from __future__ import annotations

@@ -52,20 +52,22 @@ def fault(words: tuple[str, ...], for_s: str | None, name: str | None, as_json: 
     omit are chosen at random. See `harness list faults` for the faults, and docs/faults.md for
     their arguments.
     """
-    named = [word for word in words if "=" not in word]
-    given = dict(word.split("=", 1) for word in words if "=" in word)
-    if given.keys() & {"fault", "for"}:
+    positional = [word for word in words if "=" not in word]
+    arguments = dict(word.split("=", 1) for word in words if "=" in word)
+    if arguments.keys() & {"fault", "for"}:
         raise UsageError(
             "fault= and for= are not fault arguments: pass the fault's name first and its duration "
             "with --for, such as `harness fault pause primary --for 5s`"
         )
-    asked = {"fault": " ".join(named), **given} | ({} if for_s is None else {"for": for_s})
-    begun = ask(find_database(name), "POST", "/faults", asked)
+    request = {"fault": " ".join(positional), **arguments} | (
+        {} if for_s is None else {"for": for_s}
+    )
+    reply = ask(find_database(name), "POST", "/faults", request)
     if as_json:
-        echo_json(begun)
+        echo_json(reply)
         return 0
-    ends = "" if for_s is None else f"; will be healed after {begun['for_s']:g} s"
-    echo(f"{begun['number']}  {begun['fault']}: {did(begun['fault'], begun['did'])}{ends}")
+    ends = "" if for_s is None else f"; will be healed after {reply['for_s']:g} s"
+    echo(f"{reply['number']}  {reply['fault']}: {did(reply['fault'], reply['did'])}{ends}")
     return 0
 
 

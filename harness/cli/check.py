@@ -1,4 +1,4 @@
-"""`harness check`: judge histories again, also those of other tools."""
+"""`harness check`: checks stored histories, including those of other tools."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ from harness.inputs.files import create_folder_of
 from harness.results import find_run
 from harness.verdicts import UNKNOWN, worst_code
 
-# Runs and pages are imported where they are asked for: they take longer to load than most files
-# take to check.
+# The run and report modules are imported lazily: loading them takes longer than checking most
+# files.
 if TYPE_CHECKING:
     from harness.checkers.witness import Witness
     from harness.pipeline import Judged
@@ -212,7 +212,8 @@ def command(
         print_csv(None)
     judging = _Judging(how, report, explain=explain, several=len(found) > 1)
     alone, written = len(found) == 1 and form is None, None
-    with LiveLine() as live:  # one for all: where memory is scarce, there is none for more threads
+    # All files share one progress line, because a memory limit may leave no room for more threads.
+    with LiveLine() as live:
         for number, path in enumerate(found, 1):
             live(f"checking {number} of {len(found)}: {path}" if found[1:] else f"checking {path}")
             try:
@@ -244,7 +245,7 @@ def command(
 
 
 def _found(files: Sequence[Path], format_name: str | None) -> list[Path]:
-    """Return the histories that the user named; a folder that has none stands for itself."""
+    """Expand folders to the histories in them. A folder without histories is returned as is."""
     found: list[Path] = []
     for path in files:
         within = histories(path, format_name) if path.is_dir() and not is_run(path) else []
@@ -268,8 +269,13 @@ def _are_parts(processes: Sequence[frozenset[str]]) -> bool:
 
 
 class _Judging:
-    """Judges histories. `rows`: what is printed of them, `shown`: what a page shows,
-    `processes`: those of each file that could be merged with others."""
+    """Checks history files one at a time and collects the results.
+
+    Attributes:
+        rows: The output row of each file.
+        report_entries: The histories to show in the HTML report.
+        processes: The client processes of each file that could be merged with others.
+    """
 
     def __init__(
         self, how: Reading | None, report: Path | None, *, explain: bool, several: bool
@@ -284,8 +290,9 @@ class _Judging:
         self._several = several
 
     def row(self, path: Path, live: LiveLine, *, alone: bool) -> Row:
-        """Return the row of a history, which says so if it can't be judged: the others are judged
-        all the same. `alone`: raise the `UsageError` instead."""
+        """Check a history and return its output row. A `UsageError` becomes an error row, so that
+        the other files are still checked; with `alone`, it is raised.
+        """
         try:
             row = self._judged(path, live)
         except UsageError as e:
@@ -306,7 +313,9 @@ class _Judging:
         return row
 
     def write_report(self, live: LiveLine) -> Path | None:
-        """Write the page of `--model`, and return the path of `--report` if a page is there."""
+        """Write the HTML report of a check with `--model`. Return the report's path if one
+        exists.
+        """
         if self._report is None or self._how is None:  # a run's page was written with its check
             return None if self.rows[0].failed else self._report
         from harness.report.history_page import write_histories
@@ -348,15 +357,19 @@ class _Judging:
                    notes=subject.known_layout.notes)  # fmt: skip
 
     def _show(
-        self, name: str, verdict: Verdict, recorded: Recorded | None, its: Sequence[Witness] = ()
+        self, name: str, verdict: Verdict, recorded: Recorded | None, orders: Sequence[Witness] = ()
     ) -> None:
-        """Keep a history for the page. `recorded`: None if it could not be judged; `its`: orders
-        that explain it."""
+        """Add a history to the HTML report.
+
+        Args:
+            recorded: None if the history could not be checked.
+            orders: Orders of operations that explain the verdict.
+        """
         from harness.report.history_page import CheckedHistory
 
         failed = recorded is None
         some = Recorded(History()) if recorded is None else recorded
-        self.shown.append(CheckedHistory(name, verdict, some, failed=failed, orders=its))
+        self.shown.append(CheckedHistory(name, verdict, some, failed=failed, orders=orders))
 
 
 def _judged_again(path: Path, say: Callable[[str], None]) -> Judged:

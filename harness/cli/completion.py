@@ -12,7 +12,7 @@ Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
 def registered(group: str, *others: str) -> Complete:
-    """Return a function that completes the names of an entry point group, and others."""
+    """Return a shell completer for the names in an entry point group, plus `others`."""
     return lambda context, option, typed: _beginning(typed, [*names(group), *others])
 
 

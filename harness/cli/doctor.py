@@ -1,4 +1,4 @@
-"""`harness doctor`: which servers and tools this machine has, and what runs have left."""
+"""`harness doctor`: lists the available servers and tools, and cleans up after killed runs."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _command(what: str, command: tuple[str, ...], detail: str) -> Finding:
 
 
 def _netem() -> Finding:
-    """Try it in a new network namespace, so that the machine's own network is not touched."""
+    """Test netem in a new network namespace, so that the machine's network is not affected."""
     command = (
         "unshare",
         "--net",
@@ -114,9 +114,9 @@ def _netns() -> str:
     if os.geteuid() != 0:
         raise UsageError("creating network namespaces requires root: run the harness as root")
     require("nft", "nsenter", "ip", "tc")
-    made, said = _run(("unshare", "--net", "true"))
-    if not made:
-        raise UsageError(f"cannot create network namespaces ({said}): run outside a container")
+    succeeded, output = _run(("unshare", "--net", "true"))
+    if not succeeded:
+        raise UsageError(f"cannot create network namespaces ({output}): run outside a container")
     return "network namespaces can be created"
 
 
@@ -131,29 +131,30 @@ def _docker() -> str:
 def _ssh() -> str:
     from harness.environments.ssh.examine import HOW
 
-    found, said = _run(("ssh-add", "-l"))
-    agent = said.count("\n") + 1 if found else 0
+    found, output = _run(("ssh-add", "-l"))
+    agent = output.count("\n") + 1 if found else 0
     return f"keys in ssh-agent: {agent}; {HOW}"
 
 
 def clean() -> list[str]:
-    """Take back what runs have left that were killed together with their guards; return what was
-    done, or could not be, in words."""
-    said = clean_leftovers()
+    """Clean up after runs that were killed together with their cleanup processes. Return a message
+    for each action or failure.
+    """
+    output = clean_leftovers()
     if sys.platform == "linux" and os.geteuid() == 0:
         from harness.environments.netns import remove_abandoned
 
-        said += [f"removed the network namespace {name}" for name in remove_abandoned()]
+        output += [f"removed the network namespace {name}" for name in remove_abandoned()]
     try:
         from harness.environments.docker.clean import abandoned, remove
         from harness.environments.docker.engine import connect
 
         client = connect()
         for run in abandoned(client):
-            said.append(f"removed {remove(client, run)} containers and networks of run {run}")
+            output.append(f"removed {remove(client, run)} containers and networks of run {run}")
     except UsageError as e:
-        said.append(f"could not check for leftover containers: {e}")
-    return said
+        output.append(f"could not check for leftover containers: {e}")
+    return output
 
 
 @click.command(

@@ -1,4 +1,4 @@
-"""`harness down`: end a database that `harness up` has started, and judge what was said to it."""
+"""`harness down`: stops the background database and checks the recorded commands."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def command(name: str | None, outputs: Outputs) -> int:
     valid, 1 if it is invalid, and 2 if the verdict is unknown.
     """
     entry = find_database(name)
-    begun = outputs.begin(entry.name)
+    run_index = outputs.begin(entry.name)
     with LiveLine(quiet=outputs.form != "text") as line:
         line(f"stopping {entry.name} and checking the recorded commands")
         run = find_run(Path(end(entry).run))
-    return outputs.add(begun, run.read_results(), run).code
+    return outputs.add(run_index, run.read_results(), run).code

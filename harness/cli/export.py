@@ -1,4 +1,4 @@
-"""`harness export`: a history in a format of Jepsen, or as a table."""
+"""`harness export`: writes a history as Jepsen's EDN or JSON, or as CSV."""
 
 from __future__ import annotations
 
@@ -94,21 +94,24 @@ def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
 
 
 def _read(file: Path, options: FieldOptions, *, by_key: bool) -> tuple[History, bool, Layout]:
-    """Return a history, whether its values are [key, value], and its layout. Of a run, only what
-    the primary answered is one history of the database. `by_key`: the user says that they are."""
+    """Return a history, whether its values are [key, value] pairs, and its layout.
+
+    Operations that replicas served are omitted from a run's history, because they may be stale.
+    `by_key` means that the user passed --keys.
+    """
     path = file / "history.jsonl" if file.is_dir() else file
     how = Reading(nil_is_a_value=True, options=options)
     history, layout = read_files([path], [detect(path, None)], how)
     if not is_in_run(path):
         return history, layout.keyed or (by_key and _has_keys(history.pairs())), layout
     recorded = Recorded(history)
-    kept = recorded.primary_pairs
-    keyed = _has_keys(kept)
-    if len(kept) < len(recorded.pairs):
+    primary_pairs = recorded.primary_pairs
+    keyed = _has_keys(primary_pairs)
+    if len(primary_pairs) < len(recorded.pairs):
         others = {id(op) for p in recorded.pairs for op in (p.invoke, p.done)}
-        others -= {id(op) for p in kept for op in (p.invoke, p.done)}
+        others -= {id(op) for p in primary_pairs for op in (p.invoke, p.done)}
         history = History(op for op in history if op.process == NEMESIS or id(op) not in others)
-        left_out = len(recorded.pairs) - len(kept)
+        left_out = len(recorded.pairs) - len(primary_pairs)
         layout.warnings.append(
             f"omitted {counted(left_out, 'operation')} served by replicas from the export"
         )

@@ -1,4 +1,4 @@
-"""`harness list`: the registered classes, with a line about each."""
+"""`harness list`: prints the available targets, workloads, faults and models."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo
 from harness.registry import load, usable_names
 
-# Enough nodes for every fault; addresses that nothing is sent to.
+# Five nodes are enough for every fault. The addresses are placeholders and are never contacted.
 NODES = 5
 ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, NODES + 1))
 Located = tuple[Database, Environment]
@@ -132,7 +132,7 @@ def about(group: str, name: str) -> str:
 
 
 def options_of(environment: str) -> dict[str, str]:
-    """Return the options of a registered environment, as one types them, each with its help."""
+    """Return the help text of each option of a registered environment, by flag."""
     declared = {o.flag: o.help for o in DECLARED if environment in o.environments}
     own: Mapping[str, str] = getattr(load("harness.environments", environment), "options", {})
     return declared | {f"--env-option {name}": text for name, text in own.items()}
@@ -143,8 +143,9 @@ def first_sentence(text: str | None) -> str:
 
 
 def places() -> Places:
-    """Return each target with the environments that it can run in, and why others can't run
-    here. Nothing is started."""
+    """Return the environments that each target can run in, and the reason for each unavailable
+    target. Nothing is started.
+    """
     found: dict[str, list[Located]] = {}
     missing: dict[str, str] = {}
     with tempfile.TemporaryDirectory() as folder:
@@ -152,11 +153,11 @@ def places() -> Places:
             for environment in usable_names("harness.environments"):
                 try:
                     env = _environment(environment, Path(folder) / target)
-                    made = _target(target, env)
+                    instance = _target(target, env)
                 except HarnessError as e:
                     missing[target] = str(e)
                 else:
-                    found.setdefault(target, []).append((made, env))
+                    found.setdefault(target, []).append((instance, env))
     return found, missing
 
 
@@ -164,15 +165,16 @@ def _target(name: str, env: Environment) -> Database:
     """Return a target that is never started, with several shards if it can have them."""
     kind = load("harness.targets", name)
     if "shards" in kind.settings and isinstance(env, CanStart):
-        made: Database = kind(env, TargetOptions(options={"shards": "3"}))
+        instance: Database = kind(env, TargetOptions(options={"shards": "3"}))
     else:
-        made = kind(env, TargetOptions())
-    return made
+        instance = kind(env, TargetOptions())
+    return instance
 
 
 def _environment(name: str, folder: Path) -> Environment:
-    """Return an environment that is never opened. Raises `UsageError` if it needs more than
-    addresses, and the examples of its options."""
+    """Construct an environment from placeholder addresses and example options, without opening it.
+    Raises `UsageError` if those are not enough.
+    """
     kind = load("harness.environments", name)
     refused: UsageError | None = None
     for addresses in (None, ADDRESSES):
@@ -180,22 +182,22 @@ def _environment(name: str, folder: Path) -> Environment:
             nodes=NODES, run_dir=folder, only_listed=True, addresses=addresses, place=example(name)
         )
         try:
-            made: Environment = kind(options)
+            instance: Environment = kind(options)
         except UsageError as e:
             refused = refused or e
         else:
-            return made
+            return instance
     assert refused is not None
     raise refused
 
 
 def available(fault: Fault, found: Mapping[str, Sequence[Located]]) -> dict[str, list[Located]]:
     """Return the targets and environments that a fault is available for."""
-    able = {
+    supported = {
         name: [(t, e) for t, e in where if fault.available(t, e) is None]
         for name, where in found.items()
     }
-    return {name: where for name, where in able.items() if where}
+    return {name: where for name, where in supported.items() if where}
 
 
 def in_words(found: Mapping[str, Sequence[Located]]) -> str:

@@ -1,4 +1,4 @@
-"""How options are read: times and numbers as people type them, and a word about repeated ones."""
+"""Option parsing: values with units, suggestions for typos, and warnings for repeated options."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from harness.printing import echo
 
 
 class _Typed(click.ParamType):  # type: ignore[type-arg]  # before click 8.2 it takes none
-    """A value that is named by its option in an error."""
+    """Base class of parameter types whose error messages name the option."""
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
@@ -27,8 +27,12 @@ class _Typed(click.ParamType):  # type: ignore[type-arg]  # before click 8.2 it 
 
 
 class Time(_Typed):
-    """A time such as 30s or 2m, in seconds. `bare`: the unit of a number alone. `least`: the
-    shortest that is taken."""
+    """A duration such as 30s or 2m, converted to seconds.
+
+    Args:
+        bare: The unit to assume if the number has none.
+        least: The minimum accepted duration.
+    """
 
     name = "time"
 
@@ -99,7 +103,8 @@ SYNONYMS = (
 
 
 class Command(GroupedHelp):
-    """A command that says which values of a repeated option do not count: click takes the last.
+    """A command that suggests flags for typos and warns about repeated options, of which click
+    silently uses the last.
 
     Attributes:
         refused: Options of other commands that users may try here, each with what to do instead.
@@ -155,14 +160,14 @@ class Command(GroupedHelp):
 
 
 def _tell_repeated_names(option: click.Parameter, values: Sequence[str | Sequence[str]]) -> None:
-    """Say which names are given twice in `NAME=VALUE`, or `NAME VALUE`."""
+    """Warn about names that occur in several `NAME=VALUE` or `NAME VALUE` arguments."""
     names = [v.partition("=")[0] if isinstance(v, str) else v[0] for v in values]
     for name in dict.fromkeys(names):
         tell(f"{option.opts[0]} {name}", names.count(name))
 
 
 def tell(what: str, times: int) -> None:
-    """Say that the last of several values counts."""
+    """Warn that only the last value is used if an option was passed more than once."""
     if times > 1:
         echo(f"harness: {what} was passed {times} times; using the last value", err=True)
 

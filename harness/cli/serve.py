@@ -80,7 +80,7 @@ def command(host: str, port: int, names: tuple[str, ...], results_dir: Path) -> 
 
 
 def _names_of_this_machine() -> list[str]:
-    """Return its name and the IPv4 addresses that it has by that name."""
+    """Return this machine's host name and the IPv4 addresses that it resolves to."""
     name = socket.gethostname()
     try:
         return [name, *socket.gethostbyname_ex(name)[2]]

@@ -77,11 +77,12 @@ TLS_CERT = click.option(
 
 
 def place_options(help_of: Callable[[Option], str]) -> Callable[[Any], Any]:
-    """Return a decorator that gives a command the options that environments declare, each with its
-    help there; those without any are left out."""
+    """Return a decorator that adds the environments' options to a command. Options for which
+    `help_of` returns no text are omitted.
+    """
 
     def decorated(command: Any) -> Any:
-        for option in reversed(DECLARED):  # as decorators are applied
+        for option in reversed(DECLARED):  # Reversed, because decorators apply from the bottom up.
             if help_of(option):
                 command = click.option(
                     option.flag,

@@ -35,7 +35,7 @@ from harness.testing.launcher import describe, start
 from harness.testing.options import spec_of
 from harness.testing.state_file import StateFile, usual_name
 
-# Variables that a screen, or the log of a CI job, need not have; the URL may have a password.
+# These variables may contain secrets, so they are hidden from the terminal and CI logs.
 SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
 
 
@@ -128,18 +128,18 @@ def command(
         if not (reuse and entry.is_running):
             with LiveLine(quiet=form is not None) as line:
                 _start(entry, given, dict(fault_commands), results_dir, line)
-        told = describe(entry)
+        status = describe(entry)
     except HarnessError:
         if form == "export":
             echo_data("false")  # else `eval` would succeed, and tests run without a database
         raise
     if form == "json":
-        echo_json({"name": entry.name, **told})
+        echo_json({"name": entry.name, **status})
     elif form == "export":
-        for variable, value in told["variables"].items():
+        for variable, value in status["variables"].items():
             echo_data(f"export {variable}={shlex.quote(value)}")
     else:
-        _print(entry.name, told)
+        _print(entry.name, status)
     return 0
 
 
@@ -152,21 +152,21 @@ def _start(
 ) -> None:
     for fault in fault_commands:
         catalogue.fault(fault, fault_commands)  # raises `UsageError`
-    asked = {name: value for name, value in given.items() if value not in (None, (), False)}
-    spec, password = spec_of({**asked, "workload": APPLICATION, "fault_commands": fault_commands})
+    options = {name: value for name, value in given.items() if value not in (None, (), False)}
+    spec, password = spec_of({**options, "workload": APPLICATION, "fault_commands": fault_commands})
     start(entry, spec, results_dir, password, line)
 
 
-def _print(name: str, told: Mapping[str, Any]) -> None:
-    echo(Styled(name, bold=True), f"  {told['target']}, {told['version']}, accepting writes")
-    wide = max(map(len, told["nodes"]))
-    for node, its in told["nodes"].items():
-        state = "" if its["state"] == "running" else its["state"]
-        echo(f"  {node:{wide}}  {its['address']}  {its['role'] or ''}  {state}".rstrip())
-    password = told["variables"].get("REDIS_PASSWORD")
-    for variable, value in told["variables"].items():
+def _print(name: str, status: Mapping[str, Any]) -> None:
+    echo(Styled(name, bold=True), f"  {status['target']}, {status['version']}, accepting writes")
+    wide = max(map(len, status["nodes"]))
+    for node, details in status["nodes"].items():
+        state = "" if details["state"] == "running" else details["state"]
+        echo(f"  {node:{wide}}  {details['address']}  {details['role'] or ''}  {state}".rstrip())
+    password = status["variables"].get("REDIS_PASSWORD")
+    for variable, value in status["variables"].items():
         if variable not in SECRET or (password is None and variable == "REDIS_URL"):
             echo(f"  {variable}={shlex.quote(value)}")
-    for fault in told["faults"]:
+    for fault in status["faults"]:
         echo(f"  fault {fault['number']}  {fault['fault']}: {did(fault['fault'], fault['did'])}")
     echo("next  `harness fault kill primary`, `harness heal`, `harness down`")

@@ -123,7 +123,7 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: Reading) -> 
         raise HistoryError(f"cannot read {path}: values are nested too deeply") from None
 
 
-# How texts of each format begin, for files whose suffix does not tell it.
+# Patterns for the start of each format, used when the file's suffix is ambiguous.
 _BEGINNINGS: Final = (
     ("jsonl", r'\{"index":'),
     ("json", r'[\[\s]*\{\s*"'),
@@ -158,8 +158,9 @@ def format_of(path: Path, name: str | None) -> Format:
 
 
 def detect(path: Path, name: str | None) -> Format:
-    """Return the format of that name. Without a name, return the format that the decoded text of
-    the file begins like, or else that of its suffix. Raises `UsageError`."""
+    """Return the format called `name`. Without a name, detect the format from the start of the
+    file, or else from its suffix. Raises `UsageError`.
+    """
     text = head(path)
     form = FORMATS[name or _name_of(path, text)]
     if form.dialect is not None and form.dialect.own and is_foreign(text):
@@ -176,13 +177,13 @@ def _name_of(path: Path, text: str) -> str:
         is_table = found is None and begins[:1] not in "{[(;" and tables.has_operations(text)
         return "csv" if is_table else names[0]
     if len(names) == 1 and names[0] == "csv" and tables.has_operations(text) and found == "awdit":
-        return "csv"  # under a ruler
+        return "csv"  # The table starts with a line of dashes, which also matches AWDIT's format.
     if found is not None:
         return found
     if tables.has_operations(text):
         return "csv"
     if names and begins[:1] in ("", "{"):
-        return names[0]  # whose reader says what is wrong
+        return names[0]  # That format's reader reports the specific error.
     if names:
         raise UsageError(
             f"{path}: cannot detect the history format from the start of the file; pass --format "
@@ -195,7 +196,7 @@ def _name_of(path: Path, text: str) -> str:
 
 
 def _lacks_invocations(text: str) -> bool:
-    """Return whether a text has completions alone, as people list committed transactions."""
+    """Return whether a history has only completions, as in a list of committed transactions."""
     words = re.findall(r":type\s+:?\"?(\w+)|\"type\"\s*:\s*\":?(\w+)", text)
     types = {(edn or json).lower() for edn, json in words}
     return "ok" in types and "invoke" not in types

@@ -1,7 +1,7 @@
-"""Compares what an operation returned with what was asked.
+"""Verifies that the completion of an operation matches its invocation.
 
-Checkers take the value of an answer, so an answer to something else would be judged as if it had
-been asked for: a read that was answered as an append looks like an append that nobody could see.
+Checkers use the completion's value, so a mismatch would cause a false positive. For example, a read
+that completes as an append looks like a lost append.
 """
 
 from __future__ import annotations
@@ -13,56 +13,62 @@ from harness.history.sentences import counted
 
 READING: Final = frozenset(("r", "read"))
 _STEPS: Final = frozenset(("r", "w", "append", "read", "write"))
-# Operations whose answer has the value that they were given, if it has one value.
+# Operations whose completion repeats the value of the invocation.
 WRITING: Final = frozenset(
     ("write", "put", "set", "append", "add", "enqueue", "push", "insert", "cas")
 )
 
 
 class Answer(NamedTuple):
-    """`value`: what counts. `wrong`: why it is no answer to what was asked, or None. `differs`: how
-    a written value differs, or None."""
+    """The result of comparing a completion with its invocation.
+
+    Attributes:
+        value: The value that checkers use.
+        wrong: Why the completion cannot belong to the invocation, or None.
+        differs: How the written value differs between the two, or None.
+    """
 
     value: Any
     wrong: str | None = None
     differs: str | None = None
 
 
-def answer(f: str, asked: Any, value: Any, *, keyed: bool = False) -> Answer:
-    """Compare the value of a completion that is ok with that of its invocation. `keyed`: both are
-    [key, value]. An answer without a value is one to what was asked."""
-    if keyed and _is_pair(asked) and _is_pair(value):
-        if asked[0] != value[0]:
-            return Answer(value, f"key {_told(value[0])} instead of {_told(asked[0])}")
-        found = answer(f, asked[1], value[1])
+def answer(f: str, invoked: Any, value: Any, *, keyed: bool = False) -> Answer:
+    """Compare the value of an `ok` completion with the value of its invocation. A completion
+    without a value always matches. With `keyed`, both values are [key, value] pairs.
+    """
+    if keyed and _is_pair(invoked) and _is_pair(value):
+        if invoked[0] != value[0]:
+            return Answer(value, f"key {_told(value[0])} instead of {_told(invoked[0])}")
+        found = answer(f, invoked[1], value[1])
         whole = value if found.value is value[1] else [value[0], found.value]
         return found._replace(value=whole)
-    if is_transaction(asked):
+    if is_transaction(invoked):
         if value is None:
-            return Answer([step for step in asked if step[0] not in READING])
-        return _steps(asked, value) if type(value) is list else Answer(value)
-    same = asked == value and (type(value) is bool) == (type(asked) is bool)
-    if f not in WRITING or asked is None or same:
+            return Answer([step for step in invoked if step[0] not in READING])
+        return _steps(invoked, value) if type(value) is list else Answer(value)
+    same = invoked == value and (type(value) is bool) == (type(invoked) is bool)
+    if f not in WRITING or invoked is None or same:
         return Answer(value)
     if value is None or value in ("OK", "ok"):  # Redis acknowledges SET with OK
-        return Answer(asked)
-    if f == "cas" and type(asked) is list is not type(value):
-        return Answer(value, f"{_told(value)} instead of {_told(asked)}")
-    if type(value) is list and (type(asked) is not list or len(asked) != len(value)):
-        return Answer(value)  # with a result
-    return Answer(value, None, f"{_told(value)} instead of {_told(asked)}")
+        return Answer(invoked)
+    if f == "cas" and type(invoked) is list is not type(value):
+        return Answer(value, f"{_told(value)} instead of {_told(invoked)}")
+    if type(value) is list and (type(invoked) is not list or len(invoked) != len(value)):
+        return Answer(value)  # The completion includes the operation's result.
+    return Answer(value, None, f"{_told(value)} instead of {_told(invoked)}")
 
 
-def completed_by(asked: Any, value: Any) -> Any:
+def completed_by(invoked: Any, value: Any) -> Any:
     """Return the value of an invocation with its nils filled in from an indeterminate completion.
     What the steps of a transaction read stays unknown."""
-    if asked is None:
+    if invoked is None:
         return None if value in ("timed-out", "timeout") else value  # old Jepsen tests put it there
-    if type(asked) is not list or type(value) is not list or len(asked) != len(value):
-        return asked
-    if _is_step(asked) and asked[0] in READING:
-        return asked
-    return [completed_by(one, other) for one, other in zip(asked, value, strict=True)]
+    if type(invoked) is not list or type(value) is not list or len(invoked) != len(value):
+        return invoked
+    if _is_step(invoked) and invoked[0] in READING:
+        return invoked
+    return [completed_by(one, other) for one, other in zip(invoked, value, strict=True)]
 
 
 def is_transaction(value: Any) -> bool:
@@ -74,11 +80,11 @@ def _is_step(step: Any) -> bool:
     return type(step) is list and 2 <= len(step) <= 3 and type(step[0]) is str and step[0] in _STEPS
 
 
-def _steps(asked: list[Any], value: list[Any]) -> Answer:
-    if len(asked) != len(value):
-        return Answer(value, f"{counted(len(value), 'step')} instead of {len(asked)}")
+def _steps(invoked: list[Any], value: list[Any]) -> Answer:
+    if len(invoked) != len(value):
+        return Answer(value, f"{counted(len(value), 'step')} instead of {len(invoked)}")
     differs = None
-    for step, seen in zip(asked, value, strict=True):
+    for step, seen in zip(invoked, value, strict=True):
         if step == seen:
             continue
         if type(seen) is not list or step[:2] != seen[:2]:

@@ -1,7 +1,7 @@
-"""Assembles a history from the operations of a file; errors name their line.
+"""Builds a history from the parsed operations of a file, independently of the file's syntax.
 
-Here stands all that a history needs beside the syntax of its file: who completes what, whether the
-answer is one to what was asked, reads that tell nothing, drained queues, and the order of time.
+It pairs completions with invocations, drops uninformative reads, expands queue drains and
+normalizes timestamps. Errors include the line number.
 """
 
 from __future__ import annotations
@@ -19,18 +19,22 @@ from harness.history.truth import told_apart
 
 LOCKING: Final = ("acquire", "release")
 _TYPES: Final = ("invoke", "ok", "fail", "info")
-_WARNINGS_MAX: Final = 3  # that are told one by one
+_WARNINGS_MAX: Final = 3  # Further warnings are only counted.
 _MAY_HAVE_BOOLS: Final = frozenset((bool, list, dict))
 Line = int | str  # a line number, or `file:line` where several files are merged
 
 
 class Assembly:
-    """Sets the index of each operation to its position. Times are kept if there are any and they
-    never decrease, else they are the positions, too.
+    """Collects operations and builds a history.
 
-    `nil_is_a_value`: a read of nil observed nil; else it is left out, as in Knossos. `keyed`:
-    values are [key, value]. `invoked`: the file has invocations; else each operation is taken to
-    begin when it ended, and there is no real time between processes.
+    Each operation's index is its position. Timestamps are kept if they never decrease; otherwise
+    positions serve as times.
+
+    Args:
+        nil_is_a_value: Whether to keep reads of nil. Otherwise they are dropped, as in Knossos.
+        keyed: Whether values are [key, value] pairs.
+        invoked: Whether the file has invocations. Otherwise each operation starts when it ends, and
+            there is no real-time order between processes.
     """
 
     def __init__(
@@ -47,7 +51,8 @@ class Assembly:
         self._invoked = invoked
         self._ops: list[Op | None] = []
         self._open: dict[int | str, tuple[Line, int]] = {}  # process: (line, position)
-        self._drained: dict[int, list[Op]] = {}  # invocations, by the position of that of the drain
+        # The dequeue invocations that replace each drain, by the drain's position.
+        self._drained: dict[int, list[Op]] = {}
         self._fractions: dict[int, float] = {}  # times that are not whole, by position
         self._warnings: list[str] = []
         self._notes: list[str] = []
@@ -67,9 +72,12 @@ class Assembly:
         *,
         final: bool = False,
     ) -> None:
-        """Append an operation. `f`: None for that of the invocation, or a transaction. `final`:
-        the file marks it as a final read. Raises `HistoryError` if its process can't invoke or
-        complete it."""
+        """Append an event. Raises `HistoryError` if invocations and completions do not pair up.
+
+        Args:
+            f: The operation's name. None means that of the invocation, or `txn`.
+            final: Whether the file marks the operation as a final read.
+        """
         if self._keyed and f == "cas" and type(value) is list and len(value) == 3:
             value = [value[0], value[1:]]  # [key, old, new]
         if kind == "invoke" or not self._invoked:
@@ -125,7 +133,7 @@ class Assembly:
         self._notes.append(f"{self._path}: {text}")
 
     def warn(self, line: Line, why: str) -> None:
-        """Note something that the user should know."""
+        """Record a warning about a line."""
         self._warnings.append(f"{self._place(line)}: {why}")
 
     def history(self) -> tuple[History, list[str]]:
@@ -134,7 +142,7 @@ class Assembly:
         return history, layout.warnings
 
     def parsed(self) -> Parsed:
-        """Return the history of the operations that were added, and what was found out."""
+        """Return the history, and a layout with the notes and warnings about the file."""
         if self._fractions:
             self._to_nanoseconds()
         ops = self._ops
@@ -147,15 +155,15 @@ class Assembly:
             if op is not None:
                 ordered = ordered and op.time >= last
                 last = op.time
-        told = self._warnings[:_WARNINGS_MAX]
+        warnings = self._warnings[:_WARNINGS_MAX]
         if len(self._warnings) > _WARNINGS_MAX:
-            told.append(
+            warnings.append(
                 f"{self._path}: {counted(len(self._warnings) - _WARNINGS_MAX, 'more warning')} "
                 "like these"
             )
         history = numbered(ops, ordered and last > 0)
         layout = Layout(
-            warnings=told,
+            warnings=warnings,
             notes=[*dict.fromkeys(self._notes), *nil_reads_note(self._path, self._nil_reads)],
             final_reads=frozenset(op.index for op in self._final.values()),
         )
@@ -204,9 +212,10 @@ class Assembly:
         return found.value
 
     def _drain(self, line: Line, kind: OpType, at: int, value: Any, time: float) -> None:
-        """Put a `dequeue` for each element in the place of a `drain`, as Jepsen's checker of queues
-        does. If other operations ran at the same time, the elements are taken by processes of their
-        own, as nobody knows when each was taken."""
+        """Replace a `drain` with one `dequeue` per element, as Jepsen's queue checker does. If
+        other operations overlap the drain, each dequeue gets its own process, because their order
+        is unknown.
+        """
         drain = self._ops[at]
         assert drain is not None
         self._ops[at] = None
@@ -232,7 +241,7 @@ class Assembly:
             self._append("ok", process, "dequeue", taken, time, None)
 
     def _to_nanoseconds(self) -> None:
-        """Set the times of a file that has some that are not whole: all are seconds."""
+        """Convert all timestamps from seconds to nanoseconds. Fractional times imply seconds."""
         for at, op in enumerate(self._ops):
             if op is not None:
                 op.time = round(self._fractions.get(at, op.time) * 10**9)
@@ -246,7 +255,7 @@ def nil_reads_note(path: Path, count: int) -> list[str]:
 
 
 def owned(f: str | None, value: Any, process: int | str, *, keyed: bool) -> Any:
-    """Return the value of an operation; on a lock, with the process as the owner if it has none."""
+    """Return an operation's value. A lock operation without an owner gets its process as owner."""
     if f not in LOCKING:
         return value
     if value is None:
@@ -257,8 +266,12 @@ def owned(f: str | None, value: Any, process: int | str, *, keyed: bool) -> Any:
 
 
 def numbered(ops: list[Op | None], timed: bool, *, dropped: bool = True) -> History:
-    """Return a history of operations, with their positions as indices, and as times, unless it is
-    `timed`. `dropped`: some may be None, which are left out, so that indices must be set."""
+    """Return a history whose indices are the positions of the operations.
+
+    Args:
+        timed: Whether to keep the timestamps. Otherwise positions serve as times.
+        dropped: Whether `ops` may contain None entries, which are removed.
+    """
     history = History(op for op in ops if op is not None) if dropped else History(ops)  # type: ignore[arg-type]
     if dropped or not timed:
         for index, op in enumerate(history):
@@ -269,15 +282,16 @@ def numbered(ops: list[Op | None], timed: bool, *, dropped: bool = True) -> Hist
 
 
 def type_of(word: Any) -> OpType | None:
-    """Return the type of an operation, which may be in capitals; None for another word."""
+    """Parse `invoke`, `ok`, `fail` or `info`, ignoring case. Return None for anything else."""
     if type(word) is str and word not in _TYPES:
         word = word.strip().lstrip(":").lower()
     return word if word in _TYPES else None
 
 
 def process_of(value: Any) -> int | str | None:
-    """Return a process: a number, also where it was saved as 3.0 or as text, or a name; None for
-    what is neither. The nemesis, and operations without a process, are `NEMESIS`."""
+    """Parse a process id: a number (also written as 3.0 or "3") or a name. A missing id means
+    `NEMESIS`. Return None if the value is invalid.
+    """
     kind = type(value)
     if kind is int:
         return int(value)
@@ -292,7 +306,7 @@ def process_of(value: Any) -> int | str | None:
 
 
 def tell_apart(history: History) -> None:
-    """Tell true and false from 1 and 0 in the values of a history; events have no other values."""
+    """Replace the booleans in client operations with values that do not equal 1 and 0."""
     for op in history:
         if type(op.value) in _MAY_HAVE_BOOLS and op.process != NEMESIS:
             op.value = told_apart(op.value)

@@ -1,10 +1,9 @@
-"""A cache of the columns of histories, so that a million operations need not be parsed again.
+"""Caches parsed histories in columnar form, so that large files need not be parsed again.
 
-Files are in the user's cache folder ($XDG_CACHE_HOME/harness or ~/.cache/harness), and are read
-from nowhere else. A file is named by the checksum of its history and begins with a checksum of
-itself; it is ignored if it is damaged, belongs to another history, or was made with other options
-or by other code, which may read the same history otherwise. The newest files are kept, up to
-`KEPT_BYTES`.
+The cache is in $XDG_CACHE_HOME/harness or ~/.cache/harness, and nowhere else. Each file is named
+after the checksum of its history and starts with its own checksum. A file is ignored if it is
+corrupt, belongs to another history, or was written with other options or another version of the
+parser. The oldest files are evicted above `MAX_CACHE_BYTES`.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from harness.results import write_whole
 
 VERSION = 4
 KEPT_BYTES = 2 << 30
-# Below `harness/`.
+# A change to these files invalidates the cache. Paths are relative to `harness/`.
 CODE = (
     "formats/*.py",
     "history/*.py",
@@ -51,9 +50,14 @@ _NUMBERS = {
 
 
 class _Stored(msgspec.Struct):
-    """The content of a file. `of`: the CRC-64 of the history. `how`: the options that the columns
-    were made with, and a hash of the code that made them. `differed`: the index of DIFFERED in the
-    values, or -1. `columns`: the numbers, little-endian."""
+    """The content of a cache file.
+
+    Attributes:
+        of: The CRC-64 of the history.
+        how: The parser's options, and a hash of its code.
+        columns: The numeric columns, little-endian.
+        differed: The index of `DIFFERED` in `values`, or -1.
+    """
 
     version: int
     of: int
@@ -101,10 +105,10 @@ def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
         if not folder().is_dir() or not _is_ours(folder()):
             return None
         checksum = _checksum(history)
-        kept = memoryview(_file(checksum).read_bytes())
-        if _CRC.calc(kept[8:]) != int.from_bytes(kept[:8], "little"):
+        content = memoryview(_file(checksum).read_bytes())
+        if _CRC.calc(content[8:]) != int.from_bytes(content[:8], "little"):
             return None
-        stored = msgspec.msgpack.decode(kept[8:], type=_Stored)
+        stored = msgspec.msgpack.decode(content[8:], type=_Stored)
         if (stored.version, stored.how) != (VERSION, [*how, _code()]) or stored.of != checksum:
             return None
     except (OSError, RuntimeError, msgspec.MsgspecError):
@@ -131,7 +135,7 @@ def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> Non
     """Cache the columns of a history. Where the file can't be written nothing happens."""
     values: list[Any] = list(columns.values)
     if any("Decimal(" in repr(value) for value in values if type(value) not in (int, str)):
-        return  # which would come back as texts
+        return  # MessagePack would turn decimals into strings.
     differed = next((i for i, value in enumerate(values) if value is DIFFERED), -1)
     if differed >= 0:
         values[differed] = None

@@ -1,11 +1,11 @@
-"""EDN (https://github.com/edn-format/edn) as JSON-like data, and back.
+"""Converts between EDN (https://github.com/edn-format/edn) and JSON-like data.
 
 Keywords, symbols and characters become strings; lists, vectors and sets become lists; rationals and
 numbers with N or M become numbers. Tags are ignored.
 
-Clojure prints more than EDN has, as soon as a client keeps an exception or a connection in an
-operation: objects with hexadecimal numbers, regular expressions, functions, quotes, metadata. These
-are read, too, as one such form would hide the history around it.
+If an operation contains an exception or a connection, Clojure prints forms that are not EDN:
+objects with hexadecimal numbers, regular expressions, functions, quotes and metadata. The reader
+accepts those too, so that one such form does not make a history unreadable.
 """
 
 from __future__ import annotations
@@ -187,7 +187,7 @@ class _Reader:
 
 
 def _number(text: str) -> Any:
-    """Return the number that a word is, or the word. Raises ValueError."""
+    """Parse a token as a number, or return it unchanged if it is a symbol. Raises ValueError."""
     if not text.lstrip("+-")[:1].isdigit():
         return text
     based = _RADIX.match(text)

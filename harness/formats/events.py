@@ -23,8 +23,9 @@ from harness.history.operations import OpType
 
 
 class Interval(NamedTuple):
-    """An operation from `start` to `end`. `asked`, `value`: what it was given, and what counts in
-    the end."""
+    """An operation with its start and end time. `asked` is the value of its invocation, and `value`
+    that of its completion.
+    """
 
     line: Line
     process: int | str
@@ -41,7 +42,7 @@ class Interval(NamedTuple):
 class _Endpoint(NamedTuple):
     time: float
     completes: bool
-    number: int  # of the interval, in the order of beginnings
+    number: int  # The index of the interval, in order of start time.
 
 
 def add_in_order(assembly: Assembly, found: Sequence[Interval]) -> None:
@@ -52,17 +53,20 @@ def add_in_order(assembly: Assembly, found: Sequence[Interval]) -> None:
         for number, op in enumerate(ops)
         for time, completes in ((op.start, False), (op.end, True))
     )
-    taken: dict[int | str, dict[int, float]] = {}  # by process: its busy ones, and until when
-    place: dict[int, int] = {}  # by interval: which of them it has
+    # Overlapping operations of a process use separate lanes. Maps process -> lane -> end time.
+    busy_lanes: dict[int | str, dict[int, float]] = {}
+    lane_of: dict[int, int] = {}
     for _, group in groupby(events, key=lambda event: event.time):
         for event in _at_one_moment(list(group), ops):
             op = ops[event.number]
-            busy = taken.setdefault(op.process, {})
+            busy = busy_lanes.setdefault(op.process, {})
             if event.completes:
-                lane = place.pop(event.number)
+                lane = lane_of.pop(event.number)
                 del busy[lane]
             else:
-                lane = place[event.number] = next(i for i in range(len(busy) + 1) if i not in busy)
+                lane = lane_of[event.number] = next(
+                    i for i in range(len(busy) + 1) if i not in busy
+                )
                 if any(end > op.start for end in busy.values()):
                     assembly.warn(
                         op.line,
@@ -78,8 +82,9 @@ def add_in_order(assembly: Assembly, found: Sequence[Interval]) -> None:
 
 
 def _at_one_moment(events: list[_Endpoint], ops: Sequence[Interval]) -> Iterator[_Endpoint]:
-    """Yield the events of one moment: first what begins, so that all are concurrent. If only one
-    process is concerned, its operations follow each other."""
+    """Order events with equal timestamps. Invocations come first, so that the operations are
+    concurrent, unless all belong to one process.
+    """
     if len({ops[event.number].process for event in events}) > 1:
         yield from events
     else:
@@ -94,7 +99,9 @@ SORTED: Final = "the timestamps contradict the line order, so events are sorted 
 
 
 class _Event(NamedTuple):
-    """`run`: counts the stretches of lines within which time does not go back."""
+    """An invocation or completion. `run` numbers the stretches of lines with non-decreasing
+    timestamps.
+    """
 
     time: float
     run: int

@@ -24,8 +24,9 @@ NOTHING: Final = object()
 
 
 class Shaped(NamedTuple):
-    """An event in its new shape. `returned`: what an operation returned beside its value, or
-    `NOTHING`."""
+    """An event converted to Jepsen's conventions. `returned` is the operation's additional result,
+    or `NOTHING`.
+    """
 
     op: Op
     kind: OpType
@@ -62,13 +63,13 @@ def by_key(events: Iterator[Shaped]) -> dict[str, list[Shaped]]:
 
 def _pair(pair: Pair, keyed: bool) -> Iterator[Shaped]:
     invoke, done = pair.invoke, pair.done
-    key, asked = _split(invoke.value, keyed)
+    key, argument = _split(invoke.value, keyed)
     value: Any = None if done is None else _split(done.value, keyed)[1]
     f = invoke.f.removesuffix("-script")
     returned: Any = NOTHING
-    if is_transaction(asked) or f.startswith("txn"):
+    if is_transaction(argument) or f.startswith("txn"):
         f = "txn"
-        asked, value = (_ungrouped(steps, key) for steps in (asked, value))
+        argument, value = (_ungrouped(steps, key) for steps in (argument, value))
         key = []
     elif f.startswith("cas"):
         f = "cas"
@@ -76,19 +77,19 @@ def _pair(pair: Pair, keyed: bool) -> Iterator[Shaped]:
             if value[0] == value[2]:
                 value = value[:2]
             else:  # it changed nothing: it only read
-                f, asked, value = "read", None, value[2]
-    elif _has_result(asked, value):
+                f, argument, value = "read", None, value[2]
+    elif _has_result(argument, value):
         value, returned = value
-    yield Shaped(invoke, "invoke", f, [*key, asked] if key else asked)
+    yield Shaped(invoke, "invoke", f, [*key, argument] if key else argument)
     if done is not None:
         yield Shaped(done, done.type, f, [*key, value] if key else value, returned)
 
 
-def _has_result(asked: Any, value: Any) -> bool:
-    """Return whether a value is [what was asked, a result]."""
-    if asked is None or type(asked) in (list, dict):
+def _has_result(argument: Any, value: Any) -> bool:
+    """Return whether a completion's value is [argument, result]."""
+    if argument is None or type(argument) in (list, dict):
         return False
-    return type(value) is list and len(value) == 2 and bool(value[0] == asked)
+    return type(value) is list and len(value) == 2 and bool(value[0] == argument)
 
 
 def _split(value: Any, keyed: bool) -> tuple[list[Any], Any]:
@@ -129,8 +130,9 @@ def write_edn(events: Iterable[Shaped]) -> Iterator[str]:
 
 
 def _edn_value(value: Any) -> str:
-    """Return a value with keywords where Jepsen has them: in steps, and in maps, whose keys are
-    numbers again where JSON made texts of them."""
+    """Format a value as EDN. Step names and map keys become keywords, as in Jepsen, and numeric map
+    keys that JSON turned into strings become numbers again.
+    """
     if is_transaction(value):
         steps = (
             " ".join([edn.write(what, keyword=True), *map(edn.write, rest)])

@@ -22,7 +22,7 @@ from harness.formats.names import IGNORE, ROLES, word_of
 from harness.formats.scalars import time_of
 from harness.history.operations import NEMESIS
 
-SAMPLE_RECORDS: Final = 4000  # whose contents decide a role
+SAMPLE_RECORDS: Final = 4000  # The number of records whose contents are inspected to assign roles.
 JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "error"})
 JEPSEN_EXCEPTION: Final = "exception"  # the stack trace of an operation whose client threw
 _ROLE_ALIASES: Final = {"operation": "f", "op": "f", "client": "process", "outcome": "status"}
@@ -116,7 +116,9 @@ class FieldMap:
 
     @cached_property
     def units(self) -> dict[str, int]:
-        """The nanoseconds of the unit of each time. Of `start_ms` and `end`, both are in ms."""
+        """The unit of each time field, in nanoseconds. With `start_ms` and `end`, both are in
+        ms.
+        """
         stated = {r: names.unit_of(self.roles[r][0]) for r in names.TIMES if r in self.roles}
         units: dict[str, int] = {role: unit for role, unit in stated.items() if unit is not None}
         # A latency in ms says nothing about a start, which may well be in seconds since 1970.
@@ -262,7 +264,9 @@ class FieldMap:
         self.roles.setdefault(to, self.roles.pop(role))
 
     def _check_times(self) -> None:
-        """`call` may hold the operation, and `return` or `response` its result."""
+        """Reassign fields that are named like times but hold something else: `call` may hold the
+        operation, and `return` or `response` its result.
+        """
         for role, words, other in (
             ("start", ("call", "invoke", "invocation"), "f"),
             ("end", ("return", "ret", "response"), "result"),

@@ -1,4 +1,4 @@
-"""The histories in a folder."""
+"""Finds the history files in a folder."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from harness.formats.tables import has_operations
 from harness.formats.text import head
 from harness.history.compressed import plain_name
 
-# Beside its history, Jepsen writes these; then the other files there are no histories.
+# These files mark the folder of a Jepsen run, in which only `history.*` is a history.
 _OF_JEPSEN: Final = frozenset({"jepsen.log", "results.edn", "test.fressian", "test.jepsen"})
-# The state file of each command that makes many runs: a field that tells it from a history of the
-# same name, and the other files that the command writes beside its runs.
+# For each campaign's state file: a field that distinguishes it from a history with the same name,
+# and the campaign's other files.
 _STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
     "hunt.json": ("asked", ("runs.jsonl", "index.html", "*/again.txt", "*/test_*")),
     "matrix.json": ("matrices", ("failed.json", "index.html")),
@@ -26,16 +26,17 @@ _STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
 
 
 def is_run(folder: Path) -> bool:
-    """Return whether a folder is that of a run of the harness, which may have ended before its
-    history began: its other files are no histories."""
+    """Return whether a folder belongs to a harness run, even one that recorded no history."""
     return any((folder / name).is_file() for name in ("history.jsonl", "test.json"))
 
 
 def histories(folder: Path, format_name: str | None = None) -> list[Path]:
-    """Return the histories in a folder and those below it, in order: each folder of a run, the one
-    history of each run of Jepsen, and each other file whose suffix is that of a format; with
-    `format_name` each other file. The state files of hunts, matrices, self-tests and benchmarks
-    are not histories."""
+    """Search a folder recursively for histories, in sorted order.
+
+    The result has the folder of each harness run, one history per Jepsen run, and every other file
+    in a known format (or every other file, if `format_name` is set). State files of hunts,
+    matrices, self-tests and benchmarks are skipped.
+    """
     found: list[Path] = []
     state_files: set[Path] = set()
     for root, folders, files in os.walk(folder):
@@ -51,7 +52,7 @@ def histories(folder: Path, format_name: str | None = None) -> list[Path]:
         known = [path for path in named if format_name is not None or _has_format(path)]
         own = [path for path in known if path.name.startswith("history.")]
         if own and not _OF_JEPSEN.isdisjoint(files):
-            known = own[:1]  # the same operations as in the others
+            known = own[:1]  # Jepsen stores the same history in several formats.
             folders.clear()
         found += known
     return found
@@ -67,8 +68,9 @@ def _state_files(folder: Path, names: Sequence[str]) -> Iterator[Path]:
 
 
 def _has_format(path: Path) -> bool:
-    """Return whether a file has a format; also a table of operations that lacks a column, whose
-    reader says so: who checks a folder must not miss it."""
+    """Return whether a file looks like a history. A table that lacks a required column counts too,
+    so that it is reported as an error instead of being skipped silently.
+    """
     try:
         format_of(path, None)
     except UsageError:

@@ -25,7 +25,7 @@ _PRINTED = re.compile(_OPERATION)
 # `INFO  jepsen.util - 3 …`; `DATE INFO [jepsen worker 3] jepsen.util: 3 …`;
 # `INFO [DATE] jepsen worker 3 - jepsen.util 3 …`
 _LOGGED = re.compile(r".*?\bjepsen\.[\w.-]+(?::| -)?\s+" + _OPERATION)
-# In the first form nil is the initial value of a register, which reads return.
+# Matches Porcupine's etcd logs, in which reads return nil as a register's initial value.
 _ETCD = re.compile(r"INFO\s+jepsen\.util - ")
 
 
@@ -83,7 +83,7 @@ def _add(path: Path, assembly: Assembly, number: int, match: re.Match[str], how:
     kind, process = type_of(word), process_of(name)
     assert kind is not None
     if process == NEMESIS or process is None or name.startswith(":"):
-        return True  # what a nemesis prints may go on, too
+        return True  # Output of the nemesis may span several lines, too.
     value, error = _value_and_error(path, number, text or "nil")
     if value == "timed-out":
         value, error = None, value

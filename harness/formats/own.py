@@ -1,4 +1,4 @@
-"""Reads the harness' own history files, and tells them from JSON Lines of other tools."""
+"""Reads the harness's native history format, and distinguishes it from other JSON Lines files."""
 
 from __future__ import annotations
 

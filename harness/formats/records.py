@@ -1,7 +1,7 @@
 """Turns the records of tables and of JSON and EDN files into a history.
 
-All three formats share these steps: `fields` assigns roles, `suspects` examines the fields that
-have none, and `events` assembles the records in real-time order.
+All three formats share these steps: `fields` assigns roles, `ignored_fields` examines the fields
+that have none, and `events` assembles the records in real-time order.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from harness.history.files import uncollected
 from harness.history.operations import OpType
 from harness.history.truth import told_apart
 
-# The fast path in Python for Jepsen's histories whose every operation is ordinary. It gives the
-# same result as `events` and `Assembly`, in a fraction of the time. It gives up on anything unusual
-# or wrong, so that they handle it and name the line.
+# A fast path for Jepsen histories that need no special handling. It returns the same result as
+# `events` and `HistoryBuilder`, and falls back to them for unusual or invalid input, so that errors
+# include the line number.
 
 _STEPS = frozenset(("r", "w", "append"))
 _SPECIAL = frozenset((*LOCKING, "drain"))
@@ -82,57 +82,57 @@ def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[O
             began[process] = len(ops)
         else:
             at = began.pop(process, -1)
-            asked = ops[at] if at >= 0 else None
-            if asked is None or asked.f != f:
+            invocation = ops[at] if at >= 0 else None
+            if invocation is None or invocation.f != f:
                 return None
-            given = asked.value
+            argument = invocation.value
             if kind == "ok":
                 if f == "read" and not keyed and type(value) is not list:
-                    nothing = value is None and not nil_is_a_value
+                    is_nil_read = value is None and not nil_is_a_value
                 elif value is None:
-                    nothing = f == "read" and not nil_is_a_value
-                    if not nothing and given is not None:
+                    is_nil_read = f == "read" and not nil_is_a_value
+                    if not is_nil_read and argument is not None:
                         return None
                 else:
-                    nothing = False
-                    if (given != value or type(value) is bool) and not _answers(
-                        asked, value, keyed
+                    is_nil_read = False
+                    if (argument != value or type(value) is bool) and not _answers(
+                        invocation, value, keyed
                     ):
                         return None
                     if keyed and f == "read" and not nil_is_a_value:
-                        nothing = type(value) is list and len(value) == 2 and value[1] is None
-                if nothing:
+                        is_nil_read = type(value) is list and len(value) == 2 and value[1] is None
+                if is_nil_read:
                     ops[at] = None
                     continue
-            elif kind == "info" and f != "read" and value is not None and value != given:
+            elif kind == "info" and f != "read" and value is not None and value != argument:
                 return None
         ops.append(Op(len(ops), time, kind, process, f, value, line.error))
     return ops
 
 
-def _answers(asked: Op, value: Any, keyed: bool) -> bool:
-    """Return whether a value is an answer to what was asked, as it mostly is."""
-    given = asked.value
+def _answers(invocation: Op, value: Any, keyed: bool) -> bool:
+    """Return whether a completion's value matches its invocation, trying common shapes first."""
+    argument = invocation.value
     try:
-        if keyed and asked.f == "read" and type(value[1]) is not list:
-            if len(given) == len(value) == 2 and given[0] == value[0]:
+        if keyed and invocation.f == "read" and type(value[1]) is not list:
+            if len(argument) == len(value) == 2 and argument[0] == value[0]:
                 return True
-        elif not keyed and value[0][0] in _STEPS and _fit(given, value):
+        elif not keyed and value[0][0] in _STEPS and _fit(argument, value):
             return True
     except (TypeError, LookupError):
-        pass  # other values than those of most histories
-    found = answer(asked.f, given, value, keyed=keyed)
+        pass  # Not a common shape: use the general comparison.
+    found = answer(invocation.f, argument, value, keyed=keyed)
     return found.value is value and found.wrong is None and found.differs is None
 
 
-def _fit(given: list[Any], value: list[Any]) -> bool:
-    for step, seen in zip(given, value):  # noqa: B905
+def _fit(argument: list[Any], value: list[Any]) -> bool:
+    for step, seen in zip(argument, value):  # noqa: B905
         if seen[0] != "r":
             if step != seen:
                 return False
         elif step[0] != "r" or step[1] != seen[1]:
             return False
-    return len(given) == len(value)
+    return len(argument) == len(value)
 
 
 def read_records(sources: Sequence[Source], how: Reading) -> Parsed:

@@ -52,29 +52,29 @@ class Row:
         return HistoryError(f"{place}: {why}")
 
     def _process(self) -> int | str:
-        given = self.value("process")
-        if given is None and self.fields.has_events and not self.fields.source.is_table:
+        raw = self.value("process")
+        if raw is None and self.fields.has_events and not self.fields.source.is_table:
             return 0  # Elle's default
-        if given is None:
+        if raw is None:
             raise self.wrong(
                 "the row does not identify the process (client) that performed the operation"
             )
-        process = process_of(str(given) if type(given) is Truth else given)
+        process = process_of(str(raw) if type(raw) is Truth else raw)
         if process is None and not self.fields.source.is_table:
-            raise self.wrong(f"{given!r} is not a valid :process")
-        return str(given) if process is None else process
+            raise self.wrong(f"{raw!r} is not a valid :process")
+        return str(raw) if process is None else process
 
     @property
     def f(self) -> str | None:
         """The operation; None if the record names none."""
-        given = self.value("f")
-        word, fields = word_of(given), self.fields
+        raw = self.value("f")
+        word, fields = word_of(raw), self.fields
         if word in fields.operations:
             return fields.operations[word]
         if not word:
             return None
         if fields.has_events and not fields.source.is_table:
-            return str(given)  # a user's model may tell Read from read
+            return str(raw)  # a user's model may tell Read from read
         return _SQL.get(word, word)
 
     @property
@@ -180,23 +180,23 @@ class Row:
 
     def time(self, role: str) -> float | None:
         """Return a time, in nanoseconds if its unit is known; None if the field is empty."""
-        given = self.value(role)
-        if given is None:
+        raw = self.value(role)
+        if raw is None:
             return None
-        if type(given) is str and self.fields.source.decimal_comma:
-            given = given.replace(",", ".") if given.replace(",", "", 1).isdigit() else given
-        number = time_of(given)
+        if type(raw) is str and self.fields.source.decimal_comma:
+            raw = raw.replace(",", ".") if raw.replace(",", "", 1).isdigit() else raw
+        number = time_of(raw)
         if number is None:
             raise self.wrong(
-                f"cannot parse {str(given)!r} as a time; use a number or an unambiguous date such "
+                f"cannot parse {str(raw)!r} as a time; use a number or an unambiguous date such "
                 "as 2024-05-17 09:30:00.250"
             )
         unit = self.fields.units.get(role)
         return number if unit is None or self.is_date(role) else round(number * unit)
 
     def is_date(self, role: str) -> bool:
-        given = self.value(role)
-        return type(given) is str and not given.replace(",", "").replace(".", "", 1).isdigit()
+        raw = self.value(role)
+        return type(raw) is str and not raw.replace(",", "").replace(".", "", 1).isdigit()
 
     def key(self) -> Any:
         key = self.value("key")

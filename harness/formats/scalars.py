@@ -18,18 +18,19 @@ from datetime import UTC, datetime
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
-DIGITS_MAX: Final = 4300  # of a number: Python's own limit, as longer ones take quadratic time
+# Python's own limit on the digits of a number; parsing takes quadratic time.
+DIGITS_MAX: Final = 4300
 
 
 def integer(text: str) -> int:
-    """Return the integer that a text is. Raises ValueError."""
+    """Parse an integer. Raises ValueError."""
     if len(text) > DIGITS_MAX:
         raise ValueError(_too_long(text))
     return int(text)
 
 
 def decimal(text: str, *, exact: bool = False) -> float | Decimal:
-    """Return the number that a text is. `exact`: all its digits count. Raises ValueError."""
+    """Parse a decimal number. With `exact`, no digits are lost to rounding. Raises ValueError."""
     if len(text) > DIGITS_MAX:
         raise ValueError(_too_long(text))
     number = float(text)
@@ -62,8 +63,9 @@ _DATE_AND_CLOCK = re.compile(r"(.+?)[ T:_-]+(\d\d?:\d\d(?::\d\d)?) ?([AaPp][Mm])
 
 
 def time_of(value: Any) -> float | None:
-    """Return a time as a number, None for what is no time. Numbers are returned as they are, dates
-    in nanoseconds."""
+    """Parse a timestamp, or return None if it is invalid. Numbers are returned unchanged, and dates
+    are converted to nanoseconds.
+    """
     kind = type(value)
     if kind is int:
         return int(value)
@@ -79,8 +81,9 @@ def time_of(value: Any) -> float | None:
 
 
 def _date(text: str) -> int | None:
-    """Return the nanoseconds of a date such as 2024-05-17 09:30:00.123456789+02:00; without a zone
-    it is one of UTC."""
+    """Convert a date such as 2024-05-17 09:30:00.123456789+02:00 to nanoseconds since 1970. The
+    default time zone is UTC.
+    """
     fraction = _FRACTION.search(text)
     whole = _NAMED.sub("+00:00", _GO_SUFFIX.sub("", _FRACTION.sub(r"\1", text, count=1)))
     try:

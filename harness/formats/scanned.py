@@ -1,8 +1,8 @@
-"""Histories in the text of a file, of which only what is asked for becomes an object.
+"""Histories whose operations are decoded on demand.
 
-The native core finds the operations of a usual history, and makes columns or transactions of them.
-Pairs are decoded one by one, for those that a verdict shows. What is unusual, or wrong, is read as
-before, by the reader of its format.
+The native core scans the file and builds columns or transactions directly. Only the operations that
+a verdict shows become Python objects. Unusual or invalid files fall back to the Python reader of
+their format.
 """
 
 from __future__ import annotations
@@ -35,14 +35,19 @@ from harness.history.truth import told_apart
 from harness.inputs.files import MARKS
 from harness.native import _core
 
-_NUMBERS: Final = {"call": "q", "ret": "q"}  # the others are `i`
+_NUMBERS: Final = {"call": "q", "ret": "q"}  # Array type codes; all other columns use `i`.
 _FIELDS: Final = ("time", "type", "process", "f", "value", "error")
 _any = msgspec.json.Decoder()
 
 
 class Dialect(NamedTuple):
-    """`own`: the history was written by the harness. `edn`: it is in EDN, else in JSON. `sessions`:
-    it has transactions by session, as Plume writes them."""
+    """The syntax that the native scanner expects.
+
+    Attributes:
+        own: The harness wrote the history.
+        edn: The history is in EDN rather than JSON.
+        sessions: The history lists transactions by session, in Plume's format.
+    """
 
     own: bool = False
     edn: bool = False
@@ -50,8 +55,12 @@ class Dialect(NamedTuple):
 
 
 class Scanned(Sequence[Pair], ABC):
-    """The operations of clients, in the order of their invocations. `names`: of kinds of
-    operations. `is_keyed`: whether all values may be [key, value]."""
+    """Client operations in order of invocation, decoded on access.
+
+    Attributes:
+        names: The distinct operation names.
+        is_keyed: Whether every value could be a [key, value] pair.
+    """
 
     names: Collection[str]
     is_keyed: bool
@@ -118,7 +127,7 @@ class Sessions(Scanned):
 
 
 class Events(Scanned):
-    """Operations of which each has a line for its invocation, and one for its end."""
+    """A history with one line for each invocation and one for each completion."""
 
     def __init__(self, text: _core.Text, *, own: bool) -> None:
         self.text = text
@@ -159,7 +168,8 @@ class Events(Scanned):
 
     def _op(self, event: bytes, index: int) -> Op:
         fields = _any.decode(event)
-        if self._fields is not None:  # other tools have other fields, of the same names
+        # Other tools may use the names of our additional fields with another meaning.
+        if self._fields is not None:
             fields = {name: fields[name] for name in self._fields if name in fields}
             if fields.get("error") is not None:
                 fields["error"] = str(fields["error"])
@@ -186,7 +196,9 @@ class Events(Scanned):
             return None
 
     def columns(self, *, keyed: bool, primary: bool) -> Columns | None:
-        """Return what `harness.history.columns.columns_of` does; None if a value is unusual."""
+        """Build the same columns as `harness.history.columns.columns_of`. Return None if the native
+        scanner does not support a value.
+        """
         try:
             found = self.text.columns(keyed, primary)
             columns = Columns(names=found["names"], keys=_values(*found["keys"])[1:])

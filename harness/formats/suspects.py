@@ -19,7 +19,8 @@ from harness.formats.layout import Alternative, FieldOptions, Record
 from harness.formats.names import word_of
 from harness.formats.scalars import time_of
 
-# A longer history of several keys is not valid as one object by accident.
+# Beyond this length, a history of several keys is unlikely to be valid by chance when it is checked
+# as a single key.
 MAX_ACCIDENTALLY_VALID_OPS: Final = 50
 # The share of reads that must return a value that was written under the same candidate key.
 MIN_KEY_AGREEMENT: Final = 0.8

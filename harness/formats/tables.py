@@ -50,8 +50,9 @@ def read(cell: str) -> Any:
 
 
 def _printed(text: str) -> Any:
-    """Return the list, set or map that a text is as Python prints it, such as ['a', 'b'], or
-    Clojure, such as #{1 2}; the text if it is none."""
+    """Parse a collection in Python syntax, such as ['a', 'b'], or Clojure syntax, such as #{1 2}.
+    Return the text unchanged if it is neither.
+    """
     quoted = text.replace("'", '"')
     for data in (quoted, f"[{quoted[1:-1]}]") if text[0] + text[-1] == "{}" else (quoted,):
         with contextlib.suppress(msgspec.DecodeError, RecursionError):
@@ -66,8 +67,9 @@ def _printed(text: str) -> Any:
 
 
 def write(value: Any) -> str:
-    """Return the cell of a value, from which `read` returns it again. A text that a spreadsheet
-    would evaluate as a formula is written as a JSON string, so that it begins with a quote."""
+    """Format a value so that `parse_cell` restores it. Text that a spreadsheet would evaluate as a
+    formula is written as a quoted JSON string.
+    """
     if value is None:
         return ""
     if type(value) is str and _is_plain(value):
@@ -78,7 +80,8 @@ def write(value: Any) -> str:
 
 def _is_plain(text: str) -> bool:
     """Return whether a text can stand in a cell as it is."""
-    if not text.isprintable() or "##" in text:  # what a terminal or a CI system obeys is escaped
+    # Escape terminal control characters and CI log commands.
+    if not text.isprintable() or "##" in text:
         return False
     if text.startswith(("=", "+", "-", "@")) or _BEFORE_FORMULA.search(text):
         return False

@@ -1,4 +1,4 @@
-"""The text of a history file, and what is refused before it is parsed."""
+"""Reads and decodes history files, and rejects oversized lines before parsing."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from harness.history.compressed import content, opened
 from harness.inputs import files
 
 LINE_MAX: Final = 1 << 25  # bytes of a line, unless it has a list of operations
-HEAD: Final = 1 << 16  # bytes by which a format is known
+HEAD: Final = 1 << 16  # The length of the prefix that is used to detect a file's format.
 
 
 def read_text(path: Path) -> str:
@@ -36,7 +36,8 @@ def check_lines(path: Path, data: bytes | mmap.mmap) -> None:
     memory. A list of all operations may be in one line."""
     if re.match(rb"\s*[\[(]", data[:HEAD]):
         return
-    for begin in range(0, len(data), LINE_MAX // 2):  # a longer line spans one such part
+    # Any oversized line covers at least one whole chunk of this size.
+    for begin in range(0, len(data), LINE_MAX // 2):
         half = begin + LINE_MAX // 2
         if half <= len(data) and data.find(b"\n", begin, half) < 0:
             start = data.rfind(b"\n", 0, begin) + 1
@@ -50,19 +51,20 @@ def check_lines(path: Path, data: bytes | mmap.mmap) -> None:
 
 
 def head(path: Path) -> str:
-    """Return the beginning of a file, by which its format is known; nothing for what can't be read,
-    or only once."""
+    """Return the start of a file, for format detection. Return "" for unreadable files and
+    pipes.
+    """
     if not path.is_file():
         return ""
     try:
         with opened(path) as file:
             return with_line_ends(file.read(HEAD).decode(errors="replace"))
-    except Exception:  # the reader says why
+    except Exception:  # The format's reader reports the error later.
         return ""
 
 
 def with_line_ends(text: str) -> str:
-    """Return a text with the line ends of Unix, if it has those of old Macs."""
+    """Convert classic Mac line endings (CR) to LF."""
     return text if "\n" in text else text.replace("\r", "\n")
 
 

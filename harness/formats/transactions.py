@@ -18,7 +18,7 @@ from harness.history.operations import OpType, Pair
 
 _AWDIT = re.compile(r"([rw])\s+(\S+)\s+(\S+)\Z")
 _PLUME = re.compile(r"([rw])\(([^,()]+),([^,()]+),([^,()]+),([^,()]+)\)\Z")
-ABORTED = "-1"  # the number of transactions that were aborted
+ABORTED = "-1"  # The transaction id that marks aborted transactions.
 Step = list[str | None]
 
 
@@ -84,7 +84,7 @@ def pair(session: int, lines: bytes, index: int, has_zero: Callable[[str], bool]
 
 
 def _history(transactions: list[tuple[int, OpType, list[Step]]]) -> History:
-    """`transactions`: session, type and steps of each."""
+    """Build a history from (session, outcome, steps) tuples."""
     written = {key for _, _, steps in transactions for what, key, value in steps
                if what == "w" and value == "0"}  # fmt: skip
     history = History()

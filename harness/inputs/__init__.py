@@ -1,6 +1,6 @@
 """Parsers of user input, shared by all commands and options.
 
-`typed` parses durations, sizes and numbers; `addresses` and `credentials` parse servers and logins;
-`files` decodes text files. `code` locates errors in a user's own modules, and `search_path` keeps a
-user's files from shadowing those of the harness.
+`quantities` parses durations, sizes and numbers; `addresses` and `credentials` parse servers and
+logins; `files` decodes text files. `user_errors` locates errors in a user's own modules, and
+`search_path` keeps a user's files from shadowing those of the harness.
 """

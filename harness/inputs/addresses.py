@@ -1,12 +1,12 @@
-"""The addresses of servers, as people write them: one reader for all options and arguments.
+"""Parses server addresses for all options and arguments.
 
-    db1                     port 6379, or 26379 of a Sentinel
+    db1                     port 6379, or 26379 for a Sentinel
     db1:7000  10.0.0.1:7000  [::1]:7000  ::1
-    redis://user:password@db1:7000/0      rediss:// is with TLS
+    redis://user:password@db1:7000/0      rediss:// uses TLS
     unix:///run/redis.sock  /run/redis.sock
 
-Commas, semicolons and blanks separate several. User and password hold for all of them. A password
-is in no error, and in nothing that is written: `Given.text` has the addresses alone.
+Commas, semicolons and spaces separate addresses. The user and password apply to all of them.
+Passwords never appear in errors or stored files: `ParsedAddresses.text` has only the addresses.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ _LOGIN = r"(?:(?P<login>{})@)?(?P<rest>.*)"
 _URL = re.compile(rf"(?P<scheme>[a-z]+)://{_LOGIN.format('.*')}", re.IGNORECASE)
 _UNIX = re.compile(rf"(?P<scheme>unix)://{_LOGIN.format('[^/]*')}", re.IGNORECASE)
 _HOST = re.compile(r"\w(?:[\w.-]*\w)?\.?")
-_QUOTED = re.compile(r"[\s,;%?@]")  # what a path can't have outside of a URL
+_QUOTED = re.compile(r"[\s,;%?@]")  # A socket path with these characters must be written as a URL.
 
 
 @dataclass(frozen=True, kw_only=True)
 class Given:
-    """Addresses, and what was said with them. `tls`: None where nothing was said."""
+    """Addresses, with the credentials from their URLs. `tls` is None if no URL specifies it."""
 
     addresses: Sequence[Address]
     username: str | None = None
@@ -56,7 +56,7 @@ def is_socket(address: Address) -> bool:
 
 
 def shown(address: Address) -> str:
-    """Return an address as `read` takes it: `db1:6379`, `[::1]:6379`, `/run/redis.sock`."""
+    """Format an address, such as `db1:6379`, `[::1]:6379` or `/run/redis.sock`."""
     host, port = address
     if is_socket(address):
         return f"unix://{quote(host)}" if _QUOTED.search(host) else host
@@ -68,7 +68,7 @@ def joined(addresses: Sequence[Address]) -> str:
 
 
 def read(text: str, what: str = "--nodes", *, port: int = PORT) -> Given:
-    """Return the addresses in a text. `port`: where none is written. Raises `UsageError`."""
+    """Parse a list of addresses. `port` is the default port. Raises `UsageError`."""
     pieces = _PIECE.findall(text)
     if not pieces:
         raise UsageError(f"{what}: expected at least one address, such as 10.0.0.1:6379")
@@ -88,7 +88,7 @@ class _Wrong(Exception):
 
 
 def _together(found: Sequence[Given], what: str) -> Given:
-    """Return several as one. Raises `UsageError` for those that contradict each other."""
+    """Merge parsed addresses. Raises `UsageError` if their logins or TLS settings conflict."""
     logins = {(each.username, each.password) for each in found} - {(None, None)}
     if len(logins) > 1:
         raise UsageError(
@@ -106,7 +106,7 @@ def _together(found: Sequence[Given], what: str) -> Given:
 
 
 def _url(piece: str, port: int) -> Given | None:
-    """Return what a URL says; None if the piece is none."""
+    """Parse a URL, or return None if the text is not a URL."""
     parts = _UNIX.fullmatch(piece) or _URL.fullmatch(piece)
     if parts is None:
         return None
@@ -116,9 +116,9 @@ def _url(piece: str, port: int) -> Given | None:
             piece, f"has the unsupported scheme {scheme}://; use redis://, rediss:// or unix://"
         )
     rest, _, query = parts["rest"].partition("?")
-    asked = dict(parse_qsl(query, keep_blank_values=True))
-    database = asked.pop("db", "0")
-    if asked:
+    parameters = dict(parse_qsl(query, keep_blank_values=True))
+    database = parameters.pop("db", "0")
+    if parameters:
         raise _Wrong(
             piece, "has an unsupported query parameter after `?`; use a command-line option instead"
         )
@@ -131,7 +131,8 @@ def _url(piece: str, port: int) -> Given | None:
     if database != "0":
         raise _Wrong(piece, "selects a database other than 0, but tests run only in database 0")
     name, colon, password = (parts["login"] or "").partition(":")
-    if name and not colon:  # which redis-cli takes for a password, and client libraries for a name
+    # Ambiguous: redis-cli reads this as a password, and client libraries as a user name.
+    if name and not colon:
         raise _Wrong(
             piece, "has an ambiguous login before the @; write NAME:PASSWORD@ or :PASSWORD@"
         )

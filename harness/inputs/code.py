@@ -1,10 +1,11 @@
-"""Errors in code of the user's: targets, models, workloads and faults of his own.
+"""Attributes exceptions to the user's own targets, models, workloads and faults.
 
-An error that nobody expected is a bug of the harness, unless code of the user's has raised it, or
-called what raised it. The traceback tells: the innermost place outside of the harness, of Python
-and of installed packages is his. What his code returns, or lacks, fails later, where none of his
-code runs: a TypeError or AttributeError beside an object of his class is charged to that, and our
-own place is named, too.
+An unexpected exception is a bug of the harness, unless the traceback has a frame outside the
+harness, Python and installed packages. The innermost such frame is reported.
+
+A wrong return value or missing attribute fails later, when no user code is on the stack. A
+TypeError or AttributeError in a frame that uses an object of a user's class is therefore attributed
+to that class, and the harness's line is reported too.
 """
 
 from __future__ import annotations
@@ -56,8 +57,9 @@ def said(error: BaseException) -> str:
 
 
 def _shown(file: str) -> str:
-    """Return a file relative to the folder in which Python has found it: the same wherever the
-    command is called, as such texts are part of histories."""
+    """Return a file's path relative to its entry in `sys.path`. These paths appear in histories, so
+    they must not depend on the working directory.
+    """
     found = [folder for folder in [*map(os.path.abspath, sys.path), os.getcwd()]
              if Path(file).is_relative_to(folder)]  # fmt: skip
     return os.path.relpath(file, max(found, key=len)) if found else file

@@ -14,10 +14,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, kw_only=True)
 class Credentials:
-    """An ACL user, a password, and TLS: `tls_ca` is a file with the CAs to trust, in the place of
-    those of the machine, `tls_cert` one with a certificate for servers that want one, and its key.
-    `any_name`: a trusted certificate may name another host, as servers are reached by addresses
-    that nobody knew before."""
+    """The login and TLS settings for the servers under test.
+
+    Attributes:
+        tls_ca: A file with the CAs to trust instead of the system's.
+        tls_cert: A file with the client certificate and its private key.
+        any_name: Skip host name verification, for servers whose addresses are not known in advance.
+    """
 
     username: str | None = None
     password: str | None = field(default=None, repr=False)
@@ -27,18 +30,21 @@ class Credentials:
     any_name: bool = False
 
     def context(self) -> ssl.SSLContext:
-        """Return how to speak TLS to the servers. Raises OSError for files that are not right."""
+        """Create the client's TLS context. Raises OSError for missing or invalid certificate
+        files.
+        """
         import ssl  # here, as loading OpenSSL slows down every command that needs no TLS
 
-        made = ssl.create_default_context(cafile=self.tls_ca)
-        made.check_hostname = not self.any_name
+        context = ssl.create_default_context(cafile=self.tls_ca)
+        context.check_hostname = not self.any_name
         if self.tls_cert is not None:
-            made.load_cert_chain(self.tls_cert)
-        return made
+            context.load_cert_chain(self.tls_cert)
+        return context
 
     def encoded(self) -> tuple[bytes | None, bytes | None]:
-        """Return user and password as servers get them: in UTF-8, or the bytes that an environment
-        variable had."""
+        """Return the user name and password in UTF-8, preserving undecodable bytes from environment
+        variables.
+        """
         name, password = (
             None if text is None else text.encode(errors="surrogateescape")
             for text in (self.username, self.password)
@@ -49,8 +55,7 @@ class Credentials:
 def login_of(
     given: Given, username: str | None = None, password: str | None = None, *, tls: bool = False
 ) -> Credentials:
-    """Return what addresses and options say together. Raises `UsageError` if they contradict each
-    other."""
+    """Combine the credentials from URLs and from options. Raises `UsageError` if they conflict."""
     if given.username is not None and username not in (None, given.username):
         raise UsageError(
             "--user and the URL in --nodes specify different users; remove one of them"

@@ -1,9 +1,9 @@
-"""What an environment says of an option of its own, so that no other file has to name it.
+"""Lets an environment declare its own command-line options.
 
-An environment declares its options in a light module beside it, a sequence that is registered by an
-entry point in the group `harness.options`. They are read to parse a command line, when neither the
-environment nor its libraries are loaded, so that module imports nothing of `harness` but this one.
-`harness.inputs.placement` reads all declarations.
+The declarations are a sequence in a small module, registered in the entry point group
+`harness.options`. They are loaded to parse the command line, before the environment and its
+libraries, so that module should import only this one from `harness`. `harness.inputs.placement`
+collects them.
 """
 
 from __future__ import annotations
@@ -19,17 +19,21 @@ Kind = Literal["text", "names", "switch"]
 
 
 class Option(msgspec.Struct, frozen=True, kw_only=True):
-    """An option of environments.
+    """A command-line option that an environment declares.
 
-    `name`: of its value in `Place`, and so in test.json. `flag`: on the command line; without one,
-    `--` and the name. `metavar`: what stands for its value in the help. `kind`: a text, names with
-    commas between them, or a switch, which has no value. `several`: it may be given several times.
-
-    `environments`: those that take it. `means`: the environment that it leads to, by the one that
-    was asked for, "" where none was; it applies after those of the options declared before.
-    `node`: what each of its names is called, where each of them is a node. `example`: a value for
-    `harness list`, if an environment can't be made without one. `looked_at`: its help in `harness
-    doctor`, if that takes it."""
+    Attributes:
+        name: The field name in `Place` and in test.json.
+        flag: The flag; by default `--` and the name.
+        metavar: The placeholder for the value in the help.
+        kind: Free text, comma-separated names, or a switch without a value.
+        several: Whether the option can be repeated.
+        environments: The environments that accept the option.
+        means: Maps the requested environment ("" for none) to the one that this option selects.
+            Options apply in order of declaration.
+        node: If each name in the value is a node, the noun for such a node.
+        example: A value for `harness list`, if the environment requires one.
+        looked_at: The help text in `harness doctor`, if that command accepts the option.
+    """
 
     name: str
     help: str

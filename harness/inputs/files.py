@@ -31,8 +31,7 @@ MARKS: Final = (codecs.BOM_UTF8, *_UTF_16)
 
 
 def to_utf8(data: bytes) -> bytes:
-    """Return a text in UTF-8 without a byte-order mark. Raises UnicodeError for a text that begins
-    with a mark of UTF-16 and is not in it."""
+    """Convert text to UTF-8 without a byte-order mark. Raises UnicodeError for invalid UTF-16."""
     if data.startswith(_UTF_16):
         return data.decode("utf-16").encode()
     return data.removeprefix(codecs.BOM_UTF8)

@@ -1,8 +1,7 @@
-"""Where containers, hosts and the like are: the values of the options that environments declare.
+"""The values of the environments' options, such as container names and SSH hosts.
 
-`Place` has a field for each declared option, so a specification, and with it test.json, keeps them
-by name. Its class is made of the declarations when this module is imported. One mapping for all
-values was rejected: a misspelt name would be kept, and not refused.
+`Place` is generated at import, with one field per declared option, and is stored in test.json.
+Unlike a dictionary, it rejects misspelt names.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from harness.printing import echo
 from harness.registry import load, names
 
 GROUP: Final = "harness.options"
-# Types of values, with what stands for none.
+# The Python type and the default value of each kind of option.
 TYPES: Final[dict[str, tuple[Any, Any]]] = {
     "text": (str | None, None),
     "names": (str | None, None),
@@ -29,8 +28,9 @@ TYPES: Final[dict[str, tuple[Any, Any]]] = {
 
 
 def readable(group: str) -> Iterator[Option]:
-    """Yield what the entry points of a group declare. What is wrong is told and left out: it may be
-    of any package, and no command would work otherwise."""
+    """Yield the options that a group's entry points declare. Invalid declarations are skipped with
+    a warning, so that one broken package does not break every command.
+    """
     taken = {"given": "Place"}  # names and flags, with the entry point that declares each
     for name in names(group):
         try:
@@ -98,7 +98,7 @@ def named(place: Place) -> int | None:
 
 
 def example(environment: str) -> Place:
-    """Return options with which an environment can be made, though not opened."""
+    """Return example options that suffice to construct an environment, but not to open it."""
     return Place(
         **{
             option.name: (option.example,) if option.several else option.example

@@ -1,12 +1,11 @@
-"""Which file Python finds for a name: the harness works in any folder, whatever lies in it.
+"""Keeps the user's files from shadowing the harness and its dependencies.
 
-Python looks into the present folder and those of PYTHONPATH first, so that `targets/`, `redis.py`
-or `harness.py` of a user's hide packages of ours, and those that we need. In programs of the
-harness his folders therefore come last: `users_last` sorts the path of this process, and
-`python_command` makes the one command line by which Python processes are started.
+Python searches the current folder and PYTHONPATH first, so a user's `targets/`, `redis.py` or
+`harness.py` would shadow our packages. `move_user_paths_last` reorders the path of this process,
+and `python_command` does the same for child processes.
 
-`-P` alone leaves PYTHONPATH in front; `-I` also leaves out the folders where the harness may be
-installed. A file to start, given by its path, does not exist in containers and on other hosts.
+`-P` alone leaves PYTHONPATH in front, and `-I` also drops folders where the harness may be
+installed. Starting a script by its path does not work in containers or on other hosts.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Final
 
-# A text, as it has to work in a process that can't import the harness yet, and a line, as shells of
-# other hosts get it. The folder with the harness itself keeps its place, and with it the packages
-# that were installed there for it.
+# This is source text, because it runs before the harness can be imported, and a single line,
+# because it is passed to remote shells. The folder that contains the harness keeps its position, so
+# dependencies installed there do too.
 _USERS_LAST: Final = (
     "import os, sys; "
     "users = [os.path.abspath(d) for d in (':' + os.getenv('PYTHONPATH', '')).split(':')]; "
@@ -50,15 +49,17 @@ def python_command(module: str, *arguments: str, python: str = sys.executable) -
 
 
 def with_users_path() -> dict[str, str]:
-    """Return environment variables by which a child finds the user's modules that this process
-    finds, as pytest adds the folders of tests to the path."""
+    """Return environment variables that let a child process import the same user modules as this
+    process, including the test folders that pytest adds to the path.
+    """
     users = [os.path.abspath(each) for each in sys.path if not is_installed(each)]
     return {**os.environ, "PYTHONPATH": os.pathsep.join(users)}
 
 
 def admit_users_modules() -> None:
-    """Let modules in the present folder be imported, where no other has the name. Those in a
-    folder `targets` are found beside ours."""
+    """Make modules in the current folder importable, at the lowest priority. A user's `targets`
+    folder extends the built-in package.
+    """
     if "" not in sys.path and os.getcwd() not in sys.path:
         sys.path.append(os.getcwd())
     for name in OWN:
@@ -93,5 +94,5 @@ def namesake(module: str) -> str | None:
     installed = [file for file in found if is_installed(file)]
     if not users or not installed:
         return None
-    his, ours = (file[0].removesuffix("/__init__.py") for file in (users, installed))
-    return f"rename {his}: it has the same name as the installed module {ours}"
+    theirs, ours = (file[0].removesuffix("/__init__.py") for file in (users, installed))
+    return f"rename {theirs}: it has the same name as the installed module {ours}"

@@ -1,7 +1,7 @@
-"""What people type for a time, a size, a number or a list, read in one way for every option.
+"""Parses durations, sizes, numbers and lists, in the same way for every option.
 
-A time is `30s`, `500ms`, `2m`, `1.5h` or `1m30s`; what a number alone means is the option's own
-matter, seconds in most. Units are those of Go and systemd.
+A duration is `30s`, `500ms`, `2m`, `1.5h` or `1m30s`, with the units of Go and systemd. Each option
+defines the unit of a plain number, usually seconds.
 """
 
 from __future__ import annotations

@@ -72,7 +72,9 @@ class Ambush(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> Told:
-        """`Events.faults` adds the fields of `struck` to `did`."""
+        """Describe the partition. If a failpoint triggered it, `did` includes the node and the
+        failpoint, which `Events.faults` copies from the effect.
+        """
         if "node" not in did:
             return Told("a partition was set to start at a failpoint")
         return super().describe(did)
@@ -84,7 +86,7 @@ class Ambush(Definition):
 
 
 class Waiting:
-    """An active ambush. It is triggered at most once."""
+    """A partition that waits for a failpoint, and is triggered at most once."""
 
     def __init__(self, system: System[CanWatchPoints, Database], arguments: Arguments) -> None:
         self.did: dict[str, Any] = {"way": arguments["way"]}

@@ -31,9 +31,11 @@ def lacking(
 ) -> str | None:
     """Return why a fault is not available, or None if it is.
 
-    `environment`, `capability`: the protocol (one of several) that environment or target must
-    implement, and what one that does not is unable to do. `nodes`: the minimum for the fault to
-    have an effect.
+    Args:
+        environment: The protocol (or alternatives) that the environment must implement, and the
+            error text if it does not.
+        capability: The same for the target.
+        nodes: The minimum number of nodes.
     """
     if environment is not None and not isinstance(env, environment[0]):
         kind, what = environment

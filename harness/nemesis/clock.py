@@ -194,7 +194,7 @@ class Frozen:
         self._node = node
         self._paused = processes
         self._probe = PauseProbe(system)
-        # Lost by the monotonic clock; current lag of the wall clock.
+        # The time that the monotonic clock lost, and how far the wall clock is still behind.
         self._lost_ns = self._behind_ns = 0
 
     async def stand_still(self, ms: int, *, corrected: bool) -> None:

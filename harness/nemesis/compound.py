@@ -156,7 +156,7 @@ def within_log(run: Execution) -> Grudge:
 
 
 def around(name: str) -> Links:
-    """Return all links between the process in a value and the other processes."""
+    """Return a selector of all links between the process `values[name]` and the other processes."""
     return lambda run: grudges.one_host(list(run.system.env.processes), run.values[name])
 
 

@@ -179,5 +179,5 @@ class Done:
 
 
 def victim_fields(system: System[Any, Any], node: str) -> dict[str, Any]:
-    """Return the fields of `did` that name a victim. Call it before the victim is stopped."""
+    """Return the victim's name and role for the history. Call this before the victim is stopped."""
     return {"node": node, "was_primary": system.target.topology().is_primary(node)}

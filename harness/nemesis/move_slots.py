@@ -143,7 +143,8 @@ class Moving:
             # A primary that does not reply also counts as a pending migration.
             if not await self._system.target.moves_under_way():
                 await self._await_arrival()
-                # Another fault migrates them, or a primary is down.
+                # The migration is skipped if another fault is migrating these slots, or a primary
+                # is down.
                 with contextlib.suppress(Skipped):
                     await self._next.begin(self._system)
                     self._in_flight = True

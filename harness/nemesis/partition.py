@@ -391,7 +391,6 @@ def _kinds(chance: DrawContext, system: System[Any, Any]) -> list[str]:
 
 
 def _links_in_use(system: System[Any, Any], topology: Topology) -> set[tuple[str, str]]:
-    """Return the links in use."""
     bus = system.target.bus_links() if isinstance(system.target, HasBus) else set()
     return bus | set(system.target.links(topology))
 

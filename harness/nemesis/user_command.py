@@ -56,11 +56,11 @@ def _check_real(target: Database, env: Environment) -> str | None:
 
 
 class UserCommand(Definition):
-    """A fault that commands of the user begin and heal, run by `sh` on this machine.
+    """A fault that the user's shell commands inject and heal, run by `sh` on this machine.
 
-    A third command, the probe, measures it: it succeeds while the fault is in effect. Commands find
-    the addresses of all nodes in HARNESS_NODES (`n1=host:port n2=…`), that of the primary in
-    HARNESS_PRIMARY, and `begin`, `heal` or `probe` in HARNESS_STEP.
+    A third command, the probe, succeeds while the fault is in effect. Commands find the addresses
+    of all nodes in HARNESS_NODES (`n1=host:port n2=…`), that of the primary in HARNESS_PRIMARY, and
+    `begin`, `heal` or `probe` in HARNESS_STEP.
     """
 
     requires = (Requirement("real servers", _check_real),)

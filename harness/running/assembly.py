@@ -248,7 +248,9 @@ def _reject_login_options(spec: Spec) -> None:
 
 
 def _admit_applications(env: Environment, spec: Spec, folder: Path) -> None:
-    """Admit applications. This must precede the planning of faults. Raises `UsageError`."""
+    """Let external programs connect, and record their traffic. This must precede the planning of
+    faults. Raises `UsageError`.
+    """
     if not isinstance(env, ServesApplications):
         raise UsageError(
             f"--env {env.name} cannot be used with external client programs, because they cannot "

@@ -12,13 +12,15 @@ from harness.environments.protocol import Environment
 from harness.history.events import LagSeen, NodeRole, RolesSeen, What
 from harness.history.events import Primaries as PrimariesSeen
 
-CHANGES_PER_LINE, LAGS_PER_LINE = 20, 100  # of the history, whose lines have a size limit
+# Events are split into chunks, because a line of the history has a size limit.
+CHANGES_PER_LINE, LAGS_PER_LINE = 20, 100
 POLL_S = 0.25
 MAX_IDLE_NS = 60 * 10**9
 
 
 class Primaries:
-    """Records only changes. `now` returns the nanoseconds since the clients started.
+    """Records changes of primaries, roles and replica lag. `now` returns the nanoseconds since the
+    clients started.
 
     Attributes:
         changes: (time, shard, primary) for each change of the primary that clients are routed to.

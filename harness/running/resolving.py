@@ -76,11 +76,11 @@ def resolved(spec: Spec) -> Spec:
 
 
 def _with_defaults(spec: Spec, target: Any, environment: Any) -> Spec:
-    usual = features_of(target).usual_nodes
-    if usual and spec.nodes is None and not spec.addresses and naming(spec.place) is None:
-        spec = msgspec.structs.replace(spec, nodes=usual)
-    draws = environment.simulated and spec.nemesis == ALL and spec.world is None
-    return with_world(spec) if draws else spec
+    default_nodes = features_of(target).usual_nodes
+    if default_nodes and spec.nodes is None and not spec.addresses and naming(spec.place) is None:
+        spec = msgspec.structs.replace(spec, nodes=default_nodes)
+    needs_random_world = environment.simulated and spec.nemesis == ALL and spec.world is None
+    return with_world(spec) if needs_random_world else spec
 
 
 def resolve(

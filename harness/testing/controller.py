@@ -133,10 +133,12 @@ class Controller:
 
     async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> ActiveFault:
         """Inject a fault, see `harness.testing.fault_syntax`; `for_s`: heal it after that time."""
-        begun = await self._exclusive(self._inject(text, given, for_s))
+        active = await self._exclusive(self._inject(text, given, for_s))
         if for_s is not None:
-            self._timers[begun.number] = asyncio.create_task(self._heal_after(begun.number, for_s))
-        return begun
+            self._timers[active.number] = asyncio.create_task(
+                self._heal_after(active.number, for_s)
+            )
+        return active
 
     async def heal(self, number: int | None = None) -> list[HealedFault]:
         """Heal one fault, or all in the same order as a run, and wait until all nodes are back."""
@@ -185,9 +187,9 @@ class Controller:
         done = await self._do(FaultBegan(fault=fault.name, number=number, arguments=arguments))
         if was_skipped(done):
             raise UsageError(f"cannot inject the fault {text!r} now: {done.value['skipped']}")
-        begun = ActiveFault(number=number, fault=fault.name, did=done.value["did"], for_s=for_s)
-        self._active[number] = begun
-        return begun
+        active = ActiveFault(number=number, fault=fault.name, did=done.value["did"], for_s=for_s)
+        self._active[number] = active
+        return active
 
     def _add(self, fault: Fault) -> None:
         """Register a kind of fault with the run."""
@@ -245,8 +247,8 @@ class Controller:
     def record(self) -> None:
         """Write the requested faults to test.json, as if they had been planned."""
         run, now_s = self._run, self._run.now() / 1e9
-        for begun in self._active.values():
-            self._ended(begun.number, now_s)
+        for active in self._active.values():
+            self._ended(active.number, now_s)
         plan = Plan(faults=tuple(self._planned))
         spec = msgspec.structs.replace(run.spec, nemesis=",".join(plan.kinds) or NONE)
         run.spec, run.parts = spec, replace(run.parts, spec=spec, plan=plan)

@@ -53,6 +53,7 @@ class KeyedWorkload(Workload):
         return []
 
     def shown(self, op: Op) -> list[Effect]:
+        """Return the writes that an operation's reply reveals; none by default."""
         return []
 
 

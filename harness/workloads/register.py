@@ -22,7 +22,7 @@ from harness.workloads.base import (
     is_read_only,
 )
 
-WORKERS_PER_KEY = 5  # workers per key
+WORKERS_PER_KEY = 5
 OPERATIONS_PER_KEY = 400
 READS_PERCENT = 38
 NEVER_WRITTEN = 0

@@ -364,7 +364,9 @@ def can_simulate(spec: Spec) -> bool:
 
 
 def _pace_for(hunting: Hunting, fixed: Mapping[str, Any]) -> Pace | None:
-    """Return the target's pace, or None if the fixed fields call for runs of the default length."""
+    """Return the target's shortened time scale, or None if the user's options require runs of the
+    default length.
+    """
     pace = hunting.pace
     if pace is None or fixed["environment"] != SIMULATED or any(map(fixed.get, UNPACED_FIELDS)):
         return None
@@ -372,7 +374,7 @@ def _pace_for(hunting: Hunting, fixed: Mapping[str, Any]) -> Pace | None:
 
 
 def _default_timing(nemesis: str) -> dict[str, float]:
-    """Return the time limit and the interval of a run without a pace."""
+    """Return the time limit and the fault interval of a run on the default time scale."""
     if nemesis in (ALL, NONE):
         return {"time_limit_s": DEFAULT_TIME_LIMIT_S}
     steps = nemesis.count(",") + 2  # each fault begins in its own step; one step heals them all

@@ -1,4 +1,4 @@
-"""What `harness check` prints of the histories that it has judged: a table, JSON or CSV."""
+"""The output of `harness check`: a table, JSON or CSV."""
 
 from __future__ import annotations
 
@@ -22,15 +22,21 @@ from harness.history.sentences import counted
 from harness.printing import COLOUR, Styled, as_shown, echo, echo_data
 from harness.verdicts import USAGE, WORDS
 
-NUMBERS: Final = (2, 4)  # columns of the table
-WIDE: Final = 60  # longer names move only their own row
+NUMBERS: Final = (2, 4)  # These columns are right-aligned.
+WIDE: Final = 60  # A longer file name misaligns only its own row.
 COLUMNS: Final = ("file", "verdict", "operations", "holds", "witness", "why")
 
 
 @dataclass(frozen=True, kw_only=True)
 class Row:
-    """One history. `operations`: their number, if it is known. `explanation`: lines. `failed`: it
-    could not be judged; the results say why. `notes`: how the file was interpreted."""
+    """The result of checking one history file.
+
+    Attributes:
+        operations: The number of operations, if known.
+        explanation: The lines to print below the verdict.
+        failed: Whether an error prevented the check; `results` has the reason.
+        notes: How the file was interpreted.
+    """
 
     file: str
     results: Results
@@ -53,7 +59,7 @@ class Row:
 
     @property
     def claims(self) -> Mapping[str, tuple[Valid, str]]:
-        """The verdict on each claim, or on each model that was tried, with the reason."""
+        """The verdict and reason of each check, or of each model that was tried."""
         found: dict[str, tuple[Valid, str]] = {}
         for name, claim in self.results.claims.items():
             models = claim.evidence.get("models")
@@ -70,13 +76,13 @@ class Row:
 
     @property
     def witness(self) -> int | None:
-        """The number of operations that show a violation, at least."""
+        """The number of operations in the smallest counterexample."""
         sizes = (witness_size(claim.evidence) for claim in self.results.claims.values())
         return min(filter(None, sizes), default=None)
 
 
 def failed(file: str, why: str) -> Row:
-    """Return the row of a history that could not be judged."""
+    """Return the row of a history that could not be checked."""
     why = why.removeprefix(f"{file}: ")
     claims = {"read": Verdict(valid=UNKNOWN, why=why)}
     results = Results(valid=UNKNOWN, why=why, expect="valid", claims=claims)
@@ -96,7 +102,7 @@ def print_rows(rows: Sequence[Row], report: Path | None = None) -> None:
 
 
 def print_one(row: Row) -> None:
-    """Print a line for the only FILE, and its explanation."""
+    """Print the verdict and explanation when only one file was checked."""
     echo(row.verdict, "  ", row.file, "  ", row.why)
     _print_details(row)
 
@@ -201,7 +207,7 @@ def print_json(row: Row) -> None:
 
 
 def print_csv(row: Row | None) -> None:
-    """Print a line of CSV; None: the header."""
+    """Print a row as CSV, or the header if `row` is None."""
     cells: Sequence[object] = COLUMNS
     if row is not None:
         cells = (_text(row.file, "./"), row.verdict, row.operations, " ".join(row.holds),
@@ -212,5 +218,5 @@ def print_csv(row: Row | None) -> None:
 
 
 def _text(text: str, before: str) -> str:
-    """Return text that a spreadsheet does not take for a formula, by what stands before it then."""
+    """Prefix the text with `before` if a spreadsheet would otherwise treat it as a formula."""
     return (before if text.startswith(("=", "+", "-", "@")) else "") + as_shown(text)

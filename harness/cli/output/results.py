@@ -1,4 +1,4 @@
-"""What is printed and written of finished runs: text or JSON, JUnit XML, a summary in Markdown."""
+"""Reports finished runs as text, JSON, JUnit XML or a Markdown summary."""
 
 from __future__ import annotations
 
@@ -77,8 +77,9 @@ OPTIONS = [
 
 
 def output_options(command: Callable[..., int]) -> Callable[..., int]:
-    """Add the options about outputs to a command, which gets `outputs` for them. However it ends,
-    JUnit and summary tell of the runs that did not finish."""
+    """Add the output options to a command, which receives them as one `outputs` argument.
+    Unfinished runs appear in the JUnit file and the summary even if the command raises.
+    """
 
     @wraps(command)
     def with_outputs(
@@ -113,8 +114,9 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def _refuse_unwritable(option: str, path: Path) -> None:
-    """Create the file's folder, and raise `UsageError` now if the file could not be written after
-    hours."""
+    """Create the file's folder, and raise `UsageError` if the file is not writable. Failing early
+    avoids losing the results of a long run.
+    """
     create_folder_of(option, path)
     if path.is_dir():
         raise UsageError(f"{option} {path}: expected a file, but this is a folder")
@@ -125,7 +127,7 @@ def _refuse_unwritable(option: str, path: Path) -> None:
 
 @dataclass
 class _Begun:
-    """A run that was announced. `suite`: None until it has ended."""
+    """A planned or running run. `suite` is None until the run ends."""
 
     name: str
     at: datetime = field(default_factory=lambda: datetime.now(UTC))
@@ -142,9 +144,14 @@ class _Begun:
 
 @dataclass
 class Outputs:
-    """The outputs that a user asked for. `form`: what is printed of a run: everything, a line, or a
-    line of JSON. Files are written after each run, so that they hold what there was if the next one
-    fails; runs are announced first, so that a missing one is seen."""
+    """Writes the results of runs in the formats that the user requested.
+
+    Files are updated after each run, so they survive a failure of the next run. Runs are announced
+    before they start, so a run that never finishes appears as an error.
+
+    Attributes:
+        form: What to print for each run: full text, one line, or JSON.
+    """
 
     form: Form = "text"
     junit: Path | None = None
@@ -157,18 +164,18 @@ class Outputs:
     _rows: int = 0
 
     def begin(self, *names: str) -> int:
-        """Announce runs, by the names of their tests; return the place of the first one."""
+        """Register upcoming runs by their test names, and return the index of the first."""
         self._runs += [_Begun(name) for name in names]
         self._write_junit()
         return len(self._runs) - len(names)
 
-    def started(self, place: int) -> None:
+    def started(self, index: int) -> None:
         """Note that an announced run begins now."""
-        self._runs[place] = _Begun(self._runs[place].name)
+        self._runs[index] = _Begun(self._runs[index].name)
 
-    def failed(self, place: int, why: str) -> None:
+    def failed(self, index: int, why: str) -> None:
         """Write that a run ended without a verdict."""
-        run = self._runs[place]
+        run = self._runs[index]
         run.suite = _failed(run, why)
         self._write_junit()
         self._write_row(Row(run.name, None, "error", why, ""), [])
@@ -176,16 +183,16 @@ class Outputs:
             echo_json({"test": run.name, "verdict": "error", "why": why})
 
     def give_up(self, why: str) -> None:
-        """Write that the runs that have not ended never will."""
+        """Report every unfinished run as an error."""
         if not self._runs:
             self.begin("harness")
-        for place, run in enumerate(self._runs):
+        for index, run in enumerate(self._runs):
             if run.suite is None:
-                self.failed(place, why)
+                self.failed(index, why)
 
-    def add(self, place: int, results: Results, folder: Run) -> Outcome:
+    def add(self, index: int, results: Results, folder: Run) -> Outcome:
         """Print and write a run that has a verdict; return its outcome."""
-        record, report, run = folder.read_record(), shown(folder.report), self._runs[place]
+        record, report, run = folder.read_record(), shown(folder.report), self._runs[index]
         spec = record.spec
         outcome = self.gate.outcome(spec, results)
         self.finished.append(outcome)
@@ -231,8 +238,8 @@ class Outputs:
         """Print the verdict on the recorded part of an interrupted run, if it has one, and return
         the error to raise. JSON, JUnit and the summary still report the run as an error."""
         if not folder.report.exists():
-            kept = f" before a verdict; check the history with `harness check {_quoted(folder)}`"
-            return Interrupted(f"interrupted{kept if folder.history.exists() else ''}")
+            advice = f" before a verdict; check the history with `harness check {_quoted(folder)}`"
+            return Interrupted(f"interrupted{advice if folder.history.exists() else ''}")
         if self.form == "text":
             earlier = [f"Earlier runs: {self._counts()}. {self._seeds()}"] if self._checked else []
             with contextlib.suppress(HarnessError):
@@ -251,7 +258,7 @@ class Outputs:
         return Interrupted(f"interrupted after {runs}; the remaining runs were not started")
 
     def end(self) -> None:
-        """Write JUnit where only the whole of it can be written, as to a pipe."""
+        """Write the JUnit file if its destination can be written only once, such as a pipe."""
         if self.junit is not None and not is_replaceable(self.junit):
             write_junit(self.junit, [run.written() for run in self._runs])
 
@@ -320,9 +327,9 @@ def _failed(run: _Begun, why: str) -> Suite:
 
 
 def _weaker(faults: str, results: Results) -> list[str]:
-    """Return the faults by what they did, if that is less than their names say."""
-    told = named(faults, results.tested)
-    return [] if told == faults else [f"faults {told}"]
+    """Return a note if the faults had a weaker effect than their names suggest."""
+    actual = named(faults, results.tested)
+    return [] if actual == faults else [f"faults {actual}"]
 
 
 def _document(record: RunRecord, results: Results, outcome: Outcome, folder: Run) -> dict[str, Any]:

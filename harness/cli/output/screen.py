@@ -1,4 +1,4 @@
-"""Terminal output: wrapped paragraphs, the closing verdict, and a stdout that survives `"""
+"""Terminal output: wrapped paragraphs, the closing verdict, and handling of broken pipes."""
 
 from __future__ import annotations
 
@@ -135,15 +135,17 @@ def echo_prose(text: str, *, err: bool = False) -> None:
 
 
 class Lasting:
-    """Standard output that goes on if nobody reads it any more, as after `| head -1`: files and the
-    exit code are still wanted. Other failures raise `HarnessError`."""
+    """A wrapper of stdout that ignores broken pipes, as after `| head -1`, so that the command
+    still writes its files and returns its exit code. Other write errors raise `HarnessError`.
+    """
 
     def __init__(self, stream: Any) -> None:
         self._stream = stream
 
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._stream, name)
-        return Lasting(found) if name == "buffer" else found  # where the encoding is ASCII
+        # click writes to `buffer` directly if the stream's encoding is ASCII.
+        return Lasting(found) if name == "buffer" else found
 
     def write(self, text: str) -> int:
         if text != "":  # click writes this to learn about the stream, and ignores errors then

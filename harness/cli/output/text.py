@@ -99,10 +99,10 @@ class LiveLine:
             click.echo(as_line(text + elapsed).strip(), err=True)
 
 
-def _fitting(line: str, room: int) -> str:
-    """Return the part of a line that fits into `room` columns: a second row would not be erased."""
-    for place, character in enumerate(line):
-        room -= 0 if combining(character) else 1 + (east_asian_width(character) in "WF")
-        if room < 0:
-            return line[:place]
+def _fitting(line: str, columns: int) -> str:
+    """Truncate a line to the terminal's width, because a wrapped row would not be erased."""
+    for index, character in enumerate(line):
+        columns -= 0 if combining(character) else 1 + (east_asian_width(character) in "WF")
+        if columns < 0:
+            return line[:index]
     return line
