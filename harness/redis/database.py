@@ -108,7 +108,7 @@ class RedisDatabase(Database):
 
 
 class TakesCommands(Operations):
-    """Administrative commands."""
+    """The capability of a database to execute administrative commands, which some faults need."""
 
     @abstractmethod
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:

@@ -451,7 +451,7 @@ class RequestParser:
         self.error: str | None = None
         self.buffered = 0
         self._buffer = bytearray()
-        self._arguments: list[bytes] = []  # of an incomplete command
+        self._arguments: list[bytes] = []  # The arguments parsed so far for an incomplete command.
         self._argument_bytes = 0  # their total size
         self._argument_count = 0  # from the command's header; 0 between commands
         self._length = -1  # of the argument being read; -1 if its header comes next
@@ -521,9 +521,9 @@ class RequestParser:
             if line[:1] != b"$":
                 got = line[:1].decode("latin-1").replace("\r", " ")
                 raise _NotResp(f"expected '$', got '{got}'")
-            most = BULK_BYTES_MAX if self.trusted else UNAUTHENTICATED_BULK_BYTES_MAX
+            limit = BULK_BYTES_MAX if self.trusted else UNAUTHENTICATED_BULK_BYTES_MAX
             what = "bulk" if self.trusted else "unauthenticated bulk"
-            self._length = _length(line, most, what)
+            self._length = _length(line, limit, what)
         elif line[:1] == b"*":
             if not self.trusted and _length(line, ARGUMENTS_MAX, "multibulk") > (
                 UNAUTHENTICATED_ARGUMENTS_MAX
@@ -534,14 +534,14 @@ class RequestParser:
             commands.append(words)
 
 
-def _length(line: bytes, most: int, what: str) -> int:
+def _length(line: bytes, limit: int, what: str) -> int:
     """Parse the number in a header; a negative number of arguments means 0."""
     digits = line[1:].removesuffix(b"\r")
     number = digits.removeprefix(b"-")
     strict = number.isdigit() and len(number) < 20 and (number[:1] != b"0" or digits == b"0")
-    length = int(digits) if strict and line.endswith(b"\r") else most + 1
-    if length > most or (what != "multibulk" and length < 0):
-        raise _NotResp(f"invalid {what} length" if most == BULK_BYTES_MAX or "multi" in what
+    length = int(digits) if strict and line.endswith(b"\r") else limit + 1
+    if length > limit or (what != "multibulk" and length < 0):
+        raise _NotResp(f"invalid {what} length" if limit == BULK_BYTES_MAX or "multi" in what
                        else f"{what} length")  # fmt: skip
     return max(0, length)
 

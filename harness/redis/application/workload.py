@@ -45,8 +45,9 @@ from harness.workloads.base import Workload, WorkloadOptions
 
 
 class Application(Workload):
-    """Claim: what the database answered an application is linearizable, and what it acknowledged is
-    kept."""
+    """Claim: the database's replies to an application are linearizable, and no acknowledged write
+    is lost.
+    """
 
     name = "application"
     reads = frozenset({"read"})
@@ -117,8 +118,8 @@ class Application(Workload):
         }
 
     def keys_of(self, op: Op, /) -> Sequence[str]:
-        words, seen = op.value[1][:2]
-        return [key.decode("latin-1") for key in self._model.keys_of(op.f, words, seen)]
+        args, reply = op.value[1][:2]
+        return [key.decode("latin-1") for key in self._model.keys_of(op.f, args, reply)]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         raise UsageError(
@@ -128,8 +129,11 @@ class Application(Workload):
 
 
 class Driven(Application):
-    """Claims: those of an application, and that the driver had each call done once at most, and
-    told its caller what a server had answered; of `cache`, that the driver's cache was fresh."""
+    """Checks a client library, in addition to the properties of an application.
+
+    The driver must execute each call at most once, and return the server's reply to its caller. In
+    the `cache` workload, the driver's client-side cache must be fresh.
+    """
 
     def __init__(self, name: str, options: WorkloadOptions) -> None:
         """Raises `UsageError` if the workload `name` does not support `--driver`."""

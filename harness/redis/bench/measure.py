@@ -36,7 +36,8 @@ from harness.registry import load
 
 MIXES = {"GET": 100, "SET": 0, "80:20": 80}  # percent of reads
 FILL_BATCH_KEYS, FILL_BATCH_BYTES = 1000, 1 << 20
-BALLAST_BYTES = 100_000  # per value that only adds to the snapshot's size
+# The size of each filler value, which is written only to make the snapshot larger.
+BALLAST_BYTES = 100_000
 WARM_UP_S = 0.3
 SLICE_S = 0.05  # length of a slice of `_core.load`
 SPIKE_CLIENTS, SPIKE_RATE = 10, 2000.0
@@ -243,7 +244,7 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Spike:
     failed: list[EnvironmentFailed] = []
     stop = threading.Event()
 
-    def steadily() -> None:
+    def run_fixed_rate_load() -> None:
         size = plan.sizes[-1]
         while not stop.is_set():
             began_s = time.monotonic() - started
@@ -257,7 +258,7 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Spike:
                 return
             longest.extend((began_s + i * SLICE_S, ms) for i, (_, ms) in enumerate(done[3]))
 
-    load_thread = threading.Thread(target=steadily, daemon=True)
+    load_thread = threading.Thread(target=run_fixed_rate_load, daemon=True)
     memory = server.memory_bytes()
     started = time.monotonic()
     load_thread.start()
@@ -309,15 +310,15 @@ async def _measure_remote_log(progress: Progress) -> list[RemoteLogPoint]:
                     for link in (("n1", az), (az, "n1")):
                         await env.network.shape(*link, delay_s=round_trip_ms / 2000)
 
-                async def loaded(percent: int, keys: int) -> tuple[Any, ...]:
+                async def measure_load(percent: int, keys: int) -> tuple[Any, ...]:
                     return await asyncio.to_thread(
                         run_load, port, host=host, clients=REMOTE_LOG_CLIENTS,
                         seconds=REMOTE_LOG_DURATION_S, percent=percent, size=100, keys=keys,
                     )  # fmt: skip
 
-                took_s, _, writes, *_ = await loaded(0, REMOTE_LOG_KEYS)
-                _, reads, *_ = await loaded(100, REMOTE_LOG_KEYS)
-                _, hot, *_ = await loaded(80, 1)
+                took_s, _, writes, *_ = await measure_load(0, REMOTE_LOG_KEYS)
+                _, reads, *_ = await measure_load(100, REMOTE_LOG_KEYS)
+                _, hot, *_ = await measure_load(80, 1)
                 found.append(
                     RemoteLogPoint(round_trip_ms=round_trip_ms, rate=writes[0] / took_s,
                          writes=Latency(*writes), reads=Latency(*reads), hot=Latency(*hot))

@@ -31,7 +31,7 @@ class Shape(NamedTuple):
 
 
 def shapes(results: Results) -> list[Shape]:
-    """Return the shapes that the measurements cover, in the paper's order."""
+    """Return the comparisons with the paper that the measurements allow, in the paper's order."""
     found: list[Shape] = []
     for other in ("redis", "valkey"):
         found += _comparison_shapes(results.points, other)

@@ -80,14 +80,14 @@ async def _transfer(
     connection: RedisConnection, op: Op, pair: tuple[str, str], list_key: str, number: int | bytes
 ) -> Op:
     """Transfer between two accounts, with WATCH. `number` is the transfer's id, as stored."""
-    bank, asked = op.value
-    amount = asked["amount"]
+    bank, transfer = op.value
+    amount = transfer["amount"]
     replies.ok("WATCH", await connection.call("WATCH", *pair))
     reply, role = await with_role(connection, "MGET", *pair)
     before = [_balance(each) for each in replies.array("MGET", reply, length=2)]
     if before[0] < amount:
         replies.ok("UNWATCH", await connection.call("UNWATCH"))
-        seen = {**asked, "amount": 0, "balances": before}
+        seen = {**transfer, "amount": 0, "balances": before}
         return op.completed("ok", value=[bank, seen], role=role)
     after = [before[0] - amount, before[1] + amount]
     result, _ = await transaction(
@@ -100,7 +100,7 @@ async def _transfer(
     for each in stored:
         replies.ok("SET", each)
     replies.integer("RPUSH", length, least=1)
-    return op.completed("ok", value=[bank, {**asked, "balances": after}])
+    return op.completed("ok", value=[bank, {**transfer, "balances": after}])
 
 
 def _balance(reply: Any) -> int:

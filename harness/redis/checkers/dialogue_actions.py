@@ -1,7 +1,7 @@
 """Converts the transcript of a multi-connection scenario (a dialogue) into atomic actions.
 
 Whether a command was queued, and whether EXEC had to be rejected, depends only on the command's own
-connection. That is resolved here, so that the search in `dialogue_search` treats a transaction as
+connection. That is resolved here, so that the search in `scenario_search` treats a transaction as
 one action.
 """
 
@@ -68,10 +68,10 @@ class ImpossibleReply(Exception):
         self.expected = expected
 
 
-def actions_of(steps: Sequence[Step], heard: Sequence[Heard | None]) -> dict[str, list[Action]]:
+def actions_of(steps: Sequence[Step], exchanges: Sequence[Heard | None]) -> dict[str, list[Action]]:
     """Return the actions of each connection, in order. Raises `ImpossibleReply`."""
     connections: dict[str, _Connection] = {}
-    for index, (step, exchange) in enumerate(zip(steps, heard, strict=True)):
+    for index, (step, exchange) in enumerate(zip(steps, exchanges, strict=True)):
         if exchange is not None and step.name != "ROLE":
             connections.setdefault(step.line, _Connection()).add_step(index, step, exchange)
     return {name: connection.actions for name, connection in connections.items()}

@@ -178,10 +178,10 @@ class _Run(NamedTuple):
     Attributes:
         flushes: The flushes of all scenarios.
         syncs: The slow-fsync intervals; None unless visible writes must be durable.
-        calm_until: See `_calm_until`; in ns.
-        spare_ms: See `Circumstances`.
-        prompt_until: See `_prompt_until`; in ns.
-        closes: See `LinearizableScenarios`.
+        calm_until: Until when there was no fault other than slow fsync, in ns.
+        spare_ms: By how much the model's expiry intervals exceed the actual clock error.
+        prompt_until: Until when message delays were bounded, in ns.
+        closes: The target guarantees that a connection gets no further reply after CLUSTERDOWN.
     """
 
     flushes: Flushes

@@ -237,7 +237,8 @@ class RedisConnection:
     async def _calls_with_asking(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
         """Send each command or transaction after ASKING, which applies only to the next one."""
         sent: list[Sequence[Any]] = []
-        positions = []  # of the caller's commands in `sent`
+        # The indices of the caller's commands in `sent`, which also contains ASKING commands.
+        positions = []
         for command in commands:
             if not self._in_multi:
                 sent.append(("ASKING",))

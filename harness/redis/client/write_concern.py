@@ -75,7 +75,7 @@ def with_write_concern(apply: Apply, concern: WriteConcern, reads: frozenset[str
     cannot write.
     """
 
-    async def applied(connection: RedisConnection, op: Op) -> Op:
+    async def apply_and_wait(connection: RedisConnection, op: Op) -> Op:
         done = await apply(connection, op)
         if done.type != "ok" or op.f in reads:
             return done
@@ -97,4 +97,4 @@ def with_write_concern(apply: Apply, concern: WriteConcern, reads: frozenset[str
             "info", error=f"{name} reached {files}{reached[1]} of {required[1]} replicas"
         )
 
-    return applied
+    return apply_and_wait

@@ -34,10 +34,10 @@ def run(
         contextlib.nullcontext(lambda text: None)
     ),
 ) -> int:
-    """Run all sides and write the page; return 0 if each had its expected outcome, else 1.
+    """Execute all demo runs and write the page; return 0 if each ended as expected, else 1.
 
-    If no Redis is installed, or a server fails, the other sides still run and the page shows the
-    gap; the error is raised after that. `progress`: opens the progress line of a run.
+    If no Redis is installed, or a server fails, the other runs still execute and the page shows the
+    gap; the error is raised after that. `progress` opens the progress line of a run.
     """
     outcomes = []
     for side in SIDES:

@@ -26,7 +26,7 @@ COLUMN, BETWEEN = 184, 8
 TOP, LINE, REMARK, BLOCKED, GAP, NOTICE = 66, 26, 15, 60, 4, 32
 INSIDE = COLUMN - 16  # the room for text in a box
 MONO = 7.55  # the width of a character of a command
-BOLD = 1.12  # times as wide as regular text
+BOLD = 1.12  # The width of bold text, relative to regular text.
 CONCLUSION_SIZE, CONCLUSION_LINE = 13.5, 19
 
 

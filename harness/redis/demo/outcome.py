@@ -41,7 +41,7 @@ class View(NamedTuple):
 
 
 class Side(NamedTuple):
-    """A run. `name`: of its folder in the results directory."""
+    """The definition of one of the demo's runs. `name` is its folder in the results directory."""
 
     name: str
     target: str
@@ -117,7 +117,7 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Panel:
-    """A view of an outcome."""
+    """One panel of the demo page: the commands and the verdict of two clients in a run."""
 
     outcome: Outcome
     view: View
@@ -149,7 +149,7 @@ class Panel:
 
     @property
     def verdict(self) -> str:
-        """That verdict in the terms of the check, such as `not linearizable`."""
+        """The panel's verdict in the terms of its check, such as `not linearizable`."""
         failed, passed = self.view.verdicts
         other = "no verdict" if self.outcome.results is None else "unknown"
         return {"valid": passed, "invalid": failed}.get(self.word, other)
@@ -174,8 +174,10 @@ class Panel:
 
 
 def play(side: Side, spec: Spec, run: Run, say: Notify = lambda text: None) -> Outcome:
-    """Run and check a side. A server that fails leaves an outcome with an error, so that the other
-    sides can still be shown."""
+    """Execute and check one of the demo's runs.
+
+    If a server fails, the outcome holds the error, so that the other runs can still be shown.
+    """
     try:
         results = pipeline.run(spec, run, say=say)
     except EnvironmentFailed as e:

@@ -47,7 +47,7 @@ class Story:
         self._positions = itertools.count()
         self._clients: list[Client] = []
         self._tasks: list[asyncio.Task[Any]] = []
-        self._numbers: dict[str, int] = {}  # of faults, by kind
+        self._numbers: dict[str, int] = {}  # The sequence number of each fault, by kind.
 
     async def connect(self, name: str, node: str, *, any_role: bool = False) -> Client:
         host = "c1" if name == "A" else "c2"

@@ -54,11 +54,11 @@ ADMIN_COMMANDS = target_has(
     "administrative commands",
     "does not accept administrative commands from the harness",
 )
-FAILOVER_S = 10.0  # for a hand-over, or a vote
-HELLO_S = 3.0  # Sentinels greet each other every 2 s
+FAILOVER_S = 10.0  # The time allowed for a planned failover or an election.
+HELLO_S = 3.0  # Sentinels exchange hello messages every 2 s.
 HELLO = "__sentinel__:hello"
-PAUSE_MS = 20_000  # after which a server goes on, whatever became of the harness
-PROBE_S = 0.3  # a write that takes longer is held back
+PAUSE_MS = 20_000  # A paused server resumes after this time, even if the harness was killed.
+PROBE_S = 0.3  # A write that takes longer than this counts as paused.
 
 
 def _check_hands_over(target: Database, env: Environment) -> str | None:
@@ -117,7 +117,7 @@ class ServerFailover(Definition):
 
     @staticmethod
     async def _handed_over(system: System[Environment, Any], new: str) -> Done:
-        """Have a server of ours hand over; its new replication history proves that it did."""
+        """Fail over a server that the harness started. A new replication ID proves success."""
         began = system.env.now()
         try:
             did = await system.target.hand_over(new)
@@ -128,7 +128,10 @@ class ServerFailover(Definition):
 
     @staticmethod
     async def _ask(system: System[Environment, TakesCommands], old: str, new: str) -> str:
-        """Ask whoever decides; return the command. Raises `Skipped` if it is refused."""
+        """Request a failover from a Sentinel or a node, and return the command that was sent.
+
+        Raises `Skipped` if the command is rejected.
+        """
         ask = system.target.ask
         try:
             if "cluster_enabled:1" in str(await ask(old, "INFO", "cluster")):
@@ -152,7 +155,7 @@ class ServerFailover(Definition):
 async def _sentinel(
     system: System[Environment, TakesCommands], primary: str
 ) -> tuple[str, int, str] | None:
-    """Return the address of a Sentinel that watches a primary, and the name that it has there."""
+    """Return the address of a Sentinel that monitors a primary, and its name for that primary."""
     names = str(await system.target.ask(primary, "CLIENT", "LIST"))
     if "name=sentinel-" not in names:
         return None
@@ -172,7 +175,7 @@ async def _sentinel(
 async def _ask_sentinel(
     system: System[Environment, TakesCommands], address: Address, name: str
 ) -> None:
-    """Ask a Sentinel for a failover. Most need no password; else it is that of the nodes."""
+    """Request a failover from a Sentinel, using the nodes' password if it requires a login."""
     for credentials in (Credentials(), system.target.options.credentials):
         sentinel = RedisConnection(address, credentials, 2.0)
         try:
@@ -189,7 +192,7 @@ async def _ask_sentinel(
 async def _as_its_primary_sees(
     system: System[Environment, TakesCommands], primary: str, replica: str
 ) -> tuple[str, int]:
-    """Return the address by which a primary knows a replica, whose run says which one it is."""
+    """Return the address under which a primary lists one of its replicas."""
     reply = await system.target.ask(primary, "ROLE")
     known = [(str(host), int(port)) for host, port, _ in reply[2]]
     host, port = system.env.control_address(replica)
@@ -201,7 +204,7 @@ async def _as_its_primary_sees(
 
 
 async def _another_primary(system: System[Environment, TakesCommands], before: Shard) -> str | None:
-    """Wait until clients have another primary of a shard than before; return it."""
+    """Wait until clients are routed to a new primary of a shard, and return that primary."""
     deadline = system.env.now() + int(FAILOVER_S * 1e9)
     while system.env.now() < deadline:
         shard = system.target.topology().shard_named(before.name)
@@ -273,11 +276,12 @@ class DebugSleep(Definition):
         return Done({"node": node, "ms": ms}, Effect(took_ms >= ms, {"took_ms": took_ms}))
 
 
-# Settings that change what a server does, but can lose nothing that it keeps otherwise.
+# Settings that change a server's behaviour without causing data loss on their own.
 SETTINGS: Mapping[str, str] = {
     "min-replicas-to-write": "100",  # every write is refused
-    "client-output-buffer-limit": "replica 16kb 16kb 1",  # replicas are cut off and synchronize
-    "appendfsync": "no",  # what is acknowledged is synced later
+    # Replicas are disconnected and must resynchronize.
+    "client-output-buffer-limit": "replica 16kb 16kb 1",
+    "appendfsync": "no",  # Writes are acknowledged before fsync.
 }
 
 
@@ -349,8 +353,12 @@ def _restore_command(
 async def asked(
     system: System[Environment, TakesCommands], node: str, *command: Any, **options: Any
 ) -> Any:
-    """Return a server's reply. Raises `Skipped` if it refuses, and `EnvironmentFailed` if it does
-    not answer: it may have done it."""
+    """Send an administrative command to a server, and return the reply.
+
+    Raises:
+        Skipped: The server rejected the command.
+        EnvironmentFailed: No reply arrived, so the command may have been executed.
+    """
     try:
         return await system.target.ask(node, *command, **options)
     except EnvironmentFailed as e:

@@ -30,8 +30,9 @@ from harness.redis.database import TakesCommands
 from harness.redis.faults.admin_commands import ADMIN_COMMANDS, asked
 
 DELAY = "rdb-key-save-delay"
-KEY_US = 100_000  # at most, as keys may come between the count and the fork
-BEGINS_NS = 3 * 10**9  # until a replica is back: it tries once a second
+# The delay per key is capped, because keys may be added between counting them and the fork.
+KEY_US = 100_000
+BEGINS_NS = 3 * 10**9  # How long to wait for a replica to reconnect. It retries once a second.
 Asking = System[Environment, TakesCommands]
 DURATION = Parameter(
     integer(0, 20_000), "the approximate run time of the child; 0.5 to 3 s", uniform(500, 3000)
@@ -88,7 +89,7 @@ class Resync(Definition):
 
 
 async def _full_syncs(system: Asking, node: str) -> tuple[int, bool]:
-    """Return how many a node has begun, and whether it has a child that sends its data."""
+    """Return how many full syncs a node has started, and whether a background save is running."""
     info = str(await asked(system, node, "INFO"))
     found = re.search(r"sync_full:(\d+)", info)
     return int(found[1]) if found else 0, "rdb_bgsave_in_progress:1" in info
@@ -105,5 +106,6 @@ async def _slow_children(system: Asking, node: str, ms: int) -> AsyncIterator[No
         await _slow_down(system, node, ms)
         yield
     finally:
-        with contextlib.suppress(EnvironmentFailed):  # one that has ended has forgotten it
+        # A server that has exited has lost the setting anyway.
+        with contextlib.suppress(EnvironmentFailed):
             await system.target.ask(node, "CONFIG", "SET", DELAY, 0)

@@ -1,6 +1,6 @@
-"""Gives a server back a setting that a fault had changed, where the harness was killed before.
+"""Restores a server setting that a fault changed, if the harness was killed before healing it.
 
-python -m harness.redis.faults.restore_config JSON
+Usage: `python -m harness.redis.faults.restore_config JSON`
 """
 
 from __future__ import annotations

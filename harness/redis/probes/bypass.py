@@ -92,7 +92,9 @@ class BypassProbe:
 
     @contextlib.asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
-        """Poll the nodes now, and periodically until `seen` is called or the block ends."""
+        """Poll the nodes now, and periodically until `foreign_activity` is called or the block
+        ends.
+        """
         await self._poll()
         self._poller = asyncio.create_task(self._repeat())
         try:

@@ -426,7 +426,8 @@ async def _compare_once(
     by_node = {name: await nodes[name].held(keys) for name in replicas}
     lingering = {name: await _lingering(nodes[name], by_node[name]) for name in replicas}
     by_node[primary] = await nodes[primary].held(keys)
-    if any(state is not None for state in lingering.values()):  # `_lingering` has slept
+    # Time has passed while waiting for the expired keys to disappear.
+    if any(state is not None for state in lingering.values()):
         by_node |= {name: await nodes[name].held(keys) for name in replicas}
     now_ms = max([await nodes[name].time_ms() for name in (primary, *replicas)])
     exact = all(node.exact for node in nodes.values())

@@ -12,7 +12,8 @@ from harness.errors import EnvironmentFailed
 from harness.history.events import SlotsSeen
 from harness.topology import SLOTS
 
-AGREE_S = 30.0  # after healing
+# How long the nodes may take to agree on the slot owners after the faults are healed.
+AGREE_S = 30.0
 HARNESS_MIGRATION_TIMEOUT_S = 90.0  # generous, because the machine may be busy
 POLL_INTERVAL_S = 0.2
 MAX_REPORT_CHARS = 2400  # for all nodes together

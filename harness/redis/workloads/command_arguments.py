@@ -52,10 +52,9 @@ LOCATIONS: Final = {
     "w": ("-70.5", "-33.25"), "v": ("11.1", "44.4"), "u": ("14.2", "36.7"),
 }  # fmt: skip
 EXPIRING: Final = ("TTL", "PTTL", "PERSIST", "EXPIRETIME", "PEXPIRETIME")
-# Few keys have the state that these need.
+# Commands that have an effect only in a state that few keys have.
 NEEDS_RARE_STATE: Final = (*EXPIRING, "XACK", "XREADGROUP")
 CREATING: Final = ("SETNX", "MSETNX")  # these write only keys that do not exist
-# Arguments that are keys which a command replaces.
 # The names of arguments that are keys which the command overwrites.
 DESTINATION_ARGUMENTS: Final = (
     "destination",
@@ -129,11 +128,11 @@ class KeyPool:
 
         Payload keys are excluded, because LCS on two of them would take minutes.
         """
-        held = self.holds(name)
+        contents = self.holds(name)
         return [
             key for key in self.names
             if (other := self.holds(key)) and key not in self.of("payload")
-            and (held is None or other.kind != held.kind)
+            and (contents is None or other.kind != contents.kind)
         ]  # fmt: skip
 
     def absent(self) -> Sequence[str]:
@@ -193,22 +192,22 @@ class ArgumentGenerator:
 
     def _suits(self, key: str, before: Sequence[Word]) -> bool:
         """Return whether a key has the state that the command needs to have an effect."""
-        held = self._keys.holds(key)
-        if held is None or self._command in EXPIRING:
-            return held is not None and held.expires
+        contents = self._keys.holds(key)
+        if contents is None or self._command in EXPIRING:
+            return contents is not None and contents.expires
         if self._command in ("XACK", "XGROUP"):
-            return any(group.pending for group in held.groups)
-        return any(group.name == before[2] and group.waiting for group in held.groups)
+            return any(group.pending for group in contents.groups)
+        return any(group.name == before[2] and group.waiting for group in contents.groups)
 
     def draw(self, name: str, kind: str, before: Sequence[Word]) -> Word:
         """Choose a value for an argument of this name and type, after the arguments `before`."""
         name = name.replace("_", "-")
         if name in self._times:
             return pick(self.rng, self._times[name])
-        held = self._keys.holds(self.key) if self.key else None
+        contents = self._keys.holds(self.key) if self.key else None
         found = getattr(self, "_" + name.rstrip("12").replace("-", "_"), None)
         if found is not None:
-            return found(held, before)
+            return found(contents, before)
         if name in FIXED_POOLS:
             return pick(self.rng, FIXED_POOLS[name])
         return pick(
@@ -221,35 +220,35 @@ class ArgumentGenerator:
         known = chance(self.rng, percent) and bool(candidates)
         return pick(self.rng, candidates if known else others)
 
-    # --- one method for each argument name; `draw` finds them by `getattr`
+    # --- one method for each argument name; `choose_value` finds them by `getattr`
 
-    def _longitude(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _longitude(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         """Choose a longitude. All differ, because servers order equal distances arbitrarily."""
         return pick(self.rng, [longitude for longitude, _ in LOCATIONS.values()])
 
-    def _member(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _member(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if before[0] == "GEOADD":  # the longitude was chosen just before
             return next(
                 name for name, (longitude, _) in LOCATIONS.items() if longitude == before[-2]
             )
         pool: Sequence[Word] = tuple(LOCATIONS) if self.kind == "geo" else MEMBERS
         adds = before[0] in ("SADD", "ZADD")
-        return self._known(held.items if held else (), pool, 40 if adds else KNOWN_PERCENT)
+        return self._known(contents.items if contents else (), pool, 40 if adds else KNOWN_PERCENT)
 
-    def _field(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        fields = held.items if held and held.kind == "hash" else ()
+    def _field(self, contents: Contents | None, before: Sequence[Word]) -> Word:
+        fields = contents.items if contents and contents.kind == "hash" else ()
         return self._known(fields, MEMBERS, 30 if "SET" in str(before[0]) else KNOWN_PERCENT)
 
-    def _pivot(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        return self._known(held.items if held else (), MEMBERS, 95)
+    def _pivot(self, contents: Contents | None, before: Sequence[Word]) -> Word:
+        return self._known(contents.items if contents else (), MEMBERS, 95)
 
-    def _element(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _element(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         searches = before[0] in ("LREM", "LPOS")
         if not searches and chance(self.rng, PAYLOAD_PERCENT):
             return pick(self.rng, PAYLOADS[:2])
-        return self._known(held.items if held else (), MEMBERS, 95 if searches else 0)
+        return self._known(contents.items if contents else (), MEMBERS, 95 if searches else 0)
 
-    def _value(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _value(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if before[0] == "SETBIT":
             return pick(self.rng, ("1", "1", "0"))
         if before[0] == "BITFIELD":
@@ -266,76 +265,76 @@ class ArgumentGenerator:
             return pick(self.rng, (*NUMBERS, *NUMBERS, *MEMBERS, *PRECISE))
         return pick(self.rng, MEMBERS)
 
-    def _comparison_value(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        return self._known(held.items if held else (), MEMBERS, KNOWN_PERCENT)
+    def _comparison_value(self, contents: Contents | None, before: Sequence[Word]) -> Word:
+        return self._known(contents.items if contents else (), MEMBERS, KNOWN_PERCENT)
 
-    def _increment(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _increment(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         return pick(self.rng, FLOATS if str(before[0]).endswith("FLOAT") else NUMBERS[1:])
 
-    def _index(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        length = held.length if held else 1
+    def _index(self, contents: Contents | None, before: Sequence[Word]) -> Word:
+        length = contents.length if contents else 1
         return str(int((self.rng.random() * 2 - 1) * max(1, length)))
 
-    def _start(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _start(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if self.kind == "stream":
-            return self._known(held.items[:3] if held else (), ("-", "0"), 50)
+            return self._known(contents.items[:3] if contents else (), ("-", "0"), 50)
         if "ZREVRANGEBYSCORE" in before:
             return "+inf"
         return pick(self.rng, ("0", "0", "0", "1", "-2", "-3"))
 
-    def _end(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _end(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if self.kind == "stream":
-            return self._known(held.items[-3:] if held else (), ("+",), 50)
+            return self._known(contents.items[-3:] if contents else (), ("+",), 50)
         return pick(self.rng, ("-1", "-1", "-1", "1", "2", "-2", "5"))
 
     _stop = _end
 
-    def _min(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _min(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if before[0] == "ZRANGESTORE":
             return "0"
-        scores = held.scores if held else ()
+        scores = contents.scores if contents else ()
         return self._known([*scores[:2], *("(" + s for s in scores[:1])], ("-inf", "0"), 50)
 
-    def _max(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _max(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if before[0] == "ZRANGESTORE":
             return "-1"
-        scores = held.scores if held else ()
+        scores = contents.scores if contents else ()
         return self._known([*scores[-2:], *("(" + s for s in scores[-1:])], ("+inf", "10"), 50)
 
-    def _threshold(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _threshold(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         """Return a length below the stream's, or one of its first ids."""
         share = self.rng.random()
-        length = held.length if held else 0
+        length = contents.length if contents else 0
         if "MINID" in before:
-            ids = held.items if held else ()
+            ids = contents.items if contents else ()
             return ids[int(share * min(len(ids), 4))] if ids else "1"
         return str(max(0, length - 1 - int(share * 3)) if before[0] == "XTRIM" else 12)
 
     # --- stream arguments
 
-    def _id(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _id(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         share = self.rng.random()
-        ms, seq = held.last_id if held and held.kind == "stream" else (0, 0)
+        ms, seq = contents.last_id if contents and contents.kind == "stream" else (0, 0)
         command = before[0]
         if command == "XADD":
             return f"{ms + int(share * 2)}-{seq + 1}"
         if command == "XREADGROUP":
             return "0" if share < 0.2 else ">"
         if command in ("XREAD", "XGROUP"):
-            ids = held.items if held and held.kind == "stream" else ()
+            ids = contents.items if contents and contents.kind == "stream" else ()
             return "0" if share < 0.6 or not ids else ids[int(share * len(ids))]
-        ids = held.items if held else ()
-        if command == "XACK" and held:
-            ids = [i for group in held.groups if group.name in before for i in group.pending]
+        ids = contents.items if contents else ()
+        if command == "XACK" and contents:
+            ids = [i for group in contents.groups if group.name in before for i in group.pending]
         return ids[int(share * len(ids))] if ids else "1-1"
 
-    def _last_id(self, held: Contents | None, before: Sequence[Word]) -> Word:
-        ms, seq = held.last_id if held else (0, 0)
+    def _last_id(self, contents: Contents | None, before: Sequence[Word]) -> Word:
+        ms, seq = contents.last_id if contents else (0, 0)
         return f"{ms}-{seq + int(self.rng.random() * 3)}"
 
-    def _group(self, held: Contents | None, before: Sequence[Word]) -> Word:
+    def _group(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         """Return a group of the stream, or for XGROUP CREATE a name that is not in use."""
-        known = [group.name for group in held.groups] if held else []
+        known = [group.name for group in contents.groups] if contents else []
         if "CREATE" in before:
             return pick(self.rng, [name for name in GROUPS if name not in known] or GROUPS)
         if before[0] == "XREADGROUP":  # the key follows the group, so it is not chosen yet
@@ -343,7 +342,7 @@ class ArgumentGenerator:
                      for g in c.groups]  # fmt: skip
             known = [g.name for g in every if g.waiting] or [g.name for g in every]
         if before[0] == "XACK" or "DELCONSUMER" in before:
-            known = [group.name for group in held.groups if group.pending] if held else []
+            known = [group.name for group in contents.groups if group.pending] if contents else []
         return pick(self.rng, known or GROUPS)
 
     _groupname = _group

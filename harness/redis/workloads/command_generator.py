@@ -152,22 +152,22 @@ class CommandGenerator:
             found = self._effective(command, rng, context, found.kind)
         if found is None or not (found.effect or self._understands(found.words, names)):
             return GeneratedCommand(["GET", names[0]] if reads else ["SET", names[0], "1"], None)
-        words = found.words
+        args = found.words
         reads_back = (
             is_invalid or command.words[0] in ALWAYS_READ_BACK or (reads_back and not reads)
         )
-        named = self._model.keys_of(words) if reads_back else ()
+        named = self._model.keys_of(args) if reads_back else ()
         if is_invalid:
-            words = self._invalid_call(words, len(command.words), rng, context)
-            named = self._model.keys_of(words) or named  # an invalid call may name no key
-        return GeneratedCommand(words, named[0] if named else None)
+            args = self._invalid_call(args, len(command.words), rng, context)
+            named = self._model.keys_of(args) or named  # an invalid call may name no key
+        return GeneratedCommand(args, named[0] if named else None)
 
-    def _understands(self, words: Sequence[Word], names: Sequence[str]) -> bool:
+    def _understands(self, args: Sequence[Word], names: Sequence[str]) -> bool:
         """Return whether the model supports a command.
 
         The test is expensive and does not depend on the key names, so it is cached without them.
         """
-        shape = freeze([A_KEY if word in names else word for word in words])
+        shape = freeze([A_KEY if word in names else word for word in args])
         return _is_understood(self._model.version, shape)
 
     def _effective(
@@ -186,26 +186,26 @@ class CommandGenerator:
             context = context._replace(times=LONG_TIMES)
         for _ in range(EFFECT_ATTEMPTS):
             used = kind or pick(rng, kinds_for(command))
-            words = generate_command(
+            args = generate_command(
                 command,
                 ArgumentGenerator(command.words[0], context.keys, rng, used, times=context.times),
             )
-            if self._model.may_follow(words, context.keys.names):
-                if self._model.tried(context.known, words, context.time_ms).effect:
-                    return Candidate(words, used, effect=True)
-                fallback = fallback or Candidate(words, used, effect=False)
+            if self._model.may_follow(args, context.keys.names):
+                if self._model.tried(context.known, args, context.time_ms).effect:
+                    return Candidate(args, used, effect=True)
+                fallback = fallback or Candidate(args, used, effect=False)
         return fallback
 
     def _invalid_call(
-        self, words: list[Word], first: int, rng: random.Random, context: GenerationContext
+        self, args: list[Word], first: int, rng: random.Random, context: GenerationContext
     ) -> list[Word]:
         """Try each kind of invalid call, and return the call whose outcome is the rarest so far.
 
         `first` is the index of the first argument after the command name.
         """
-        start, rarest, found = int(rng.random() * len(INVALID_KINDS)), (math.inf, False), words
+        start, rarest, found = int(rng.random() * len(INVALID_KINDS)), (math.inf, False), args
         for invalid_kind in INVALID_KINDS[start:] + INVALID_KINDS[:start]:
-            call = self._corrupted(words, first, invalid_kind, rng, context.keys)
+            call = self._corrupted(args, first, invalid_kind, rng, context.keys)
             if call is not None:
                 outcome = self.outcome(context.known, call, context.time_ms)
                 rarity = context.counts.get(outcome, 0), outcome.endswith(ACCEPTED)
@@ -215,36 +215,36 @@ class CommandGenerator:
                     rarest, found = rarity, call
         return found
 
-    def outcome(self, known: Any, words: Sequence[Word], time_ms: int) -> str:
+    def outcome(self, known: Any, args: Sequence[Word], time_ms: int) -> str:
         """Return the name under which the outcome of an invalid call is counted."""
-        error = self._model.tried(known, words, time_ms).error
-        return f"{self._model.name_of(words)}: {error or ACCEPTED}"
+        error = self._model.tried(known, args, time_ms).error
+        return f"{self._model.name_of(args)}: {error or ACCEPTED}"
 
     def _corrupted(
-        self, words: list[Word], first: int, invalid_kind: str, rng: random.Random, keys: KeyPool
+        self, args: list[Word], first: int, invalid_kind: str, rng: random.Random, keys: KeyPool
     ) -> list[Word] | None:
         """Make a call invalid in the given way. Return None if the model supports no such call."""
         for _ in range(CORRUPTION_ATTEMPTS):
-            corrupted, share = list(words), rng.random()
-            at = first + int(share * (len(words) - first))
+            corrupted, share = list(args), rng.random()
+            at = first + int(share * (len(args) - first))
             if invalid_kind in (OTHER_TYPE, ABSENT):
-                positions = [i for i, word in enumerate(words) if i >= first and word in keys.names]
+                positions = [i for i, word in enumerate(args) if i >= first and word in keys.names]
                 if positions:
                     position = positions[int(share * len(positions))]
                     others = (
-                        keys.absent() if invalid_kind == ABSENT else keys.unlike(words[position])
+                        keys.absent() if invalid_kind == ABSENT else keys.unlike(args[position])
                     )
                     corrupted[position] = pick(rng, others or keys.names)
             elif invalid_kind == TOO_FEW:
                 del corrupted[at:]
             elif invalid_kind == TOO_MANY:
                 corrupted.append("x")
-            elif at < len(words) and words[at] not in keys.names:
-                junk = (*JUNK, INT64_MAX) if "INCR" in words[0] or "DECR" in words[0] else JUNK
+            elif at < len(args) and args[at] not in keys.names:
+                junk = (*JUNK, INT64_MAX) if "INCR" in args[0] or "DECR" in args[0] else JUNK
                 corrupted[at] = pick(
-                    rng, JUNK[:3] if "BLOCK" in words or words[0][0] == "B" else junk
+                    rng, JUNK[:3] if "BLOCK" in args or args[0][0] == "B" else junk
                 )
-            if corrupted != words and self._model.may_follow(corrupted, keys.names):
+            if corrupted != args and self._model.may_follow(corrupted, keys.names):
                 return corrupted
         return None
 
@@ -291,9 +291,9 @@ class CommandGenerator:
         return [name, key, *more]
 
 
-@lru_cache(20_000)  # over all runs of a hunt
-def _is_understood(version: Hashable, words: Sequence[Word]) -> bool:
-    return bool(load("harness.models", "redis")(version).understands(words, (A_KEY,)))
+@lru_cache(20_000)  # The cache is shared by all runs of a fuzzing campaign.
+def _is_understood(version: Hashable, args: Sequence[Word]) -> bool:
+    return bool(load("harness.models", "redis")(version).understands(args, (A_KEY,)))
 
 
 def name_of(command: CommandDoc) -> str:

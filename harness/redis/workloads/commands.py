@@ -60,7 +60,7 @@ from harness.workloads.keyed import KeyedWorkload
 
 WORKERS_PER_GROUP = 4
 OPERATIONS_PER_GROUP = 400
-FIELD_OPERATIONS = 100  # per group whose hash fields have short TTLs
+FIELD_OPERATIONS = 100  # The number of operations on a key group whose hash fields have short TTLs.
 KEYS_PER_GROUP = sum(KEYS_PER_KIND.values())
 STRING_KEYS = sum(KEYS_PER_KIND[kind] for kind in STRINGS)  # the first keys of a group
 READS_PERCENT = 40
@@ -172,7 +172,7 @@ class RandomCommands(msgspec.Struct, frozen=True):
 
 
 class View(msgspec.Struct, frozen=True):
-    """Generates a single command from `CommandsWorkload.views`."""
+    """Generates one of the commands that read the full state of a group's keys."""
 
     workload: CommandsWorkload
     group: int
@@ -256,7 +256,7 @@ class CommandsWorkload(KeyedWorkload):
         return [at for at, name in enumerate(self._names(group)) if name in words]
 
     def view(self, ctx: Context, group: int, words: Sequence[Any]) -> Op:
-        """Return the invocation of one of `views`."""
+        """Return the invocation of one command from `full_state_reads`."""
         f = "write" if words[0] == "XREADGROUP" else "read"
         return invocation(ctx, f, [group, self.asked(group, f, list(words))])
 

@@ -45,21 +45,23 @@ GROUP_WEIGHTS: Final = {
     "string": 4, "list": 3, "set": 2, "sorted-set": 3, "hash": 2, "stream": 4, "bitmap": 1,
     "geo": 1, "hyperloglog": 1,
 }  # fmt: skip
-# LCS is slow, PFCOUNT writes although it is flagged read-only, and `_blocking` builds the blocking
-# commands.
+# LCS is slow, PFCOUNT writes although it is flagged read-only, and blocking commands are built
+# separately by `_blocking_command`.
 EXCLUDED_PREFIXES: Final = ("LCS", "PFCOUNT", "BL", "BR", "BZ")
 TIMED: Final = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
 TIME_MS: Final = 1_700_000_000_000  # the fixed time at which the model executes every command
 MAX_STEPS_BYTES: Final = 2400  # so that a dialogue fits in a history line
 MAX_PAYLOAD_BYTES: Final = 600
 LINES: Final = ("a", "b", "c")
-LATER_LINES: Final = ("def", "ghi", "jkl")  # new lines after each wait for another primary
-OBSERVER_LINES: Final = "mno"  # each reads one of the changed keys
+# The names of the new connections after each wait for another primary.
+LATER_LINES: Final = ("def", "ghi", "jkl")
+OBSERVER_LINES: Final = "mno"  # Each of these connections reads one of the changed keys.
 LAST_LINE: Final = "z"
-RACE_MS: Final = (1, 1, 3, 8)  # from a change to the next step
+# Delays between a write and the next step, short enough for the two to race.
+RACE_MS: Final = (1, 1, 3, 8)
 # Between two changes, so that the first is committed earlier.
 APART_MS: Final = (15, 30, 45, 60, 80)
-REPLICA_MS: Final = (5, 10, 20, 35)  # from a change to a read on a replica
+REPLICA_MS: Final = (5, 10, 20, 35)  # Delays between a write and a read on a replica.
 EXPIRES_MS: Final = 160  # longer than a commit takes
 PAUSES_MS: Final = (70, 70, 250, 450)
 # Commands that a server may reject when they are queued; it must then abort the transaction.
@@ -259,7 +261,7 @@ class DialogueGenerator:
             self._set_delay(ANSWER)
 
     def _round(self, later: Sequence[str]) -> None:
-        """Add one round. `later` names the lines to use if the primary changes."""
+        """Add one round of steps. `later` names the connections to use if the primary changes."""
         rng, features = self._rng, self._features
         self._before = self._known
         writer, *others = rng.sample(self._lines, len(self._lines))
@@ -297,7 +299,7 @@ class DialogueGenerator:
         self._steps.append(Step(PAUSE, [], ANSWER))
 
     def _begin(self, line: str) -> Words | None:
-        """Perhaps begin something on a line; return the WATCH, MULTI or blocking command."""
+        """Randomly start a WATCH, MULTI or blocking command on a connection; return it, if any."""
         rng, share = self._rng, self._rng.randrange(100)
         moving = self._features.moving  # then blocking should outlast a migration
         if share < (35 if moving else 45):
@@ -380,7 +382,7 @@ class DialogueGenerator:
         self._applied(["DEL", *keys])
 
     def _finish(self, line: str, begun: Words | None) -> None:
-        """Finish what a line has begun, or read the change on it."""
+        """Finish a connection's transaction or blocking command, or read the changed keys on it."""
         rng = self._rng
         if begun is None and line in self._lines and chance(rng, 12):
             self._steps.append(Step(line, [self._blocking(BLOCK_MS[0])]))

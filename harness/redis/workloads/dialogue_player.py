@@ -1,8 +1,8 @@
-"""Executes the steps of a dialogue, and records the time of each request and reply.
+"""Executes a multi-connection scenario (a dialogue), and times each request and reply.
 
-The player checks nothing and continues after any reply. It skips a broken connection and stops
+The executor checks nothing and continues after any reply. It skips a broken connection and stops
 waiting for a silent one, because the replies on the other connections are then the most
-informative.
+informative. A *line* is a named connection of a scenario.
 """
 
 from __future__ import annotations
@@ -160,7 +160,7 @@ class DialoguePlayer:
             await asyncio.sleep(PRIMARY_POLL_S)
 
     def _node_of(self, name: str) -> str | None:
-        """Return the node that a new line connects to."""
+        """Return the node for a new connection of this name."""
         shard = self._shard()
         if shard is None or name not in (REPLICA, STRANGER):
             return None if shard is None else shard.primary
@@ -170,10 +170,12 @@ class DialoguePlayer:
         others += [each.primary for each in shards if each.primary in others]
         return others[self._turn % len(others)] if others else None
 
-    # --- lines
+    # --- connections
 
     async def _line(self, name: str) -> Line | None:
-        """Return a line, connecting on first use; None if it is broken or cannot connect."""
+        """Return a named connection, opened on first use; None if it is broken or cannot be
+        opened.
+        """
         if name not in self._lines:
             self._lines[name] = None
             node, readonly = self._node_of(name), name == REPLICA
@@ -189,7 +191,7 @@ class DialoguePlayer:
         return None if line is None or line.is_broken else line
 
     async def _close_line(self, name: str, at: int) -> None:
-        """Close a line, even if it has commands in flight."""
+        """Close a connection, even if it has commands in flight."""
         line, self._lines[name] = self._lines.get(name), None
         if line is not None:
             await _stop_reading(line)
@@ -264,7 +266,7 @@ class DialoguePlayer:
         line.is_broken = line.is_tainted = True
 
     async def _wait(self, ms: int, lines: Sequence[Line | None]) -> None:
-        """Wait for `ms`, or for the replies on some lines if `ms` is `ANSWER`."""
+        """Wait for `ms`, or for the replies on some connections if `ms` is `ANSWER`."""
         if ms != ANSWER:
             if ms:
                 await asyncio.sleep(ms / 1000)

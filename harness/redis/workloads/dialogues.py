@@ -3,7 +3,7 @@
 Many bugs need two clients to act at just the right time: one watches a key that another renames,
 reads what another wrote a millisecond earlier, or stays connected to a replaced primary.
 Independent clients rarely do so by chance. This workload generates such scenarios, called dialogues
-(`dialogue_generator`), executes them (`dialogue_player`), and checks each on its own.
+(`scenario_generator`), executes them (`scenario_executor`), and checks each on its own.
 
 Two features disturb all concurrent dialogues, so each is limited to a window of consecutive
 dialogues. FLUSHALL deletes the data that the final audit compares. A script with a loop may give
@@ -77,8 +77,9 @@ class DialogueOps(msgspec.Struct, frozen=True):
 
 
 class Dialogues(Workload):
-    """Claim: one server could have given all replies of a dialogue, over all its connections; none
-    shows a write before that could be durable."""
+    """Claim: a single server could have returned the replies on all connections of a scenario, and
+    no reply exposes a write before it can be durable.
+    """
 
     name = "dialogues"
     minimum: Mapping[str, int] = {"dialogue": 10}
@@ -114,7 +115,7 @@ class Dialogues(Workload):
         return Delay(DialogueOps(self._draw), MIN_INTERVAL_NS)
 
     def _draw(self, rng: random.Random, number: int) -> list[Step]:
-        """Generate a dialogue. Unless the target is fenced, each line ends with ROLE."""
+        """Generate a scenario. Unless the target is fenced, each connection ends with ROLE."""
         features = DialogueFeatures(
             strangers=self._is_fenced,
             replicas="replica-prefixes" in self.options.promises,

@@ -89,8 +89,9 @@ class ListenOps(msgspec.Struct, frozen=True):
 
 
 class MessagesOfChannels(KeyedWorkload):
-    """Claim: subscribers hear what was published, once, in order, while they are subscribed, and
-    nothing of transactions that did not happen. Where messages come from a log, nobody misses one.
+    """Claim: subscribers receive published messages at most once, in order, only while subscribed,
+    and never from aborted transactions. If messages are delivered from a log, no subscriber misses
+    any.
     """
 
     name = "messages"

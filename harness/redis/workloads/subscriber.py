@@ -14,7 +14,7 @@ from harness.redis.checkers.pubsub import ALL_CHANNELS, CHANNELS, SubscriptionRe
 from harness.redis.client import RedisConnection, WrongReply
 
 MAX_MESSAGES: Final = 400  # so that they fit in a history line
-SLACK_S: Final = 1.0  # for the final replies
+SLACK_S: Final = 1.0  # The extra time allowed for the final replies to arrive.
 FINAL_PING: Final = "the end"
 _PATTERN: Final = "PSUBSCRIBE"
 _SHARDED: Final = "SSUBSCRIBE"

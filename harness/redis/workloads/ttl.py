@@ -84,9 +84,10 @@ class SetsAndReads(msgspec.Struct, frozen=True):
 
 
 class Ttl(Workload):
-    """Claims: sets, reads and expiries are linearizable; a key has its value from its set to its
-    deadline, as far as the clocks allow, and none after it, whatever else writes to it; it does not
-    reappear; the time that is left to it leads to that deadline."""
+    """Claims: sets, reads and expiries are linearizable; within the clock error, a key exists from
+    its SET until its expiry time, even if it is modified; an expired key does not reappear; the
+    remaining TTL agrees with the expiry time.
+    """
 
     name = "ttl"
     depends_on: frozenset[Disturbance] = frozenset({"wall-clock"})

@@ -87,8 +87,9 @@ class Reads(msgspec.Struct, frozen=True):
 
 
 class Wait(KeyedWorkload):
-    """Claim: the reads and writes of each key are linearizable. What all replicas have is noted in
-    the history, see `WaitDurability`."""
+    """Claim: the reads and writes of each key are linearizable. Writes that all replicas
+    acknowledged are marked in the history, see `WaitDurability`.
+    """
 
     name = "wait"
     reads = frozenset({"read"})

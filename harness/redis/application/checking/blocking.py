@@ -19,9 +19,9 @@ def narrow_blocking(operations: Sequence[Done], model: ServerModel) -> None:
     """Rewrite each command that may have waited as a command on the key that served it.
     `operations`: those on one database, in order of invocation."""
     narrowed = {
-        op.call: words
+        op.call: args
         for op in operations
-        if op.known and (words := model.served(op.f, *op.value[:2])) is not None
+        if op.known and (args := model.served(op.f, *op.value[:2])) is not None
     }
     if not narrowed:
         return
@@ -34,10 +34,10 @@ def narrow_blocking(operations: Sequence[Done], model: ServerModel) -> None:
     intervals = {key: _Intervals(on_key) for key, on_key in writes.items()}
     for op in operations:
         if op.call in narrowed:
-            words = narrowed[op.call]
-            keys = frozenset(model.keys_of(op.f, words))
+            args = narrowed[op.call]
+            keys = frozenset(model.keys_of(op.f, args))
             if any(key in intervals and intervals[key].overlap(op) for key in (None, *keys)):
-                op.value, op.keys = (words, *op.value[1:]), keys
+                op.value, op.keys = (args, *op.value[1:]), keys
 
 
 class _Intervals:

@@ -116,11 +116,11 @@ class Analyzer:
     def _analyze(self, recorded: Recorded) -> Analysis:
         model = self._model
         model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
-        seen = [event.what for event in recorded.events.of(TrafficSeen)]
-        model.learn({sha: text for each in seen for sha, text in each.scripts.items()})
+        traffic = [event.what for event in recorded.events.of(TrafficSeen)]
+        model.learn({sha: text for each in traffic for sha, text in each.scripts.items()})
         changes = terms_of_primaries(recorded)
-        verified = next((each.verified for each in seen if each.verified is not None), None)
-        foreign = not all(each.empty for each in seen)
+        verified = next((each.verified for each in traffic if each.verified is not None), None)
+        foreign = not all(each.empty for each in traffic)
         model.shared = foreign or verified is not None  # listings have keys that a sample omits
         model.clustered = len({shard for _, shard, _ in changes}) > 1
         acts = recorded.history.nemesis_pairs()
@@ -131,7 +131,7 @@ class Analyzer:
         coverage = WriteCoverage(model, windows)
         streamed = verified or Verified()
         analysis = Analysis(search.found, coverage, streamed, streamed.commands, streamed.observed)
-        for operations, unknown in _prepared(recorded, model, seen):
+        for operations, unknown in _prepared(recorded, model, traffic):
             replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts
@@ -143,16 +143,16 @@ class Analyzer:
                 if sum(e.write.is_undelivered for e in search.found.lost) == search.found.count:
                     # Such losses are harmless only if no delivered reply depends on the writes.
                     delivered = list(as_delivered(operations))
-                    again = Replay(model, model.keyspace(unknown))
-                    again.run(delivered)
-                    self._search(search, delivered, again, unknown, failovers)
+                    delivered_replay = Replay(model, model.keyspace(unknown))
+                    delivered_replay.run(delivered)
+                    self._search(search, delivered, delivered_replay, unknown, failovers)
                 replay.ignore_scripts_after_loss(operations)
             coverage.add(operations, replay)
             self._explain(analysis, operations, unknown)
             analysis.operations += len(operations)
             analysis.observed = analysis.observed or _observed(operations, model)
         if not search.found.count:
-            prepare = partial(_prepared, recorded, model, seen)
+            prepare = partial(_prepared, recorded, model, traffic)
             size = len(recorded.primary_pairs)
             analysis.coverage = improved_coverage(coverage, model, prepare, windows, size)
         return analysis
@@ -210,7 +210,7 @@ class Analyzer:
 
 
 def _prepared(
-    recorded: Recorded, model: ServerModel, seen: Sequence[TrafficSeen]
+    recorded: Recorded, model: ServerModel, traffic: Sequence[TrafficSeen]
 ) -> list[tuple[list[Done], set[bytes]]]:
     """Return the operations of each database, and the keys that had unknown values before them."""
     databases, unknown = by_database(recorded.primary_pairs, model), {}
@@ -218,7 +218,7 @@ def _prepared(
         narrow_blocking(operations, model)
         operations[:] = without_model_defects(operations, recorded)
         keys = {key for op in operations for key in op.keys}
-        unknown[database] = _unknown_before(keys, database, seen)
+        unknown[database] = _unknown_before(keys, database, traffic)
         widen(operations, model, unknown[database])
     follow_transfers(databases, model)
     return [(operations, unknown.get(name, set())) for name, operations in databases.items()]
@@ -231,18 +231,18 @@ def _impossible_waits(recorded: Recorded, operations: Iterable[Done]) -> Iterato
                 } if found is not None else {}  # fmt: skip
     for op in operations:
         if op.value[0][0] == "WAIT" and op.pair.done is not None:
-            most = replicas.get(op.pair.done.node or "")
-            if most is not None and type(op.value[1]) is int and op.value[1] > most:
+            max_replicas = replicas.get(op.pair.done.node or "")
+            if max_replicas is not None and type(op.value[1]) is int and op.value[1] > max_replicas:
                 yield op
 
 
-def _unknown_before(keys: set[bytes], database: str, seen: Iterable[TrafficSeen]) -> set[bytes]:
+def _unknown_before(keys: set[bytes], database: str, traffic: Iterable[TrafficSeen]) -> set[bytes]:
     """Return the keys of a database whose initial value is unknown."""
     found: set[bytes] = set()
-    for each in seen:
+    for each in traffic:
         if each.before is not None:
-            there = {name.encode("latin-1") for name in each.before.get(database, ())}
-            found |= keys & there
+            existing = {name.encode("latin-1") for name in each.before.get(database, ())}
+            found |= keys & existing
         elif not each.empty:
             return keys
     return found
@@ -288,15 +288,18 @@ class KeptWrites:
         describe = self._analyzer.describe
         effects = describe_groups(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
         for each in sorted(lost, key=longevity, reverse=True):
-            write, shown = each.write.pair, each.shown.pair
-            rows = [(write, describe(write)), (shown, _with_reply(shown, describe, recorded))]
+            write, revealing_read = each.write.pair, each.shown.pair
+            rows = [
+                (write, describe(write)),
+                (revealing_read, _with_reply(revealing_read, describe, recorded)),
+            ]
             node = (write.done or write.invoke).node or ""
-            shown_at = (shown.done or shown.invoke).time
+            shown_at = (revealing_read.done or revealing_read.invoke).time
             after = successor(promotions, node, write.invoke.time, shown_at)
             # The counterexample of a stale primary's write begins with the promotion.
             start = after[0] if after is not None and after[0] < write.invoke.time else None
             findings.report(
-                LOST, rows, first=write, wrong=shown, lost=[write], command=rows[0][1],
+                LOST, rows, first=write, wrong=revealing_read, lost=[write], command=rows[0][1],
                 promotion="" if after is None else promotion_clause(node, after[1], after[0] / 1e9),
                 time=start, effects=effects, total=len(lost), keys=_named_keys(each.keys),
             )  # fmt: skip

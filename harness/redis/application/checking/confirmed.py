@@ -1,4 +1,8 @@
-"""Applies the stored results of replays to the checks, which therefore need no server."""
+"""Adds the stored results of confirmation replays to verdicts, so checking needs no server.
+
+A confirmation replay sends a counterexample's commands to a fault-free server, to distinguish a
+real violation from a defect in the model.
+"""
 
 from __future__ import annotations
 

@@ -80,10 +80,13 @@ def _success_times(writes: Mapping[int, Sequence[Pair]]) -> Iterator[float]:
         yield from (p.invoke.time / 1e9 for p in pairs if p.type == "ok")
 
 
-def _is_hung(never: Interruption, answered: Sequence[float]) -> bool:
+def _is_hung(unrecovered: Interruption, success_times: Sequence[float]) -> bool:
     """Return whether a connection kept waiting long after others received replies again."""
-    first = bisect_left(answered, never.from_s + SLOW_NS / 1e9)
-    return first < len(answered) and answered[first] + SLOW_NS / 1e9 < never.from_s + never.waited_s
+    first = bisect_left(success_times, unrecovered.from_s + SLOW_NS / 1e9)
+    return (
+        first < len(success_times)
+        and success_times[first] + SLOW_NS / 1e9 < unrecovered.from_s + unrecovered.waited_s
+    )
 
 
 class Interrupted:
@@ -97,28 +100,28 @@ class Interrupted:
                 writes.setdefault(connection_of(p), []).append(p)
         found = [each for pairs in writes.values() for each in interruptions(pairs)]
         found.sort(key=lambda each: -each.waited_s)
-        back = [each for each in found if each.until_s is not None]
-        never = [each for each in found if each.until_s is None]
+        recovered = [each for each in found if each.until_s is not None]
+        unrecovered = [each for each in found if each.until_s is None]
         parts = []
-        if back:
-            longest = back[0]
+        if recovered:
+            longest = recovered[0]
             parts.append(
-                f"{len({each.connection for each in back})} of {len(writes)} connections had "
+                f"{len({each.connection for each in recovered})} of {len(writes)} connections had "
                 "writes that failed, got no reply or took 0.5 s or longer; the longest "
                 "interruption lasted "
                 f"{longest.waited_s:.3f} s (connection {longest.connection}, starting at "
                 f"{longest.from_s:.3f} s)"
             )
-        answered = sorted(_success_times(writes))
-        hung = [each for each in never if _is_hung(each, answered)]
+        success_times = sorted(_success_times(writes))
+        hung = [each for each in unrecovered if _is_hung(each, success_times)]
         if hung:
             parts.append(
                 f"{counted(len(hung), 'connection')} hung while others received replies "
                 f"(connection {hung[0].connection} waited {hung[0].waited_s:.3f} s)"
             )
-        if left := len(never) - len(hung):
-            last = max(each.from_s for each in never)
-            went_on = answered and answered[-1] > last
+        if left := len(unrecovered) - len(hung):
+            last = max(each.from_s for each in unrecovered)
+            went_on = success_times and success_times[-1] > last
             parts.append(
                 f"{counted(left, 'connection')} ended after a failed or unanswered write, and "
                 + ("other connections continued writing" if went_on else "no later write succeeded")
@@ -135,8 +138,8 @@ def _command(write: Pair) -> Hashable:
     """Return a write as the application sent it, without the numbers that the recording adds."""
     group, (recorded, *_) = write.invoke.value
     database = group[0] if type(group) in (list, tuple) else 0
-    words = as_sent(recorded)
-    return database, freeze(words[2] if words[0] == "EXEC" else words)
+    args = as_sent(recorded)
+    return database, freeze(args[2] if args[0] == "EXEC" else args)
 
 
 def _is_unanswered(write: Pair) -> bool:
@@ -150,8 +153,8 @@ def _once_per_command(writes: Sequence[Pair]) -> Iterator[Pair]:
     groups: dict[Hashable, Any] = {}
     for p in writes:
         if p.invoke.f == "other":
-            group, (words, *_) = p.invoke.value
-            if groups.setdefault((connection_of(p), p.invoke.time, freeze(words)), group) != group:
+            group, (args, *_) = p.invoke.value
+            if groups.setdefault((connection_of(p), p.invoke.time, freeze(args)), group) != group:
                 continue
         yield p
 
@@ -184,12 +187,12 @@ class SentAgain:
     def check(self, recorded: Recorded, /) -> Verdict:
         writes = [p for p in recorded.pairs if p.invoke.f != "read" and p.type != "fail"]
         findings = Findings(recorded)
-        for first, again in retries(writes):
-            rows = [(pair, describe_command(pair)) for pair in (first, again)]
+        for first, retry in retries(writes):
+            rows = [(pair, describe_command(pair)) for pair in (first, retry)]
             findings.report(
-                AGAIN, rows, first=first, wrong=again,
+                AGAIN, rows, first=first, wrong=retry,
                 command=describe_command(first), connection=connection(first),
-                other_connection=connection(again),
+                other_connection=connection(retry),
             )  # fmt: skip
         if findings:
             verdict = findings.verdict({})

@@ -66,7 +66,7 @@ def _writes(groups: Iterable[UncheckedWrites]) -> int:
 
 
 def _named(groups: Sequence[UncheckedWrites]) -> str:
-    """Return `XADD (399) and MOVE (1) on orders, because of MOVE`."""
+    """Describe unchecked writes, as in `XADD (399) and MOVE (1) on orders, because of MOVE`."""
     commands = Counter[str]()
     for each in groups:
         commands[each.command] += each.writes
@@ -85,12 +85,14 @@ def _counts(commands: Counter[str]) -> str:
 
 def _not_checked(recorded: Recorded, coverage: WriteCoverage) -> Iterator[str]:
     """Yield what the application did that no check covers."""
-    asked = keyless_commands(recorded)
-    if PUBSUB & asked.keys():
+    keyless_counts = keyless_commands(recorded)
+    if PUBSUB & keyless_counts.keys():
         yield "the delivery of pub/sub messages"
     if coverage.untraced_calls:
         calls = counted(coverage.untraced_calls, "script call")
         yield f"the commands that {calls} really executed, as MONITOR did not observe them"
-    skipped = sorted(coverage.unchecked_replies | {name for name in KEYLESS_READS if asked[name]})
+    skipped = sorted(
+        coverage.unchecked_replies | {name for name in KEYLESS_READS if keyless_counts[name]}
+    )
     if skipped:
         yield f"some replies to {listed([name.replace('|', ' ') for name in skipped])}"

@@ -52,7 +52,7 @@ class Lost(NamedTuple):
     """An acknowledged write that was lost.
 
     Attributes:
-        shown: The first operation that shows the loss.
+        revealed_by: The first operation that shows the loss.
         losses: The keys that still differed then; empty if the write's effect is not known.
     """
 
@@ -193,24 +193,24 @@ def effective(
 
 def overwrites(model: ServerModel, op: Done, key: bytes) -> bool:
     """Return whether an operation replaces a key regardless of its value."""
-    words, reply, *times = op.value
+    args, reply, *times = op.value
     if op.whole:
         return True
     if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
         return False
     if op.known:
-        commands = zip(words[2], reply, strict=False) if op.f == "exec" else [(words, reply)]
+        commands = zip(args[2], reply, strict=False) if op.f == "exec" else [(args, reply)]
         if any(model.replaced_key(*each) == key for each in commands):
             return True
     keyspace = model.keyspace(op.keys)
-    keyspace.execute(op.f, (words, None, *times), False)
+    keyspace.execute(op.f, (args, None, *times), False)
     return key not in keyspace.unknown
 
 
 def _adds(model: ServerModel, op: Done, key: bytes) -> bool:
     """Return whether an operation adds to the value of a key."""
-    words = op.value[0]
-    commands: Sequence[Any] = words[2] if words[0] == "EXEC" else (words,)
+    args = op.value[0]
+    commands: Sequence[Any] = args[2] if args[0] == "EXEC" else (args,)
     return any(
         str(each[0]).upper() in ADDING and key in model.keys_of("write", each) for each in commands
     )

@@ -9,7 +9,8 @@ from typing import Any, Final
 from harness.redis.application.checking.model import Keyspace
 from harness.redis.application.checking.operations import Done
 
-MAX_EXPIRING_KEYS: Final = 3  # of one command; each subset of them is tried as expired
+# Every subset of a command's expiring keys is tried as expired, so their number is limited.
+MAX_EXPIRING_KEYS: Final = 3
 
 
 class Savepoint:

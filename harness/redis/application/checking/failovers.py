@@ -6,6 +6,10 @@ each key: the old primary's operations are undone, the last one first, until the
 replies can follow. Each primary's operations are replayed in their own order, even where two
 primaries replied at the same time.
 
+For example, n1 acknowledges `SET x 1`, `SET x 2` and `SET y 3` in turn, and its successor n2
+replies 1 to `GET x`. Undoing the last two writes explains that reply, so the cut is after `SET x
+1`.
+
 This explains a history but proves nothing. `search` must show for at least one key that no order
 explains the replies without a loss.
 """
@@ -36,11 +40,13 @@ from harness.redis.application.checking.replay import Replay
 EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
 MAX_ROUNDS: Final = 40  # replays of a term, each after another rollback
 CUTS_NEAR_FAULT: Final = 64  # cuts that are tried backwards from the start of a fault
-FAULT_DELAY_NS: Final = 50_000_000  # until a fault has taken effect
+FAULT_DELAY_NS: Final = 50_000_000  # The time allowed for a fault to take effect.
 # Budgets of a shard, in executed operations.
 MAX_EXECUTED_PER_START: Final = 50_000  # for the cuts from one starting point
-MAX_EXECUTED: Final = 100_000  # for all cuts in the order of the replay
-MAX_SEARCHED: Final = 30_000  # for the cuts that need another order
+# The budget for trying rollback points without reordering operations.
+MAX_EXECUTED: Final = 100_000
+# The budget for trying rollback points that need another order of the operations.
+MAX_SEARCHED: Final = 30_000
 SCRIPT_COST: Final = 20  # operations that take as long as a script
 SEARCH_WINDOW: Final = 128  # operations before a cut whose order a search may change
 SEARCHES_PER_START: Final = 24
@@ -207,11 +213,13 @@ class _Shard:
         self._log = log
         self._faults = faults
         self._open: list[Done] = []  # the unanswered operations
-        self._former: set[int] = set()  # the calls of those that were sent to old primaries
-        self._unseen: list[tuple[Done, dict[bytes, KeyLoss]]] = []  # lost, but not yet shown
+        # The unanswered operations sent to old primaries, by invocation index.
+        self._former: set[int] = set()
+        # Lost writes that no read has revealed yet.
+        self._unseen: list[tuple[Done, dict[bytes, KeyLoss]]] = []
         self._unexplainable: set[tuple[bool, int]] = set()  # calls that no rollback explains
-        self._executed = 0  # operations, in search of cuts
-        self._searched = 0  # operations, in searches around cuts
+        self._executed = 0  # The number of operations executed while looking for cuts.
+        self._searched = 0  # The number of operations executed while reordering around cuts.
         self._reordered = 0  # how often such a search succeeded
         self._terms: list[tuple[int, int]] = []  # the first index in the log, and the end in ns
 
@@ -378,7 +386,7 @@ class _Shard:
     def _cut_with_search(
         self, starts: Iterable[_Start], keys: set[bytes], later: Sequence[Done]
     ) -> bool:
-        """Like `_cut`, but also search for another order of the operations around each cut.
+        """Like `_roll_back_to_cut`, but also try other orders of the operations around each cut.
 
         The old primary's replies may allow several orders of concurrent writes, of which only the
         new primary's replies show the real one.

@@ -44,30 +44,30 @@ def is_error(reply: Any) -> bool:
     return False
 
 
-def describe_command(pair: Pair, writes_of: WritesOf = lambda words: ()) -> str:
+def describe_command(pair: Pair, writes_of: WritesOf = lambda args: ()) -> str:
     """Return the command of an operation, see `command_text`."""
     return command_text(pair.value[1][0], writes_of)
 
 
-def command_text(words: Words, writes_of: WritesOf = lambda words: ()) -> str:
+def command_text(args: Words, writes_of: WritesOf = lambda args: ()) -> str:
     """Return a command in short, with binary values replaced by their size.
 
     A script is named by the writes that it executed, or else by its keys.
     """
-    name = str(words[0]).upper()
+    name = str(args[0]).upper()
     if name == "EXEC":
-        return f"MULTI {_joined([command_text(each, writes_of) for each in words[2]])} EXEC"
-    if name in _NUMBERED and words[1:] and str(words[1]).startswith("#"):
-        return _plain([words[0], *words[2:]])
-    if not name.startswith(("EVAL", "FCALL")) or len(words) < 3:
-        return _plain(words)
-    script = "a script" if name.startswith("EVAL") else f"FCALL {_value(as_sent(words)[1])}"
+        return f"MULTI {_joined([command_text(each, writes_of) for each in args[2]])} EXEC"
+    if name in _NUMBERED and args[1:] and str(args[1]).startswith("#"):
+        return _plain([args[0], *args[2:]])
+    if not name.startswith(("EVAL", "FCALL")) or len(args) < 3:
+        return _plain(args)
+    script = "a script" if name.startswith("EVAL") else f"FCALL {_value(as_sent(args)[1])}"
     if writes := dict.fromkeys(
-        _plain([str(each[0]).upper(), *each[1:2]]) for each in writes_of(words)
+        _plain([str(each[0]).upper(), *each[1:2]]) for each in writes_of(args)
     ):
         return f"{script} ({_joined([*writes])})"
-    has_keys = len(words) > 3 and words[2] != "0"
-    return f"{script} on {_cut(_value(words[3]), MAX_ARGUMENT_CHARS)}" if has_keys else script
+    has_keys = len(args) > 3 and args[2] != "0"
+    return f"{script} on {_cut(_value(args[3]), MAX_ARGUMENT_CHARS)}" if has_keys else script
 
 
 def describe_reply(pair: Pair) -> str:
@@ -88,17 +88,17 @@ def _reply(reply: Any) -> str:
     return "nil" if reply is None else _value(reply) if isinstance(reply, str) else str(reply)
 
 
-def _plain(words: Words) -> str:
-    name, *arguments = map(_value, words[: MAX_ARGUMENT_CHARS + 2])
+def _plain(args: Words) -> str:
+    name, *arguments = map(_value, args[: MAX_ARGUMENT_CHARS + 2])
     parts = "".join(arguments[:1]), " ".join(arguments[1:])
     return " ".join([name, *(_cut(part, MAX_ARGUMENT_CHARS) for part in parts if part)])
 
 
-def _value(word: Any) -> str:
+def _value(arg: Any) -> str:
     """Return an argument or a string in a reply. Histories store an argument that is not UTF-8 as a
     list of one Latin-1 string, and a long value as its beginning with a digest."""
-    is_text = isinstance(word, str)
-    text = word if is_text else str(word[0])
+    is_text = isinstance(arg, str)
+    text = arg if is_text else str(arg[0])
     digest = _DIGEST.fullmatch(text)
     start = " ".join((digest[1] if digest else text).split())
     if is_text and start.isprintable():

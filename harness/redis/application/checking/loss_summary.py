@@ -20,8 +20,8 @@ from harness.history.recorded import Recorded
 from harness.redis.application.checking.effects import Lost
 from harness.redis.application.checking.formatting import describe_command, key_text
 
-MAX_GROUPS: Final = 8  # of keys, for each term
-MAX_KEYS: Final = 1000  # that are listed of each group
+MAX_GROUPS: Final = 8  # The maximum number of key groups reported for each term.
+MAX_KEYS: Final = 1000  # The maximum number of keys listed for each group.
 NO_TTL_S: Final = 10**11  # a longer lifetime means that a key has no TTL
 _TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
 _VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")

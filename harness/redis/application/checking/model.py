@@ -103,7 +103,9 @@ class Keyspace(Protocol):
         ...
 
     def lifetime(self, key: bytes) -> int:
-        """Like `until`, but 0 for an absent key, and unlimited if the key may have no TTL."""
+        """Return a key's earliest expiry time: 0 if it is absent, unlimited if it may have no
+        TTL.
+        """
         ...
 
     def put_back(self, copies: Mapping[bytes, Any]) -> None:
@@ -243,7 +245,7 @@ class ServerModel(Model, Protocol):
     def within(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
         """Return (f, value) of an operation restricted to `keys`; falsy if nothing remains.
 
-        The operation must not tie these keys to other keys, see `bound`.
+        The operation must not tie these keys to other keys.
         """
         ...
 

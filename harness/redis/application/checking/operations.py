@@ -20,7 +20,7 @@ _CALLS: Final = "EVAL", "FCALL"  # prefixes of the commands that run scripts
 
 
 class Done(msgspec.Struct, eq=False, gc=False):
-    """An operation that was executed, or may have been.
+    """An operation of the application that was executed, or may have been.
 
     Attributes:
         value: The command, its reply, and the Unix times in ms of the request and the reply.
@@ -28,7 +28,7 @@ class Done(msgspec.Struct, eq=False, gc=False):
         call: The position of the request in the history.
         ret: The position of the reply; OPEN without a reply.
         keys: The keys that it uses.
-        whole: Whether it is a flush, which uses all keys.
+        is_flush: Whether it is FLUSHALL or FLUSHDB, which use all keys.
         pair: The operation as it was recorded.
         connection: NO_CONNECTION for a SCAN iteration, which other commands may interrupt.
     """
@@ -56,7 +56,7 @@ class Done(msgspec.Struct, eq=False, gc=False):
     def is_scripted(self) -> bool:
         """Whether it runs a script, which may use keys that it does not name."""
         if self.f == "exec":
-            return any(str(words[0]).startswith(_CALLS) for words in self.value[0][2])
+            return any(str(args[0]).startswith(_CALLS) for args in self.value[0][2])
         return self.f == "script"
 
     @property
@@ -88,13 +88,13 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[D
         database = str(group[0]) if type(group) in (list, tuple) else "0"  # [database, name]
         op = _done(p, (freeze(value[0]), frozen.of(value[1]), *value[2:]), known, model)
         op.keys = keys.setdefault(op.keys, op.keys)
-        words = op.value[0]
-        if words[0] == "WATCH":
-            watched[words[1]] = op.keys
-        elif words[0] == "EXEC":
-            op.keys = op.keys.union(*(watched.get(number, ()) for number in words[1]))
+        args = op.value[0]
+        if args[0] == "WATCH":
+            watched[args[1]] = op.keys
+        elif args[0] == "EXEC":
+            op.keys = op.keys.union(*(watched.get(number, ()) for number in args[1]))
         elif op.whole:  # a flush is recorded once for each group of keys
-            same = database, words
+            same = database, args
             if same in flushes:
                 continue
             flushes.add(same)
@@ -131,8 +131,8 @@ def as_delivered(operations: Iterable[Done]) -> Iterator[Done]:
         if not op.is_undelivered:
             yield op
         elif op.f != "read":
-            words, reply, called_ms, _ = op.value
-            value = words, reply if op.f == "other" else None, called_ms, None
+            args, reply, called_ms, _ = op.value
+            value = args, reply if op.f == "other" else None, called_ms, None
             yield replace(op, value=value, known=False, ret=OPEN)
 
 

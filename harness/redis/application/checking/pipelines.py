@@ -22,7 +22,8 @@ from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import NO_CONNECTION, Done
 
-ALTERNATIVES_PER_CONFIGURATION: Final = 5  # of a budget; see `_SearchModel`
+# Converts a search budget into a limit on alternative states; see `_SearchModel`.
+ALTERNATIVES_PER_CONFIGURATION: Final = 5
 
 
 class Pipelines:

@@ -15,20 +15,20 @@ Words = Sequence[Any]
 Rule = Callable[[Words, Any], list[Precondition]]
 
 
-def _push(words: Words, reply: Any) -> list[Precondition]:
-    return [(("LLEN", words[1]), reply - len(words[2:]))]
+def _push(args: Words, reply: Any) -> list[Precondition]:
+    return [(("LLEN", args[1]), reply - len(args[2:]))]
 
 
 def _pop(index: str) -> Rule:
-    return lambda words, reply: [(("LINDEX", words[1], index), reply)] if len(words) == 2 else []
+    return lambda args, reply: [(("LINDEX", args[1], index), reply)] if len(args) == 2 else []
 
 
 def _increment(sign: int) -> Rule:
-    def rule(words: Words, reply: Any) -> list[Precondition]:
-        amount = int(words[2]) if words[2:] else 1
+    def rule(args: Words, reply: Any) -> list[Precondition]:
+        amount = int(args[2]) if args[2:] else 1
         before = reply - sign * amount
-        stored = [(("GET", words[1]), str(before))]
-        return stored if before else [*stored, (("GET", words[1]), None)]
+        stored = [(("GET", args[1]), str(before))]
+        return stored if before else [*stored, (("GET", args[1]), None)]
 
     return rule
 
@@ -36,9 +36,9 @@ def _increment(sign: int) -> Rule:
 def _membership(read: str, *, if_present: int) -> Rule:
     """Test whether a single member exists. `if_present`: the write's reply if it does."""
 
-    def rule(words: Words, reply: Any) -> list[Precondition]:
-        single = reply in (0, 1) and len(words) == (4 if words[0].upper() == "HSET" else 3)
-        return [((read, *words[1:3]), int(reply == if_present))] if single else []
+    def rule(args: Words, reply: Any) -> list[Precondition]:
+        single = reply in (0, 1) and len(args) == (4 if args[0].upper() == "HSET" else 3)
+        return [((read, *args[1:3]), int(reply == if_present))] if single else []
 
     return rule
 
@@ -52,15 +52,15 @@ _RULES: Final[Mapping[str, Rule]] = {
 }  # fmt: skip
 
 
-def preconditions(f: str, words: Words, reply: Any) -> list[Precondition]:
+def preconditions(f: str, args: Words, reply: Any) -> list[Precondition]:
     """Return conditions of which one holds if and only if a write would get its reply. The list is
     empty if no read can test that."""
-    name = words[0].upper() if f == "write" and isinstance(words[0], str) else ""
+    name = args[0].upper() if f == "write" and isinstance(args[0], str) else ""
     rule = _RULES.get(name)
     returns_integer = name not in ("LPOP", "RPOP")
     if rule is None or (returns_integer and type(reply) is not int):
         return []
     try:
-        return rule(words, reply)
+        return rule(args, reply)
     except (TypeError, ValueError, LookupError):  # an invalid argument, which the server refused
         return []

@@ -20,8 +20,10 @@ MAX_REEXECUTED: Final = 2_000  # operations that are executed again to find one 
 STEPS_PER_OP: Final = 20
 MAX_FOLLOWING: Final = 32  # operations of its connection that move with it
 BUDGET: Final = Budget(configurations=2_000)
-MIN_CONFIGURATIONS: Final = 100  # of a search with pipelines
-SCRIPT_BUDGET: Final = Budget(configurations=200)  # as each step takes so much longer
+# The smallest budget worth spending on a search that involves pipelines.
+MIN_CONFIGURATIONS: Final = 100
+# Scripts get a smaller budget because each step takes much longer.
+SCRIPT_BUDGET: Final = Budget(configurations=200)
 
 
 class Reordering:
@@ -32,7 +34,7 @@ class Reordering:
         self.bound: list[Done] = []
         self._model = model
         self._state = state
-        self._budget = BUDGET  # for pipelines
+        self._budget = BUDGET  # The current budget of a search that involves pipelines.
         self._steps = 0  # the remaining budget of the searches with pipelines
 
     def start(self, operations: Sequence[Done]) -> None:
@@ -51,17 +53,17 @@ class Reordering:
         """Execute an operation before others that were answered first, if that explains its reply.
         The earlier commands of its pipeline move with it, and perhaps the later ones. If that
         fails, the keyspace is restored."""
-        back = 2
+        span_count = 2
         while (
-            back < min(MAX_MOVED_SPANS, len(self._state.spans))
-            and self._state.spans[-back].done[0].ret > op.call
+            span_count < min(MAX_MOVED_SPANS, len(self._state.spans))
+            and self._state.spans[-span_count].done[0].ret > op.call
         ):
-            back += 1
-        back = min(back, len(self._state.spans))
-        last = [each for span in self._state.spans[-back:] for each in span.done]
+            span_count += 1
+        span_count = min(span_count, len(self._state.spans))
+        last = [each for span in self._state.spans[-span_count:] for each in span.done]
         span = None
         left = MAX_REEXECUTED
-        own: list[Done] = []  # of its connection
+        own: list[Done] = []  # The earlier operations of the same connection.
         following = [o for o in self._state.pipelines.after(op) if o.call not in self._state.early][
             :MAX_FOLLOWING
         ]
@@ -77,7 +79,7 @@ class Reordering:
                     break
                 left -= len(last)
                 self._state.reexecutions_left -= len(last)
-                span = span or self._state.joined(back)
+                span = span or self._state.joined(span_count)
                 span.save(key for o in following for key in o.keys)
                 later = [each for each in last[place:] if each not in own]
                 for some in (following, []) if following else ([],):
@@ -85,7 +87,7 @@ class Reordering:
                     if self._reexecute(span, order):
                         self._state.early.update(o.call for o in some)
                         span.done = order
-                        self._state.spans[-back:] = [span]
+                        self._state.spans[-span_count:] = [span]
                         return True
         if span is not None:
             self._reexecute(span, last)
@@ -106,10 +108,10 @@ class Reordering:
         return bool(bound) and self._search_spans(op, pipelined=False)
 
     def _search_spans(self, op: Done, *, pipelined: bool) -> bool:
-        for back in SEARCH_DEPTHS:
-            if back > len(self._state.spans):
+        for span_count in SEARCH_DEPTHS:
+            if span_count > len(self._state.spans):
                 break
-            span = self._state.joined(back)
+            span = self._state.joined(span_count)
             keys = self._connected_keys(op, span.done, pipelined=pipelined)
             in_flight = {
                 o.call: o for key in keys for o in self._state.in_flight.get(key, {}).values()
@@ -123,7 +125,7 @@ class Reordering:
             if any(o.whole for o in some):
                 return False
             if self._reorder_keys(op, span, keys, [*some, *(o for o in new if o is not op)]):
-                self._state.spans[-back:] = [span]
+                self._state.spans[-span_count:] = [span]
                 if not pipelined:
                     self._note_bound(op, span)
                 return True
@@ -173,11 +175,13 @@ class Reordering:
         pipelined = self._state.pipelines.is_pipelined(op)
         budget = SCRIPT_BUDGET if scripted else BUDGET
         if pipelined:
-            most = self._steps // (1 + len(others))
-            if most < MIN_CONFIGURATIONS:
+            max_configurations = self._steps // (1 + len(others))
+            if max_configurations < MIN_CONFIGURATIONS:
                 return False
-            most = min(most, budget.configurations, self._budget.configurations)
-            budget = Budget(configurations=most)
+            max_configurations = min(
+                max_configurations, budget.configurations, self._budget.configurations
+            )
+            budget = Budget(configurations=max_configurations)
         operations, outcome = decide(model, state, [*others, op], op.ret, budget)
         if pipelined:
             self._steps -= outcome.configurations * len(operations)

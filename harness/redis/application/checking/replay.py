@@ -23,7 +23,7 @@ from harness.redis.application.checking.replay_state import ReplayState
 from harness.redis.application.checking.unnamed_keys import UnnamedKeys
 
 OPS_PER_SPAN: Final = 16  # operations between two savepoints to which a search can return
-MAX_SPANS: Final = 32  # that can still be reordered
+MAX_SPANS: Final = 32  # Only this many recent spans of operations can still be reordered.
 # Commands after which it is known whether a key exists.
 SHOWING_EXISTENCE: Final = frozenset(
     {"DECR", "DEL", "GET", "GETDEL", "GETSET", "HGETALL", "HLEN", "HSET", "INCR", "INCRBY", "LLEN",
@@ -89,7 +89,7 @@ class Replay:
 
     @property
     def bound(self) -> list[Done]:
-        """See `Reordering`."""
+        """The operations that need a full search, because pipelines link them to other keys."""
         return self._reordering.bound
 
     @property

@@ -23,7 +23,7 @@ SURVIVOR_WINDOW: Final = 16  # writes after a cut among which survivors are soug
 MAX_CUTS_WITH_SURVIVORS: Final = 1_000
 MAX_STEPS_PER_CUT: Final = 40  # before a full search takes over
 MAX_SEARCHES: Final = 20
-MAX_STEPS: Final = 20_000  # for all cuts
+MAX_STEPS: Final = 20_000  # The budget of model steps for all candidate rollback points together.
 
 Explains = Callable[[Any, Iterable[Done]], bool]  # whether operations can follow a state
 

@@ -5,6 +5,10 @@ searched alone, or with the keys that commands connect it with. Where no order e
 database may have rolled back: an earlier state and the operations since then explain the reply, and
 the writes in between are lost. A loss is proved, not inferred from a nearby failover: without
 exactly these writes, a valid order exists.
+
+For example, `INCR x` returns 1 and then 2, and a later `GET x` returns 1. The state after the first
+INCR explains the read, so the second INCR is lost. No earlier state would explain a reply of 7, so
+that would be reported as a wrong reply.
 """
 
 from __future__ import annotations
@@ -29,17 +33,22 @@ from harness.redis.application.checking.rollback import Explains, Rollback
 BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
 SCRIPT_BUDGET: Final = Budget(configurations=20_000, bytes=1 << 28)
 SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
-MAX_CONFIGURATIONS: Final = 400_000  # of all searches: about a minute
+# The budget of all searches together, which takes about a minute.
+MAX_CONFIGURATIONS: Final = 400_000
 MAX_PROBED_CONFIGURATIONS: Final = 50_000  # to find the unanswered operations that were executed
-MAX_OPS_AFTER_LOSS: Final = 200  # on the keys of a reply that a failover leaves unexplained
+# A reply that a failover leaves unexplained is searched only if its keys have at most this many
+# operations.
+MAX_OPS_AFTER_LOSS: Final = 200
 MAX_UNANSWERED: Final = 3  # operations of which all subsets are tried
-MIN_SEGMENT_OPS: Final = 64  # that are searched together
+MIN_SEGMENT_OPS: Final = 64  # The minimum number of operations that are searched together.
 MAX_DROPPED_CANDIDATES: Final = 64  # writes that are tried as the only lost one
 DROPPED_BUDGET_OPS: Final = 20_000  # reduces that number in long histories
 MAX_TERMS: Final = 4  # recent changes of the replying node that are tried as the failover
-OPS_AFTER_LISTING: Final = 8  # that show whether a listing was correct about a key
+# How many later operations are used to test whether a key listing was correct.
+OPS_AFTER_LISTING: Final = 8
 MAX_REFUTED_GROUPS: Final = 20  # groups of keys that are searched for the proof of a loss
-OPS_SINCE_RESTART: Final = (1, 2, 3, 4, 6, 8, 16, 32)  # the numbers that are tried
+# Guesses for the number of operations that a node has executed since it restarted.
+OPS_SINCE_RESTART: Final = (1, 2, 3, 4, 6, 8, 16, 32)
 LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
 Suffixes = Callable[[Sequence[Done], Done], Iterator[list[Done]]]
 
@@ -104,9 +113,9 @@ def _within(
         if op.whole or (op.keys and op.keys <= keys):
             yield op
         elif not op.keys.isdisjoint(keys):
-            some = model.within(op.f, op.value, keys, known=op.known)
-            if some:
-                yield replace(op, f=some[0], value=some[1], keys=op.keys & keys)
+            subset = model.within(op.f, op.value, keys, known=op.known)
+            if subset:
+                yield replace(op, f=subset[0], value=subset[1], keys=op.keys & keys)
 
 
 class Search:
@@ -127,11 +136,11 @@ class Search:
         self._unexplained = frozenset(op.call for op in unexplained)
         group_of: dict[bytes, frozenset[bytes]] = {}
         wrong: set[frozenset[bytes]] = set()
-        for keys, some in components(
+        for keys, subset in components(
             operations, {k for d in unexplained for k in d.keys}, self._model
         ):
             group_of |= dict.fromkeys(keys, keys)
-            if not self._is_valid(keys, some, unknown):
+            if not self._is_valid(keys, subset, unknown):
                 wrong.add(keys)
         joined: set[frozenset[bytes]] = set()
         for suspect in unexplained:  # keys that are valid alone may be invalid together
@@ -172,12 +181,12 @@ class Search:
         that. The groups with the fewest operations are tried first."""
         groups = components(operations, {k for d in unexplained for k in d.keys}, self._model)
         found: bool | None = False
-        for keys, some in sorted(groups, key=lambda group: len(group[1]))[:MAX_REFUTED_GROUPS]:
+        for keys, subset in sorted(groups, key=lambda group: len(group[1]))[:MAX_REFUTED_GROUPS]:
             first = min(op.ret for op in unexplained if not keys.isdisjoint(op.keys))
             state = self._initial_state(keys, unknown)
-            valid = self._has_order(some, state, first)
+            valid = self._has_order(subset, state, first)
             if valid is True:  # later replies may contradict that order
-                valid = self._has_order(some, state, OPEN - 1)
+                valid = self._has_order(subset, state, OPEN - 1)
             if valid is False:
                 return True
             found = None if valid is None else found
@@ -186,8 +195,8 @@ class Search:
     def _has_order(self, operations: Sequence[Done], state: Any, until: int) -> bool | None:
         """Return whether some order explains the replies until a position."""
         valid: bool | None = False
-        for some in _with_unanswered([op for op in operations if op.call < until]):
-            valid = _Segment(self._model, self.found, state, some, 0).decided(until)
+        for subset in _with_unanswered([op for op in operations if op.call < until]):
+            valid = _Segment(self._model, self.found, state, subset, 0).decided(until)
             if valid is not False:
                 break
         return valid
@@ -205,9 +214,11 @@ class Search:
         return self.found.count == before
 
     def _check_keys(self, keys: frozenset[bytes], operations: Sequence[Done], state: Any) -> None:
-        for some, initial in self._segments(keys, operations, state):
-            explained = min((op.ret for op in some if op.call in self._unexplained), default=0) - 1
-            if not _Segment(self._model, self.found, initial, some, explained).check():
+        for subset, initial in self._segments(keys, operations, state):
+            explained = (
+                min((op.ret for op in subset if op.call in self._unexplained), default=0) - 1
+            )
+            if not _Segment(self._model, self.found, initial, subset, explained).check():
                 self.found.undecided.append(keys)
                 return
 
@@ -283,8 +294,8 @@ class _Segment:
         self._state = state
         self._operations = operations
         self._explained = explained
-        self._replaced: set[str] = set()  # nodes
-        self._loss: _Loss | None = None  # the last one
+        self._replaced: set[str] = set()  # The primaries that have been replaced.
+        self._loss: _Loss | None = None  # The most recent rollback.
 
     def check(self) -> bool:
         """Check the segment; return whether it could be decided."""
@@ -428,17 +439,19 @@ class _Segment:
 
     def _explains(self, at: Done) -> Explains:
         """Return a test of whether operations can follow a state until a reply."""
-        return lambda state, some: self._decided(state, some, SHORT_BUDGET, at.ret).valid is True
+        return lambda state, subset: (
+            self._decided(state, subset, SHORT_BUDGET, at.ret).valid is True
+        )
 
     def _continue_after_loss(self, at: Done) -> None:
         """Continue from the state to which the database rolled back, as an operation shows."""
         assert self._loss is not None
         rollback, left, known, _ = self._loss
-        shown = {each.write.call: each.shown for each in self._found.lost[known:]}
+        revealing_reads = {each.write.call: each.shown for each in self._found.lost[known:]}
         self._found.lost[known:] = [
             Lost(op, reader, losses)
             for op, all_losses in self._effective(rollback.lost)
-            if (losses := visible(all_losses, reader := shown.get(op.call, at)))
+            if (losses := visible(all_losses, reader := revealing_reads.get(op.call, at)))
         ]
         if len(self._found.lost) == known:  # only unacknowledged writes were lost, after a read
             self._found.wrong.append(at)
@@ -488,8 +501,8 @@ def _with_unanswered(operations: Sequence[Done]) -> Iterator[list[Done]]:
         else:
             others.append(op)
     for count in range(len(ended) + 1):
-        for some in combinations(ended, count):
-            yield sorted([*others, *some], key=lambda op: op.call)
+        for subset in combinations(ended, count):
+            yield sorted([*others, *subset], key=lambda op: op.call)
 
 
 def _writes(op: Done) -> bool:
@@ -507,7 +520,7 @@ def _terms(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
 
 
 def _since_restarts(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
-    """Like `_terms`, for a node that lost its own writes: yield the last operations."""
+    """Yield ever longer suffixes of the operations, as guesses for those after a restart."""
     by_return = sorted(ended, key=lambda op: op.ret)
     for count in OPS_SINCE_RESTART:
         if count < len(by_return):

@@ -90,11 +90,11 @@ class StreamingVerifier:
     # --- classifying operations
 
     def command(self, session: Session, exchange: Exchange, /) -> str | None:
-        name, words, reply = exchange.name, exchange.words, exchange.reply
+        name, args, reply = exchange.name, exchange.words, exchange.reply
         database = self._databases[session.database]
-        writes = database.direct.is_write(name, words)
+        writes = database.direct.is_write(name, args)
         if writes is not None and reply is not None and reply[0] not in b"-!":
-            key = words[1]
+            key = args[1]
             if key in database.rejected:
                 return None
             if writes or key not in database.accepted:
@@ -106,7 +106,7 @@ class StreamingVerifier:
         if name in _ANY_KEY or (name in KEYLESS and name not in SCRIPT_CALLS):
             return None
         self._scratch.command(session, exchange)
-        return self._classify(session, exchange, [Sent(session.database, words, exchange.at)])
+        return self._classify(session, exchange, [Sent(session.database, args, exchange.at)])
 
     def transaction(
         self, session: Session, exchange: Exchange, commands: Sequence[Sent], /, *, watched: bool
@@ -120,36 +120,36 @@ class StreamingVerifier:
         self, session: Session, exchange: Exchange, sent: Sequence[Sent], *, watched: bool = False
     ) -> str | None:
         """Accept or reject what the scratch collection has just made of an exchange."""
-        made, keys = self._take_scratch()
-        if not made:
+        recorded, keys = self._take_scratch()
+        if not recorded:
             return None
         number, database = session.database, self._databases[session.database]
         scripted = any(each.words[0].upper() in SCRIPT_CALLS for each in sent)
         if scripted:
             keys |= self._traced_keys(exchange)
-        elif len(made) > 1 or made[0].f == "other":
+        elif len(recorded) > 1 or recorded[0].f == "other":
             self.gave_up = True
         is_special = scripted or watched or any(may_be_invisible(each.words) for each in sent)
-        if is_special or made[0].type != "ok" or not database.rejected.isdisjoint(keys):
+        if is_special or recorded[0].type != "ok" or not database.rejected.isdisjoint(keys):
             self.reject(number, keys)
             return None
         if len(keys) > 1:
             self._used_together.join([self._used_together.number(number, key) for key in keys])
         for key in keys:
-            database.accepted[key] = made[0].writes or database.accepted.get(key, False)
+            database.accepted[key] = recorded[0].writes or database.accepted.get(key, False)
         if exchange.name in _BLOCKING:
             self.executed_ns = exchange.returned
         if not self._finished:
-            self._wait(session, database, exchange, self._operation(made[0], keys, sent))
-        return made[0].f
+            self._wait(session, database, exchange, self._operation(recorded[0], keys, sent))
+        return recorded[0].f
 
     def _take_scratch(self) -> tuple[list[Performed], set[bytes]]:
         """Return the scratch collection's operations that may have happened, and their keys."""
         scratch = self._scratch
-        made = [each for each in scratch.operations if each.type != "fail"]
-        keys = {scratch.keys.names[key][1] for each in made for key in each.keys} - {ANY}
+        recorded = [each for each in scratch.operations if each.type != "fail"]
+        keys = {scratch.keys.names[key][1] for each in recorded for key in each.keys} - {ANY}
         self._scratch = Collected(self._model)
-        return made, keys
+        return recorded, keys
 
     def _traced_keys(self, exchange: Exchange) -> set[bytes]:
         keys: set[bytes] = set()
@@ -161,16 +161,18 @@ class StreamingVerifier:
             keys.update(() if use is None else use[1])
         return keys
 
-    def _operation(self, made: Performed, keys: Iterable[bytes], sent: Sequence[Sent]) -> Done:
+    def _operation(self, recorded: Performed, keys: Iterable[bytes], sent: Sequence[Sent]) -> Done:
         by_position = {each.at: each.words for each in sent}
-        words = made.words
-        if made.f == "exec":
-            words = (*words[:2], tuple(_whole(command, by_position) for command in words[2]))
+        args = recorded.words
+        if recorded.f == "exec":
+            args = (*args[:2], tuple(_whole(command, by_position) for command in args[2]))
         else:
-            words = _whole(words, by_position)
-        called, returned = (int(ns / 1e6 + self._ahead_ms) for ns in (made.called, made.returned))
-        value = words, freeze(made.reply), called, returned + 1
-        return Done(made.f, value, True, 0, 0, frozenset(keys), False, cast(Pair, None), 0)
+            args = _whole(args, by_position)
+        called, returned = (
+            int(ns / 1e6 + self._ahead_ms) for ns in (recorded.called, recorded.returned)
+        )
+        value = args, freeze(recorded.reply), called, returned + 1
+        return Done(recorded.f, value, True, 0, 0, frozenset(keys), False, cast(Pair, None), 0)
 
     def reject(self, database: int, keys: Collection[bytes]) -> None:
         self._databases[database].rejected.update(keys)
@@ -200,15 +202,15 @@ class StreamingVerifier:
             if not isinstance(operation, bool):
                 self._execute(database, operation)
                 continue
-            words, reply = exchange.words, exchange.reply
+            args, reply = exchange.words, exchange.reply
             assert reply is not None
-            if words[1] in database.rejected:
+            if args[1] in database.rejected:
                 continue
-            correct = database.direct.execute(words, reply, operation)
+            correct = database.direct.execute(args, reply, operation)
             if correct is None:
                 self._execute_plain(database, exchange)
             elif not correct:
-                database.rejected.add(words[1])
+                database.rejected.add(args[1])
             elif not self.observed:
                 self.observed = reply[0] in b"$*%~" and reply[1] not in b"-0"
         del waiting[:count]
@@ -219,12 +221,12 @@ class StreamingVerifier:
     def _execute_plain(self, database: _Database, exchange: Exchange) -> None:
         """Execute a plain command that the fast path could not decide."""
         self._scratch.command(Session(0, "", self._scratch), exchange)
-        made, keys = self._take_scratch()
-        if len(made) != 1 or made[0].type != "ok":
+        recorded, keys = self._take_scratch()
+        if len(recorded) != 1 or recorded[0].type != "ok":
             database.rejected.add(exchange.words[1])
             return
         sent = [Sent(0, exchange.words, exchange.at)]
-        self._execute(database, self._operation(made[0], keys, sent))
+        self._execute(database, self._operation(recorded[0], keys, sent))
 
     def _execute(self, database: _Database, op: Done) -> None:
         keyspace = database.keyspace
@@ -271,6 +273,6 @@ class StreamingVerifier:
         ]
 
 
-def _whole(words: Sequence[Any], sent: dict[int, Command]) -> tuple[Any, ...]:
+def _whole(args: Sequence[Any], sent: dict[int, Command]) -> tuple[Any, ...]:
     """Return the arguments of a command with the long ones in full."""
-    return tuple([word_of(sent[w.at][w.index]) if type(w) is Long else w for w in words])
+    return tuple([word_of(sent[w.at][w.index]) if type(w) is Long else w for w in args])

@@ -51,11 +51,11 @@ def follow_transfers(databases: Databases, model: ServerModel) -> None:
 
 def _commands(op: Done, model: ServerModel) -> Iterator[tuple[Any, Any]]:
     """Yield an answered operation's commands with their replies, None for those of scripts."""
-    words, reply = op.value[:2]
+    args, reply = op.value[:2]
     if op.f != "exec":
-        pairs: Any = [(words, reply)]
+        pairs: Any = [(args, reply)]
     else:
-        pairs = zip(words[2], reply or [0] * len(words[2]), strict=False)  # aborted: no effect
+        pairs = zip(args[2], reply or [0] * len(args[2]), strict=False)  # aborted: no effect
     for command, result in pairs:
         trace = model.trace_of(command)
         yield from [(command, result)] if trace is None else ((each, None) for each in trace)
@@ -64,17 +64,17 @@ def _commands(op: Done, model: ServerModel) -> Iterator[tuple[Any, Any]]:
 def _link_commands(databases: Databases, model: ServerModel, transfers: Transfers) -> set[str]:
     """Connect each answered MOVE and COPY with its destination; return the databases involved."""
     sources = [
-        (name, op, tuple(map(_hashable, words)), reply, target)
+        (name, op, tuple(map(_hashable, args)), reply, target)
         for name, operations in databases.items()
         for op in operations
         if op.known and op.f in ("write", "exec", "script")
-        for words, reply in _commands(op, model)
-        if (target := transfers.target(words)) is not None
+        for args, reply in _commands(op, model)
+        if (target := transfers.target(args)) is not None
     ]
     if not sources:
         return set()
     # The model finds a route by the command and its times, which must therefore be unique.
-    repeats = Counter((words, op.value[2:]) for _, op, words, _, _ in sources)
+    repeats = Counter((args, op.value[2:]) for _, op, args, _, _ in sources)
     arrivals: dict[Hashable, list[Done]] = {}
     for name, operations in databases.items():
         for op in operations:
@@ -83,11 +83,11 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
                 arrivals.setdefault((name, *keys, _origin(op)), []).append(op)
     linked: set[str] = set()
     needless: set[int] = set()
-    for name, op, words, reply, target in sources:
+    for name, op, args, reply, target in sources:
         found = arrivals.get((*target, _origin(op)), [])
-        if len(found) != 1 or repeats[words, op.value[2:]] > 1:
+        if len(found) != 1 or repeats[args, op.value[2:]] > 1:
             continue
-        (arrival,), receive = found, transfers.add(words, reply, op.value[2:], name)
+        (arrival,), receive = found, transfers.add(args, reply, op.value[2:], name)
         if receive is None:
             needless.add(arrival.call)
         else:
@@ -106,16 +106,16 @@ def _link_dumps(databases: Databases, model: ServerModel, transfers: Transfers) 
     restores = []
     for name, operations in databases.items():
         for op in operations:
-            for words, reply in _commands(op, model) if op.known and op.f != "other" else ():
-                if type(reply) is str and str(words[0]).upper() == "DUMP":
-                    dumps.setdefault(reply, (name, words, op.value[2:]))
-                elif (payload := transfers.unparsed_payload(words)) is not None:
-                    restores.append((name, words, payload))
+            for args, reply in _commands(op, model) if op.known and op.f != "other" else ():
+                if type(reply) is str and str(args[0]).upper() == "DUMP":
+                    dumps.setdefault(reply, (name, args, op.value[2:]))
+                elif (payload := transfers.unparsed_payload(args)) is not None:
+                    restores.append((name, args, payload))
     linked: set[str] = set()
-    for name, words, payload in restores:
+    for name, args, payload in restores:
         if payload in dumps:
             source, dump, times = dumps[payload]
-            transfers.add_restore(words, dump, times)
+            transfers.add_restore(args, dump, times)
             linked |= {name, source}
     return linked
 
@@ -126,8 +126,8 @@ def _hashable(word: Any) -> Any:
 
 def _origin(op: Done) -> Hashable:
     """Return what the operations of one request have in common."""
-    words = op.value[0]
-    shape = [each[:2] for each in words[2]] if words[0] == "EXEC" else [words[:3]]
+    args = op.value[0]
+    shape = [each[:2] for each in args[2]] if args[0] == "EXEC" else [args[:3]]
     return op.connection, op.pair.invoke.time, *shape
 
 
@@ -139,11 +139,11 @@ def _with_swaps(databases: Databases, transfers: Transfers) -> Databases:
     """Return the swapped databases with one operation for each answered SWAPDB, whose words are
     SWAPDB, a number that identifies it, and the two databases."""
     swaps = {op.value[0]: op for each in databases.values() for op in each if _is_swap(op)}
-    names = {name for words in swaps for name in words[2:]}
+    names = {name for args in swaps for name in args[2:]}
     found = {name: [op for op in databases.get(name, ()) if not _is_swap(op)] for name in names}
     keys = frozenset(key for each in found.values() for op in each for key in op.keys)
-    for words, op in swaps.items():
-        for name, side in zip(words[2:], transfers.add_swap(keys), strict=True):
+    for args, op in swaps.items():
+        for name, side in zip(args[2:], transfers.add_swap(keys), strict=True):
             found[name].append(replace(op, f="write", value=(side, "OK", *op.value[2:]), keys=keys))
     return {name: sorted(found[name], key=lambda op: op.call) for name in sorted(names)}
 

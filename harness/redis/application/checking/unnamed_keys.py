@@ -82,7 +82,7 @@ class UnnamedKeys:
     def __init__(self, keyspace: Keyspace) -> None:
         self._keyspace = keyspace
         self._until = -1  # the latest completion of an operation that may create such keys
-        self._scripts: set[int] = set()  # in flight, by call
+        self._scripts: set[int] = set()  # The invocation indices of the scripts in flight.
 
     @property
     def may_come(self) -> bool:

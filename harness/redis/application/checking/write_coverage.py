@@ -111,11 +111,11 @@ class TrackingReplay(Replay):
         if not op.is_scripted:
             return [*map(encoded, commands_in(op.value[0]))]
         runs = self._script_runs(op)
-        return [each for words, run in runs for each in (run[0] if run else [encoded(words)])]
+        return [each for args, run in runs for each in (run[0] if run else [encoded(args)])]
 
     def _script_runs(self, op: Done) -> list[tuple[Any, Any]]:
         runs, times = self._keyspace.script_runs, tuple(op.value[2:])
-        return [(words, runs.get((words, times))) for words in commands_in(op.value[0])]
+        return [(args, runs.get((args, times))) for args in commands_in(op.value[0])]
 
     def counts_records(self) -> bool:
         """See `Keyspace.counts_records`."""
@@ -168,9 +168,11 @@ class WriteCoverage:
         self.unchecked_replies: set[str] = set()
         self._model, self._windows = model, windows
         self._last_risk = max((window.visible_at for window in windows), default=0)
-        self._visible_at: dict[Hashable, int | None] = {}  # of every write; None if not at risk
+        # For each write, the time from which a read would reveal its loss; None if not at risk.
+        self._visible_at: dict[Hashable, int | None] = {}
         self._unchecked: dict[Hashable, tuple[str, str, set[bytes]]] = {}  # command, reason, keys
-        self._identities: dict[int, Hashable] = {}  # of the unchecked writes, by call
+        # The command identity of each unchecked write, by invocation index.
+        self._identities: dict[int, Hashable] = {}
 
     @property
     def writes(self) -> int:
@@ -257,9 +259,9 @@ class WriteCoverage:
         if op.f not in ("exec", "script"):
             return True
         model = self._model
-        for words in commands_in(op.value[0]):
-            trace = model.trace_of(words)
-            for command in [words] if trace is None else trace:
+        for args in commands_in(op.value[0]):
+            trace = model.trace_of(args)
+            for command in [args] if trace is None else trace:
                 encoded = model.encoded(command)
                 use = model.use_of(encoded)
                 if encoded[0].upper() not in KEYLESS if use is None else use[0]:
@@ -342,7 +344,7 @@ class WriteCoverage:
             unknown_at: Why it was unknown during operations, by call.
             read_at: When a listing showed it after these operations, in ns; else -1.
         """
-        cause = None  # of the next gap in what the model knows of the key
+        cause = None  # Why the model next loses track of the key's value.
         for op in reversed(history):
             if op.call in unknown_at:
                 cause, read_at = unknown_at[op.call], -1

@@ -25,7 +25,8 @@ from harness.redis.application.checking.operations import Done
 from harness.redis.application.confirmation.server import FreshServer
 from harness.redis.application.recording.values import commands_in
 
-# Expiry times that `Keyspace.until` does not reveal: those of fields, and those already past.
+# Commands that may set expiry times which the model does not report: those of hash fields, and
+# those already past.
 _HIDDEN_EXPIRY: Final = frozenset(
     {"EXPIREAT", "PEXPIREAT", "EXAT", "PXAT", "ABSTTL", "HEXPIRE", "HPEXPIRE", "HEXPIREAT",
      "HPEXPIREAT", "HSETEX", "HGETEX"}

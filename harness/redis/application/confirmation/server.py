@@ -32,8 +32,8 @@ def _bytes(word: Any) -> bytes:
     return word.encode() if type(word) is str else str(word[0]).encode("latin-1")
 
 
-def _is_call(words: Sequence[Any]) -> bool:
-    return str(words[0]).upper().startswith(("EVAL", "FCALL"))
+def _is_call(args: Sequence[Any]) -> bool:
+    return str(args[0]).upper().startswith(("EVAL", "FCALL"))
 
 
 class _Connection:
@@ -95,12 +95,12 @@ class FreshServer:
 
     def can_send(self, op: Done) -> bool:
         """Return whether an operation may be replayed; if so, load the library that it calls."""
-        words = op.value[0]
+        args = op.value[0]
         if op.f == "other":
             return False
-        if op.whole or words[0] == "WATCH":
+        if op.whole or args[0] == "WATCH":
             return True
-        commands = commands_in(words)
+        commands = commands_in(args)
         functions = [each for each in commands if str(each[0]).startswith("FCALL")]
         if not all(map(self._is_safe, commands)) or len({*map(self._source, functions)}) > 1:
             return False
@@ -117,14 +117,14 @@ class FreshServer:
         if time.monotonic() > self._deadline:
             raise TimeoutError("the time budget for replaying the commands was used up")
         self.sent += 1
-        words, recorded = op.value[:2]
+        args, recorded = op.value[:2]
         if op.whole:
             self._main.send((b"FLUSHDB",))
             return recorded
-        if words[0] == "WATCH":
-            self._watch(words)
+        if args[0] == "WATCH":
+            self._watch(args)
             return recorded
-        commands = commands_in(words)
+        commands = commands_in(args)
         replies = (recorded or [None] * len(commands)) if op.f == "exec" else [recorded]
         requests = [self._request(*each) for each in zip(commands, replies, strict=False)]
         watcher = self._watchers.pop(op.call, None)
@@ -135,50 +135,50 @@ class FreshServer:
             reply = reply[0] if type(reply) is list else queued[0]
         elif type(reply) is dict:  # EXECABORT
             reply = None
-        return self._model.reply_to(op.f, words, reply)
+        return self._model.reply_to(op.f, args, reply)
 
     def _connection(self) -> _Connection:
         connection = _Connection(self._connect())
         self._open.callback(connection.close)
         return connection
 
-    def _watch(self, words: Sequence[Any]) -> None:
+    def _watch(self, args: Sequence[Any]) -> None:
         """Watch keys on the connection that will send the transaction, if that succeeded."""
-        index = self._exec_of.get(words[1])
+        index = self._exec_of.get(args[1])
         if index is not None:
             if index not in self._watchers:
                 self._watchers[index] = self._connection()
-            self._watchers[index].send((b"WATCH", *map(_bytes, words[2:])))
+            self._watchers[index].send((b"WATCH", *map(_bytes, args[2:])))
 
-    def _is_safe(self, words: Sequence[Any]) -> bool:
-        command = tuple(map(_bytes, words))
-        if _is_call(words):
-            return self._runs_scripts and self._source(words) is not None
+    def _is_safe(self, args: Sequence[Any]) -> bool:
+        command = tuple(map(_bytes, args))
+        if _is_call(args):
+            return self._runs_scripts and self._source(args) is not None
         use = None if command[0].upper() in _NEVER_SENT else self._model.use_of(command)
         leaves = command[0].upper() == b"COPY" and b"DB" in map(bytes.upper, command[3:])
         return use is not None and bool(use[1]) and not leaves
 
-    def _source(self, words: Sequence[Any]) -> str | None:
+    def _source(self, args: Sequence[Any]) -> str | None:
         """Return the text of a call's script, or of its function's library, if it was recorded."""
         scripts = self._traffic.scripts
-        if len(words) > 1 and words[0].startswith("EVALSHA"):
-            return scripts.get(as_sent(words)[1])
-        return scripts.get(decoded_call(scripts.get(f"#{call_number(words)}", "")).library or "")
+        if len(args) > 1 and args[0].startswith("EVALSHA"):
+            return scripts.get(as_sent(args)[1])
+        return scripts.get(decoded_call(scripts.get(f"#{call_number(args)}", "")).library or "")
 
-    def _load(self, words: Sequence[Any]) -> bool:
+    def _load(self, args: Sequence[Any]) -> bool:
         """Load the library of a function call, unless it is the last one that was loaded; return
         whether the server has it."""
-        source = self._source(words)
+        source = self._source(args)
         if source != self._library:
             commands = (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD", _bytes(source))
             self._library = source if type(self._main.send(*commands)[1]) is bytes else None
         return self._library is not None
 
-    def _request(self, words: Sequence[Any], recorded: Any) -> Command:
+    def _request(self, args: Sequence[Any], recorded: Any) -> Command:
         """Return the command to send in place of a recorded command."""
-        command = [_bytes(word) for word in as_sent(words)]
+        command = [_bytes(word) for word in as_sent(args)]
         if command[0].startswith(b"EVALSHA"):
-            command[:2] = command[0].replace(b"SHA", b""), _bytes(self._source(words))
+            command[:2] = command[0].replace(b"SHA", b""), _bytes(self._source(args))
         elif command[0].upper() == b"XADD" and type(recorded) is str and b"*" in command[2:]:
             command[command.index(b"*", 2)] = recorded.encode()  # the id came from the clock
         return tuple(command)

@@ -83,10 +83,10 @@ class InterningDecoder:
             self._open[op.process] = op
             if type(op.value[0]) is str:
                 op.value[0] = intern(op.value[0])
-            words = command[0]
-            for i, word in enumerate(words):
+            args = command[0]
+            for i, word in enumerate(args):
                 if type(word) is str and len(word) < SHORT:
-                    words[i] = intern(word)
+                    args[i] = intern(word)
             return
         invocation = self._open.pop(op.process, None)
         if invocation is not None and invocation.value[1][0] == op.value[1][0]:
@@ -126,9 +126,9 @@ def shorten(path: Path, server: Server) -> int:
     Raises:
         HistoryError: The rewrite failed. The history is then unchanged.
     """
-    made, count = path.with_name(f"{path.name}.shorter"), 0
+    rewritten_path, count = path.with_name(f"{path.name}.shorter"), 0
     try:
-        with path.open("rb") as before, made.open("wb") as after:
+        with path.open("rb") as before, rewritten_path.open("wb") as after:
             scripts = _scripts_in(before)
             before.seek(0)
             for line in before:
@@ -137,10 +137,10 @@ def shorten(path: Path, server: Server) -> int:
                 after.write(line if op is None else encode(op) + b"\n")
             after.flush()
             os.fsync(after.fileno())
-        made.replace(path)
+        rewritten_path.replace(path)
     except OSError as e:
         with contextlib.suppress(OSError):
-            made.unlink()
+            rewritten_path.unlink()
         raise HistoryError(f"cannot remove the long values from {path}: {e.strerror or e}") from e
     return count
 
@@ -174,10 +174,10 @@ def _shortened(line: bytes, server: Server, scripts: Mapping[str, str]) -> Op | 
         return op
     if op is None or op.process == NEMESIS:
         return None
-    group, (words, reply, *times) = op.value
-    commands = [list(command) for command in commands_in(words)]
-    kept = [_short(command, server) for command in commands]
-    if kept == commands:
+    group, (args, reply, *times) = op.value
+    commands = [list(command) for command in commands_in(args)]
+    shortened = [_short(command, server) for command in commands]
+    if shortened == commands:
         return None
     changed = dict.fromkeys(map(_bytes_of, reply or ()) if op.f == "other" else ())
     for command in commands:
@@ -185,7 +185,7 @@ def _shortened(line: bytes, server: Server, scripts: Mapping[str, str]) -> Op | 
         for each in [command] if trace is None else trace:
             writes, keys = server.use_of([*map(_bytes_of, each)]) or (True, ())
             changed.update(dict.fromkeys(keys if writes else ()))
-    op.value = [group, [_with(words, kept), [*map(word_of, changed)], *times]]
+    op.value = [group, [_with(args, shortened), [*map(word_of, changed)], *times]]
     op.f = "other"
     return op
 
@@ -195,8 +195,10 @@ def _short(command: Sequence[Any], server: Server) -> list[Any]:
     content = [_bytes_of(word) for word in command]
     _, keys = server.use_of(content) or (True, ())
     return [
-        word if len(its) <= LONG or its in keys else server.reply_to("read", ("GET", ""), its)
-        for word, its in zip(command, content, strict=True)
+        word
+        if len(arg_bytes) <= LONG or arg_bytes in keys
+        else server.reply_to("read", ("GET", ""), arg_bytes)
+        for word, arg_bytes in zip(command, content, strict=True)
     ]
 
 
@@ -210,8 +212,8 @@ def _short_call(text: str, server: Server) -> str:
     return encoded_call(call)
 
 
-def _with(words: Sequence[Any], commands: list[Any]) -> Sequence[Any]:
-    return [*words[:2], commands] if words[0] == "EXEC" else commands[0]
+def _with(args: Sequence[Any], commands: list[Any]) -> Sequence[Any]:
+    return [*args[:2], commands] if args[0] == "EXEC" else commands[0]
 
 
 def _bytes_of(word: Any) -> bytes:

@@ -105,9 +105,9 @@ class Conversation:
     def answered(self, data: bytes, time: int) -> None:
         """Note a reply or a push from the server."""
         self._replies += 1
-        asked = self._asked
-        if self._plain and asked and data[0] != _PUSH and asked[0].name not in _STATEFUL:
-            first = asked.popleft()
+        pending = self._asked
+        if self._plain and pending and data[0] != _PUSH and pending[0].name not in _STATEFUL:
+            first = pending.popleft()
             first.reply, first.returned, first.number = data, time, self._replies
             self._done(first)
             return
@@ -156,15 +156,17 @@ class Conversation:
     def _confirm(self, data: bytes, time: int) -> None:
         """Note a confirmation, and complete the pending command if this is its last channel."""
         kind, channel, _ = decode(data)
-        name, asked = kind.upper(), self._asked
-        if any(each.name == name for each in asked):  # CLIENT REPLY does not suppress confirmations
-            while asked[0].name != name and self._is_silent(asked[0], data):
+        name, pending = kind.upper(), self._asked
+        if any(
+            each.name == name for each in pending
+        ):  # CLIENT REPLY does not suppress confirmations
+            while pending[0].name != name and self._is_silent(pending[0], data):
                 self._finish_silent()
         self._resp3 = data[0] == _PUSH
         remaining = self._change_subscriptions(name, channel)
-        if not asked or asked[0].name != name or self._in_multi:
+        if not pending or pending[0].name != name or self._in_multi:
             return
-        first, channels = asked[0], asked[0].words[1:]
+        first, channels = pending[0], pending[0].words[1:]
         if channels and channel != channels[self._confirmed]:
             return
         self._confirmed += 1
@@ -258,15 +260,15 @@ class Conversation:
 
     def _apply(self, exchange: Exchange) -> None:
         """Change the state for a command that has succeeded."""
-        name, words = exchange.name, exchange.words
+        name, args = exchange.name, exchange.words
         if name == b"MULTI":
             self._in_multi, self._multi_began, self._queued = True, self._replies, []
         elif name in (b"EXEC", b"DISCARD"):
             self._in_multi = False
         elif name == b"SELECT":
-            self._databases.add(words[-1])
-        elif name == b"HELLO" and words[1:2] in ((b"2",), (b"3",)):
-            self._resp3 = words[1] == b"3"
+            self._databases.add(args[-1])
+        elif name == b"HELLO" and args[1:2] in ((b"2",), (b"3",)):
+            self._resp3 = args[1] == b"3"
         elif name == b"MONITOR":
             self._monitors = True
         elif name == b"RESET":
@@ -303,10 +305,10 @@ class Conversation:
 
 def _reply_mode(exchange: Exchange) -> bytes | None:
     """Return ON, OFF or SKIP for a well-formed CLIENT REPLY, else None."""
-    words = exchange.words
-    if exchange.name != b"CLIENT" or len(words) != 3 or words[1].upper() != b"REPLY":
+    args = exchange.words
+    if exchange.name != b"CLIENT" or len(args) != 3 or args[1].upper() != b"REPLY":
         return None
-    mode = words[2].upper()
+    mode = args[2].upper()
     return mode if mode in (b"ON", b"OFF", b"SKIP") else None
 
 

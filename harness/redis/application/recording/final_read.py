@@ -118,7 +118,7 @@ def _next_reads(
         for group in map(_array, _array(decode(reply))):
             group_name, pending = _field(group, b"name"), _field(group, b"pending")
             if type(group_name) is bytes and type(pending) is int:
-                # One more than there are, so that the reply shows that it is complete.
+                # Request one more entry than exists, so that the reply shows that it is complete.
                 yield b"XPENDING", key, group_name, b"-", b"+", b"%d" % (pending + 1)
                 yield b"XINFO", b"CONSUMERS", key, group_name
 

@@ -1,7 +1,7 @@
 """Turns recorded frames into the operations of a history.
 
-Each connection is tracked separately (`conversations`, `sessions`). Its operations are collected
-(`performed`) until the last frame, because only then is it known which keys belong together and
+Each connection is tracked separately (`reply_matching`, `sessions`). Its operations are collected
+(`collector`) until the last frame, because only then is it known which keys belong together and
 which replies the application received. With a streaming check, most operations are verified while
 they are read and are not collected (`sampling`).
 """
@@ -90,8 +90,8 @@ class _Connection:
 
     def end(self) -> None:
         self.conversation.ended()
-        for _, made in self._unheard:
-            made.heard = False
+        for _, recorded in self._unheard:
+            recorded.heard = False
         self._unheard.clear()
         if self.monitored is not None:
             self.monitored.close()
@@ -111,11 +111,11 @@ class _Connection:
             self._check.executed_ns = executed_ns
         elif reply is not None and reply[0] not in b"-!":  # needed only for existing servers
             self._all.executed[self._session.node, exchange.name] += 1
-        made = self._operations
-        before = len(made)
+        recorded = self._operations
+        before = len(recorded)
         self._session.take(exchange)
-        if len(made) > before and reply is not None:
-            self._unheard.extend((exchange.number, each) for each in made[before:])
+        if len(recorded) > before and reply is not None:
+            self._unheard.extend((exchange.number, each) for each in recorded[before:])
 
     def _trace(self, monitored: Monitored, exchange: Exchange) -> None:
         """Add to a script call, or to the EXEC of queued calls, what the scripts executed."""
@@ -185,9 +185,9 @@ class _Connections:
         if kind == REQUEST and connection is not None:
             connection.time, asked = time, connection.conversation.asked
             self.commands += len(batch.data)
-            for data, words in zip(batch.data, unpack_all(batch.data), strict=True):
-                if words:
-                    asked(words, time, at)
+            for data, args in zip(batch.data, unpack_all(batch.data), strict=True):
+                if args:
+                    asked(args, time, at)
                 at += HEAD_BYTES + len(data)
             self._at = at
             return
@@ -301,15 +301,15 @@ def operations(
             connections = read(None if connections.must_restart else check)
             connections.end()
     collected, sampler = connections.collected, connections.sampler
-    made = grouped(collected)
+    recorded = grouped(collected)
     if connections.until is not None:
-        made = _before(made, connections.until)
-    find_replicas(made, connections.opened, primaries, said, since, collected.needs_primary)
-    values = Values(path, looked_into(collected.keys, made), whole=whole)
+        recorded = _before(recorded, connections.until)
+    find_replicas(recorded, connections.opened, primaries, said, since, collected.needs_primary)
+    values = Values(path, looked_into(collected.keys, recorded), whole=whole)
     scripts_wrote_anywhere = not _written(collected).isdisjoint(collected.anys())
     return Recording(
         Operations(
-            made, collected.keys, values, since, ahead_ms, sampler.sampled if sampler else ()
+            recorded, collected.keys, values, since, ahead_ms, sampler.sampled if sampler else ()
         ),
         _seen(connections, collected),
         connections.executed,

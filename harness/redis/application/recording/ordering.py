@@ -27,14 +27,14 @@ from harness.redis.application.recording.values import Values, has_long, takes_w
 # was.
 
 
-def looked_into(keys: Keys, made: Collection[Performed]) -> dict[int, bool]:
+def looked_into(keys: Keys, recorded: Collection[Performed]) -> dict[int, bool]:
     """Return, for each key group with long arguments, whether a command inspects their content.
 
     If so, digests cannot stand in for the group's long values.
     """
-    found = {keys.first(each.keys[0]): False for each in made if has_long(each.words)}
+    found = {keys.first(each.keys[0]): False for each in recorded if has_long(each.words)}
     if found:
-        for each in made:
+        for each in recorded:
             group = keys.first(each.keys[0])
             if found.get(group) is False and each.type != "fail" and not takes_whole(each.words):
                 found[group] = True
@@ -45,17 +45,18 @@ def grouped(collected: Collected) -> list[Performed]:
     """Find the groups of keys, and return the operations on them."""
     collected.clear_up()
     keys = collected.keys
-    made = [each for each in collected.operations if each.keys]
-    for each in made:
+    recorded = [each for each in collected.operations if each.keys]
+    for each in recorded:
         if len(each.keys) > 1:
             keys.join(each.keys)
-    # Sweeps go first, so that a flush in a transaction sorts before the transaction's commands.
+    # Database-wide operations go first, so that a flush in a transaction sorts before the
+    # transaction's commands.
     if collected.sweeps:
-        made = [*_swept(collected, made), *made]
-    return made
+        recorded = [*_swept(collected, recorded), *recorded]
+    return recorded
 
 
-def _swept(collected: Collected, made: Sequence[Performed]) -> Iterator[Performed]:
+def _swept(collected: Collected, recorded: Sequence[Performed]) -> Iterator[Performed]:
     """Yield a copy of each database-wide operation for each key group that it affects."""
     keys = collected.keys
     members: dict[int, list[int]] = {}
@@ -67,7 +68,7 @@ def _swept(collected: Collected, made: Sequence[Performed]) -> Iterator[Performe
         database = keys.names[group][0]
         if database not in of_database:
             of_database[database] = _Sweeps(collected.sweeps, database)
-    for each in made:
+    for each in recorded:
         group = keys.first(each.keys[0])
         wanted[group].update(of_database[keys.names[group][0]].beside(each))
     for group, numbers in wanted.items():
@@ -85,16 +86,18 @@ class _Sweeps:
     """
 
     def __init__(self, sweeps: Iterable[Sweep], database: int) -> None:
-        its = [s.done for s in sweeps if s.databases is None or database in s.databases]
-        self.certain = sorted((s for s in its if s.type == "ok"), key=lambda each: each.called)
-        self.late = [s for s in its if s.type == "info"]
+        applicable = [s.done for s in sweeps if s.databases is None or database in s.databases]
+        self.certain = sorted(
+            (s for s in applicable if s.type == "ok"), key=lambda each: each.called
+        )
+        self.late = [s for s in applicable if s.type == "info"]
         self._calls = [sweep.called for sweep in self.certain]
         self._ends = list(accumulate((sweep.returned for sweep in self.certain), max))
 
-    def beside(self, made: Performed) -> range:
-        """Return the indices in `certain` from the last sweep before `made` to the first after."""
-        before = bisect_left(self._ends, made.called) - 1
-        after = bisect_right(self._calls, made.returned)
+    def beside(self, recorded: Performed) -> range:
+        """Return the indices in `certain` from just before an operation to just after it."""
+        before = bisect_left(self._ends, recorded.called) - 1
+        after = bisect_right(self._calls, recorded.returned)
         return range(max(0, before), min(after + 1, len(self.certain)))
 
 
@@ -126,45 +129,47 @@ class Operations:
     def __iter__(self) -> Iterator[Op]:
         ends: list[tuple[int, int, Performed, Op]] = []
         lanes = _Lanes()
-        for number, made in enumerate(self._performed):
-            while ends and ends[0][0] < made.called:
+        for number, recorded in enumerate(self._performed):
+            while ends and ends[0][0] < recorded.called:
                 yield self._ended(*heapq.heappop(ends)[2:], lanes)
-            invoke = self._invoked(made, lanes.taken(made.connection))
-            heapq.heappush(ends, (made.returned, number, made, invoke))
+            invoke = self._invoked(recorded, lanes.taken(recorded.connection))
+            heapq.heappush(ends, (recorded.returned, number, recorded, invoke))
             yield invoke
         while ends:
             yield self._ended(*heapq.heappop(ends)[2:], lanes)
 
-    def _invoked(self, made: Performed, process: int) -> Op:
+    def _invoked(self, recorded: Performed, process: int) -> Op:
         keys = self._keys
         changed = None
-        if made.f == "other":
-            changed = tuple(keys.word(key) for key in made.keys if keys.names[key][1] != ANY)
-        group = keys.first(made.keys[0])
-        words = self._values.filled(made.words, group, changed=changed is not None)
-        value = [self._groups[group], [words, changed, self._ms(made.called), None]]
+        if recorded.f == "other":
+            changed = tuple(keys.word(key) for key in recorded.keys if keys.names[key][1] != ANY)
+        group = keys.first(recorded.keys[0])
+        args = self._values.filled(recorded.words, group, changed=changed is not None)
+        value = [self._groups[group], [args, changed, self._ms(recorded.called), None]]
         # A replica read names its node in the invocation.
-        node = made.node if self._by_replica(made) else None
-        return Op(0, self._since(made.called), "invoke", process, made.f, value, node=node)
+        node = recorded.node if self._by_replica(recorded) else None
+        return Op(0, self._since(recorded.called), "invoke", process, recorded.f, value, node=node)
 
-    def _ended(self, made: Performed, invoke: Op, lanes: _Lanes) -> Op:
+    def _ended(self, recorded: Performed, invoke: Op, lanes: _Lanes) -> Op:
         assert isinstance(invoke.process, int)
         value: Any = invoke.value
-        if made.type == "ok":
-            group, (words, changed, called, _) = value
-            reply = changed if made.f == "other" else made.reply
-            value = [group, [words, reply, called, self._ms(made.returned) + 1]]
-        if made.type != "info":
-            lanes.free(made.connection, invoke.process)
+        if recorded.type == "ok":
+            group, (args, changed, called, _) = value
+            reply = changed if recorded.f == "other" else recorded.reply
+            value = [group, [args, reply, called, self._ms(recorded.returned) + 1]]
+        if recorded.type != "info":
+            lanes.free(recorded.connection, invoke.process)
         return Op(
-            0, self._since(made.returned), made.type, invoke.process, made.f, value, made.error,
-            made.node, "replica" if self._by_replica(made) else None,
-            how=VERIFIED if made.at in self._verified else None if made.heard else "unheard",
+            0, self._since(recorded.returned), recorded.type, invoke.process, recorded.f,
+            value, recorded.error,
+            recorded.node, "replica" if self._by_replica(recorded) else None,
+            how=VERIFIED if recorded.at in self._verified
+            else None if recorded.heard else "unheard",
         )  # fmt: skip
 
-    def _by_replica(self, made: Performed) -> bool:
+    def _by_replica(self, recorded: Performed) -> bool:
         """A verified read is linearizable, so it needs none of the allowances for replicas."""
-        return made.by_replica and made.at not in self._verified
+        return recorded.by_replica and recorded.at not in self._verified
 
     def _ms(self, time: int) -> int:
         """Return the server's time, in Unix milliseconds."""

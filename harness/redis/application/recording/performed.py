@@ -76,7 +76,7 @@ class Performed(msgspec.Struct, gc=False):
     Attributes:
         f: The kind of operation. "other" means that the model cannot execute it.
         words: The command name and arguments, as histories store them.
-        keys: The key numbers, see `Keys`.
+        keys: The key numbers, see `KeyRegistry`.
         called: When the command was sent, on the recorder's clock.
         returned: When the reply arrived or, without a reply, when the connection ended.
         at: The file offset, which orders operations with the same `called`.
@@ -169,22 +169,22 @@ class Collected:
                 self._keyless(session, exchange, sent)
             return
         here = use if use.f != "other" else use._replace(keys=self._in(sent.database, use.keys))
-        made = _performed(here, self._words(sent, use, session, exchange), session, exchange)
-        self._finish(made, exchange, "script" if exchange.name in SCRIPTS else "command")
+        operation = _performed(here, self._words(sent, use, session, exchange), session, exchange)
+        self._finish(operation, exchange, "script" if exchange.name in SCRIPTS else "command")
         if use.f == "other":
-            self._note_odd(made, [sent])
+            self._note_odd(operation, [sent])
             for key in use.keys if here.keys != use.keys else ():
                 if key not in here.keys:
-                    self.operations.append(replace(made, keys=(key,)))
+                    self.operations.append(replace(operation, keys=(key,)))
         if use.trace or exchange.name in (b"MOVE", b"COPY"):
-            self._note_elsewhere(use.trace or [sent.words], made)
+            self._note_elsewhere(use.trace or [sent.words], operation)
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
         number, names = str(next(self._watches)), exchange.words[1:]
         use = Use("read", self._numbers(session.database, names), False)
-        words = ("WATCH", number, *map(word_of, names))
-        self._finish(made := _performed(use, words, session, exchange), exchange, "command")
-        return Watch(number, made.keys)
+        args = ("WATCH", number, *map(word_of, names))
+        self._finish(operation := _performed(use, args, session, exchange), exchange, "command")
+        return Watch(number, operation.keys)
 
     def transaction(
         self, session: Session, exchange: Exchange, commands: Sequence[Sent],
@@ -230,13 +230,13 @@ class Collected:
         for keys in by_database.values():
             writes, refused = any(u.writes for u in uses), any(u.needs_primary for u in uses)
             whole = Use("exec" if followed else "other", tuple(keys), writes, refused)
-            made = _performed(whole, ("EXEC", numbers, tuple(texts)), session, exchange)
-            made.at = at
-            self._finish(made, exchange, "exec", [each.place for each in part])
-            if made.f == "other":
-                self._note_odd(made, [each.sent for each in part])
+            operation = _performed(whole, ("EXEC", numbers, tuple(texts)), session, exchange)
+            operation.at = at
+            self._finish(operation, exchange, "exec", [each.place for each in part])
+            if operation.f == "other":
+                self._note_odd(operation, [each.sent for each in part])
         for each in part:
-            self._note_elsewhere(each.use.trace or [each.sent.words], made)
+            self._note_elsewhere(each.use.trace or [each.sent.words], operation)
 
     # --- commands
 
@@ -244,10 +244,10 @@ class Collected:
         """Return how a command uses keys, None if it names none."""
         if name in KEYLESS or name in SWEEPING:
             return None
-        words = sent.words
-        found = self._server.use_of(words)
+        args = sent.words
+        found = self._server.use_of(args)
         if found is None:
-            return Use("other", self._numbers(sent.database, _probable_keys(name, words)), True)
+            return Use("other", self._numbers(sent.database, _probable_keys(name, args)), True)
         writes, named = found
         if trace is not None and (use := self._traced(sent.database, named, trace)) is not None:
             return use
@@ -265,16 +265,16 @@ class Collected:
         them all."""
         keys: dict[int, None] = {}
         selected, writes, f = database, False, "script"
-        for words in trace:
-            name = words[0].upper()
+        for args in trace:
+            name = args[0].upper()
             if (
                 name == b"SELECT"
             ):  # a failed SELECT looks the same, so accept only the default databases
-                if len(words) != 2 or not words[1].isdigit() or int(words[1]) >= DATABASES:
+                if len(args) != 2 or not args[1].isdigit() or int(args[1]) >= DATABASES:
                     return None
-                selected, f = int(words[1]), "other"
+                selected, f = int(args[1]), "other"
             elif name not in KEYLESS:
-                use = self._server.use_of(words)
+                use = self._server.use_of(args)
                 if use is None or name in SWEEPING:
                     return None
                 writes = writes or use[0]
@@ -293,25 +293,25 @@ class Collected:
 
     def _words(self, sent: Sent, use: Use, session: Session, exchange: Exchange) -> tuple[Any, ...]:
         """Return the name and arguments of a command as histories store them."""
-        words = sent.words
-        name = words[0].upper()
-        if name in FUNCTION_CALLS and len(words) > 1:
-            number = self.scripts.function_call(words[1], _period(session, exchange), use.trace)
-            words = (name, b"%b#%d" % (words[1], number), *words[2:])
-        elif name in SCRIPTS and len(words) > 1:
-            sha = words[1].decode("latin-1").lower().replace("#", "?")
+        args = sent.words
+        name = args[0].upper()
+        if name in FUNCTION_CALLS and len(args) > 1:
+            number = self.scripts.function_call(args[1], _period(session, exchange), use.trace)
+            args = (name, b"%b#%d" % (args[1], number), *args[2:])
+        elif name in SCRIPTS and len(args) > 1:
+            sha = args[1].decode("latin-1").lower().replace("#", "?")
             if name in BY_TEXT:
-                name, sha = BY_TEXT[name].encode(), self.scripts.learn(words[1])
+                name, sha = BY_TEXT[name].encode(), self.scripts.learn(args[1])
             self.scripts.used.add(sha)
             if use.trace is not None:
                 sha += f"#{self.scripts.script_call(use.trace)}"
-            words = (name, sha.encode(), *words[2:])
-        if max(map(len, words)) <= LONG:
-            return tuple(map(word_of, words))
+            args = (name, sha.encode(), *args[2:])
+        if max(map(len, args)) <= LONG:
+            return tuple(map(word_of, args))
         names = {self.keys.names[key][1] for key in use.keys}
         if name in FUNCTION_CALLS:
-            names.add(words[1])
-        return with_long(words, sent.at, names, self._shown)
+            names.add(args[1])
+        return with_long(args, sent.at, names, self._shown)
 
     def _shown(self, content: bytes) -> str:
         """Return how a value appears in a stored reply: as a digest if it is long."""
@@ -319,27 +319,27 @@ class Collected:
 
     def _lists(self, session: Session, exchange: Exchange, sent: Sent) -> bool:
         """Record the command if it is a server-wide read, and return whether it is."""
-        name, words = exchange.name, sent.words
+        name, args = exchange.name, sent.words
         if (name not in LISTING and name != SCAN) or exchange.reply is None:
             return False
         reply = decode(exchange.reply)
         if type(reply) is dict:
             return False
         use = Use("read", (self.keys.number(sent.database, ANY),), False)
-        arguments = word_of(name), *map(word_of, words[1:])
-        made = _performed(use, arguments, session, exchange)
+        arguments = word_of(name), *map(word_of, args[1:])
+        operation = _performed(use, arguments, session, exchange)
         if (wrong := misshapen(name, reply, exchange.reply)) is not None:
-            self.operations.append(replace(made, type="fail", error=wrong))
+            self.operations.append(replace(operation, type="fail", error=wrong))
             return True
         if name == SCAN:
             place = session.node, sent.database
-            iteration = self.iterations.take(place, words, reply, exchange.called)
+            iteration = self.iterations.take(place, args, reply, exchange.called)
             if iteration is None:
                 return True
-            made.called, reply = iteration.called, iteration.names
-            made.words = (made.words[0], "0", *made.words[2:])
-        made.reply = self._server.reply_to("read", made.words, reply)
-        self.operations.append(made)
+            operation.called, reply = iteration.called, iteration.names
+            operation.words = (operation.words[0], "0", *operation.words[2:])
+        operation.reply = self._server.reply_to("read", operation.words, reply)
+        self.operations.append(operation)
         return True
 
     def _keyless(
@@ -349,19 +349,19 @@ class Collected:
 
         `place` is the command's index in its transaction.
         """
-        words = sent.words
-        name = words[0].upper()
-        if name not in SWEEPING and list(map(bytes.upper, words[:2])) != [b"DEBUG", b"POPULATE"]:
+        args = sent.words
+        name = args[0].upper()
+        if name not in SWEEPING and list(map(bytes.upper, args[:2])) != [b"DEBUG", b"POPULATE"]:
             self.asked[name.decode("latin-1")] += 1
-            if name == b"SCRIPT" and len(words) == 3 and words[1].upper() == b"LOAD":
-                self.scripts.learn(words[2])
-            elif name == b"FUNCTION" and len(words) > 1:
-                self._function(session, exchange, words, place)
+            if name == b"SCRIPT" and len(args) == 3 and args[1].upper() == b"LOAD":
+                self.scripts.learn(args[2])
+            elif name == b"FUNCTION" and len(args) > 1:
+                self._function(session, exchange, args, place)
             return False
         if not _may_have_happened(exchange.reply, place):
             return False
         databases = None if name == b"FLUSHALL" else frozenset({sent.database})
-        swapped = [int(word) for word in words[1:] if word.isdigit()] if name == b"SWAPDB" else []
+        swapped = [int(word) for word in args[1:] if word.isdigit()] if name == b"SWAPDB" else []
         if name == b"SWAPDB":
             databases = frozenset(swapped)
             if len(swapped) == 2 and len(databases) == 1:
@@ -369,85 +369,89 @@ class Collected:
         use = Use("write" if name in FLUSHES else "other", (), True, True)
         # Each key group gets a copy of this operation; the number identifies the original.
         numbered = word_of(name), f"#{next(self._swept)}", *map(str, swapped)
-        made = _performed(use, numbered, session, exchange)
-        made.at = sent.at
-        self.sweeps.append(Sweep(made, databases))
+        operation = _performed(use, numbered, session, exchange)
+        operation.at = sent.at
+        self.sweeps.append(Sweep(operation, databases))
         if name in FLUSHES:  # so that its connection notes whether the reply was delivered
-            self.operations.append(made)
-        made.type, made.error, _ = _outcome(exchange, "command", writes=True)
-        made.reply = "OK"
-        return made.type != "fail"
+            self.operations.append(operation)
+        operation.type, operation.error, _ = _outcome(exchange, "command", writes=True)
+        operation.reply = "OK"
+        return operation.type != "fail"
 
     def _function(
-        self, session: Session, exchange: Exchange, words: Command, place: int | None
+        self, session: Session, exchange: Exchange, args: Command, place: int | None
     ) -> None:
         """Record a FUNCTION command that changes or lists the libraries."""
-        action = words[1].upper()
+        action = args[1].upper()
         if action in scripts.CHANGING and _may_have_happened(exchange.reply, place):
-            change = scripts.change_of(words)
+            change = scripts.change_of(args)
             use = Use("other" if change is None else "write", self._libraries(), True, True)
-            made = _performed(use, change or ("FUNCTION", word_of(action)), session, exchange)
-            made.type, made.reply = ("ok", "OK") if exchange.reply else ("info", None)
-            made.error = None if exchange.reply else NO_REPLY
-            self.operations.append(made)
+            operation = _performed(use, change or ("FUNCTION", word_of(action)), session, exchange)
+            operation.type, operation.reply = ("ok", "OK") if exchange.reply else ("info", None)
+            operation.error = None if exchange.reply else NO_REPLY
+            self.operations.append(operation)
             period = _period(session, exchange)
             if action == b"LOAD":
-                sha, functions = self.scripts.learn(words[-1]), self._server.functions_in(words[-1])
+                sha, functions = self.scripts.learn(args[-1]), self._server.functions_in(args[-1])
                 self.scripts.loads.append(scripts.Load(period, sha, functions))
             elif action == b"RESTORE":
                 self.scripts.loads.append(scripts.Load(period, None, None))
-        elif tuple(map(bytes.upper, words)) == scripts.LISTING and place is None:
+        elif tuple(map(bytes.upper, args)) == scripts.LISTING and place is None:
             reply = scripts.listed(exchange.reply and decode(exchange.reply))
             if reply is not None:
                 use = Use("read", self._libraries(), False)
-                made = _performed(use, tuple(map(word_of, scripts.LISTING)), session, exchange)
-                self.operations.append(replace(made, reply=reply))
+                operation = _performed(use, tuple(map(word_of, scripts.LISTING)), session, exchange)
+                self.operations.append(replace(operation, reply=reply))
 
     def _libraries(self) -> tuple[int, ...]:
         return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
 
     def _note_elsewhere(self, commands: Sequence[Command], here: Performed) -> None:
         """Note that the commands of an operation may have changed keys of other databases, too."""
-        for words in commands if here.type != "fail" else ():
-            if (target := _target(words)) is not None:
+        for args in commands if here.type != "fail" else ():
+            if (target := _target(args)) is not None:
                 keys = (self.keys.number(*target),)
                 self.operations.append(replace(here, f="other", keys=keys, reply=None))
 
     # --- outcomes
 
     def _finish(
-        self, made: Performed, exchange: Exchange, form: Form, kept: Sequence[int] = ()
+        self, operation: Performed, exchange: Exchange, form: Form, kept: Sequence[int] = ()
     ) -> None:
         """Add an operation and its outcome. `kept`: the indices of its results in EXEC's reply."""
-        self.operations.append(made)
-        made.type, made.error, done = _outcome(exchange, form, writes=made.writes)
-        if form == "script" and made.writes and not done and exchange.reply is not None:
-            done = self._settle_script_error(made, exchange, error_text(exchange.reply) or "")
+        self.operations.append(operation)
+        operation.type, operation.error, done = _outcome(exchange, form, writes=operation.writes)
+        if form == "script" and operation.writes and not done and exchange.reply is not None:
+            done = self._settle_script_error(operation, exchange, error_text(exchange.reply) or "")
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
-            made.writes = made.writes and made.type == "info"  # a command that fails has no effect
-            if made.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
-                made.type, made.error = "fail", error_text(exchange.reply)
-        if not done or exchange.reply is None or made.f == "other":
+            operation.writes = (
+                operation.writes and operation.type == "info"
+            )  # a command that fails has no effect
+            if operation.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
+                operation.type, operation.error = "fail", error_text(exchange.reply)
+        if not done or exchange.reply is None or operation.f == "other":
             return
         if form != "exec":
-            made.reply = self._replies.of(made.f, made.words, exchange.name, exchange.reply)
+            operation.reply = self._replies.of(
+                operation.f, operation.words, exchange.name, exchange.reply
+            )
             return
         reply = decode(exchange.reply)
         if (wrong := misshapen(exchange.name, reply, exchange.reply)) is not None:
-            made.type, made.error = "info" if made.writes else "fail", wrong
+            operation.type, operation.error = "info" if operation.writes else "fail", wrong
             return
         if reply is not None and len(reply) <= kept[-1]:
-            made.f = "other"  # the replies cannot be matched with the commands
+            operation.f = "other"  # the replies cannot be matched with the commands
             return
         if reply is not None:
-            texts = made.words[2]
+            texts = operation.words[2]
             reply = [
                 shaped(text[0].upper().encode(), reply[i])
                 for i, text in zip(kept, texts, strict=True)
             ]
-        made.reply = self._server.reply_to(made.f, made.words, reply)
+        operation.reply = self._server.reply_to(operation.f, operation.words, reply)
 
-    def _settle_script_error(self, made: Performed, exchange: Exchange, error: str) -> bool:
+    def _settle_script_error(self, operation: Performed, exchange: Exchange, error: str) -> bool:
         """Set the outcome of a script that may write and whose error looks like a refusal. Return
         whether the error is the script's result.
 
@@ -458,84 +462,86 @@ class Collected:
         start = b" ".join(error.encode().split()[: 2 if is_unknown_command else 1])
         is_own = may_raise(start, self.scripts.sources(exchange.words), exchange.words[3:])
         if is_own and exchange.traces:
-            made.type, made.error = "ok", None
+            operation.type, operation.error = "ok", None
         elif is_own or exchange.traces:
-            made.type, made.error = "info", f"{AMBIGUOUS_ERROR}: {error[:100]}"
-        return made.type == "ok"
+            operation.type, operation.error = "info", f"{AMBIGUOUS_ERROR}: {error[:100]}"
+        return operation.type == "ok"
 
     # --- analysis that needs the complete recording
 
-    def _note_odd(self, made: Performed, commands: Sequence[Sent]) -> None:
-        words = {(each.database, w) for each in commands for w in each.words if len(w) <= KEY_MAX}
-        self._odd.append((made, words))
+    def _note_odd(self, operation: Performed, commands: Sequence[Sent]) -> None:
+        args = {(each.database, w) for each in commands for w in each.words if len(w) <= KEY_MAX}
+        self._odd.append((operation, args))
 
     def clear_up(self) -> None:
         """Resolve the keys of unknown commands, and find the scripts that cannot be replayed.
 
         An argument of an unknown command counts as a key if another command used it as a key.
         """
-        for made, words in self._odd:
-            found = {self.keys.known(*each) for each in words} - {None, *made.keys}
-            named = [*made.keys, *sorted(key for key in found if key is not None)]
+        for operation, args in self._odd:
+            found = {self.keys.known(*each) for each in args} - {None, *operation.keys}
+            named = [*operation.keys, *sorted(key for key in found if key is not None)]
             database = self.keys.names[named[0]][0] if named else 0
-            made.keys = tuple(key for key in named if self.keys.names[key][0] == database)
+            operation.keys = tuple(key for key in named if self.keys.names[key][0] == database)
         self._odd.clear()
         self.scripts.find_libraries()
         anys = {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
         databases = frozenset(database for database, _ in self.keys.names) - {LIBRARIES_DATABASE}
         for sweep in self.sweeps:
             sweep.databases = databases if sweep.databases is None else sweep.databases
-        for made in self.operations:
-            left = self._left(made) if made.f not in ("read", "write") else set()
+        for operation in self.operations:
+            left = self._left(operation) if operation.f not in ("read", "write") else set()
             if not left <= {FLUSHALL}:
-                made.f = "other"
-            if made.f == "other" and (left - {None} or not anys.isdisjoint(made.keys)):
-                self.sweeps.append(Sweep(made, databases))
+                operation.f = "other"
+            if operation.f == "other" and (left - {None} or not anys.isdisjoint(operation.keys)):
+                self.sweeps.append(Sweep(operation, databases))
             elif None in left:
-                self.sweeps.append(Sweep(made, frozenset({self.keys.names[made.keys[0]][0]})))
+                self.sweeps.append(
+                    Sweep(operation, frozenset({self.keys.names[operation.keys[0]][0]}))
+                )
             elif left == {FLUSHALL}:  # the script can still be replayed in its own database
-                others = databases - {self.keys.names[made.keys[0]][0]}
-                self.sweeps.append(Sweep(replace(made, f="other"), others))
+                others = databases - {self.keys.names[operation.keys[0]][0]}
+                self.sweeps.append(Sweep(replace(operation, f="other"), others))
 
-    def _untraced(self, made: Performed) -> list[Sequence[Any]]:
+    def _untraced(self, operation: Performed) -> list[Sequence[Any]]:
         """Return the calls in an operation that may have written and have no trace."""
         return [
             command
-            for command in commands_in(made.words)
+            for command in commands_in(operation.words)
             if command[0] in _WRITING_CALLS
             and len(command) > 1
             and not self.scripts.is_traced(command)
         ]
 
-    def _left(self, made: Performed) -> set[str | None]:
+    def _left(self, operation: Performed) -> set[str | None]:
         """Return the commands with which an operation's untraced scripts may use other databases.
 
         The set contains None if the source of a script was not recorded.
         """
         found: set[str | None] = set()
-        for command in self._untraced(made):
+        for command in self._untraced(operation):
             leaves = self.scripts.leaves(command)
             found |= {None} if leaves is None else leaves
         return found
 
-    def needs_primary(self, made: Performed) -> bool:
+    def needs_primary(self, operation: Performed) -> bool:
         """Return whether a replica would have refused an operation, regardless of its data."""
-        return made.needs_primary or any(
+        return operation.needs_primary or any(
             command[0] == "EVALSHA"
             and (text := self.scripts.text(command[1])) is not None
             and self._server.begins_with_write(
                 text, [word.shown if type(word) is Long else word for word in command]
             )
-            for command in commands_in(made.words)
+            for command in commands_in(operation.words)
         )
 
     def scripted(self) -> list[int]:
         """Return the databases that may have keys which no operation on them names, because of
         scripts without a trace or SWAPDB."""
         found = {
-            self.keys.names[made.keys[0]][0]
-            for made in self.operations
-            if made.writes and self._untraced(made)
+            self.keys.names[operation.keys[0]][0]
+            for operation in self.operations
+            if operation.writes and self._untraced(operation)
         }
         swaps = (sweep for sweep in self.sweeps if sweep.done.words[0] == "SWAPDB")
         return sorted(found.union(*(sweep.databases or () for sweep in swaps)))
@@ -554,28 +560,28 @@ def _period(session: Session, exchange: Exchange) -> scripts.Period:
     return scripts.Period(session.node, exchange.called, returned)
 
 
-def _probable_keys(name: bytes, words: Command) -> Command:
+def _probable_keys(name: bytes, args: Command) -> Command:
     """Guess the keys of a command that the model lacks: usually its first argument."""
     if name == b"FCALL":
-        count = int(words[2]) if len(words) > 2 and words[2].isdigit() else 0
-        return words[3 : 3 + count] or (ANY,)
-    return words[1:2] if name != b"MIGRATE" else ()
+        count = int(args[2]) if len(args) > 2 and args[2].isdigit() else 0
+        return args[3 : 3 + count] or (ANY,)
+    return args[1:2] if name != b"MIGRATE" else ()
 
 
-def _target(words: Command) -> tuple[int, bytes] | None:
+def _target(args: Command) -> tuple[int, bytes] | None:
     """Return the database and the key to which a command moves or copies, if it names one."""
-    name = words[0].upper()
-    if name == b"MOVE" and len(words) == 3 and words[2].isdigit():
-        return int(words[2]), words[1]
-    for option, number in reversed([*pairwise(words[3:])]) if name == b"COPY" else ():
+    name = args[0].upper()
+    if name == b"MOVE" and len(args) == 3 and args[2].isdigit():
+        return int(args[2]), args[1]
+    for option, number in reversed([*pairwise(args[3:])]) if name == b"COPY" else ():
         if option.upper() == b"DB" and number.isdigit():
-            return int(number), words[2]
+            return int(number), args[2]
     return None
 
 
-def _performed(use: Use, words: tuple[Any, ...], session: Session, exchange: Exchange) -> Performed:
+def _performed(use: Use, args: tuple[Any, ...], session: Session, exchange: Exchange) -> Performed:
     return Performed(
-        use.f, words, use.keys, use.writes, exchange.called, exchange.returned, session.number,
+        use.f, args, use.keys, use.writes, exchange.called, exchange.returned, session.number,
         session.node, exchange.at, by_replica=session.readonly and not use.needs_primary,
         needs_primary=use.needs_primary,
     )  # fmt: skip

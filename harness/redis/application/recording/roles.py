@@ -35,8 +35,10 @@ class Terms:
     def __init__(self, primaries: Primaries, written: Mapping[str, Sequence[int]]) -> None:
         self._terms: dict[str, list[tuple[float, float]]] = {}
         for number, (since, shard, node) in enumerate(primaries):
-            before = any(its == shard for _, its, _ in primaries[:number])
-            until = (time for time, its, _ in primaries[number + 1 :] if its == shard)
+            before = any(node_reports == shard for _, node_reports, _ in primaries[:number])
+            until = (
+                time for time, node_reports, _ in primaries[number + 1 :] if node_reports == shard
+            )
             begin = since if before else -float("inf")
             end = next(until, float("inf")) - MARGIN_NS
             if node is not None:
@@ -119,9 +121,11 @@ def find_replicas(
         if each.connection in to_replicas and each.type == "ok" and refused(each):
             to_replicas.discard(each.connection)
     for each in performed:
-        asked = each.by_replica or each.connection in to_replicas
+        opted_into_replica = each.by_replica or each.connection in to_replicas
         each.by_replica = False
-        if each.needs_primary or not asked or each.words[0] == "WATCH":  # WATCH returns no data
+        if (
+            each.needs_primary or not opted_into_replica or each.words[0] == "WATCH"
+        ):  # WATCH returns no data
             continue
         called, returned = since(each.called), since(each.returned)
         if terms.has(each.node, called, returned):
@@ -143,12 +147,12 @@ def _stayed_primary(node: str, time: int, primaries: Primaries, said: Sequence[N
     Clients must have been routed to it, and it must have reported the primary role from before
     `time` until `MARGIN_NS` later.
     """
-    routed = {shard: its for since, shard, its in primaries if since <= time}
+    routed = {shard: node_reports for since, shard, node_reports in primaries if since <= time}
     if node not in routed.values():
         return False
-    its = [each for each in said if each.node == node and each.since <= time + MARGIN_NS]
-    last = bisect_right(its, time, key=lambda each: each.since) - 1
-    return last >= 0 and all(each.role == "primary" for each in its[last:])
+    node_reports = [each for each in said if each.node == node and each.since <= time + MARGIN_NS]
+    last = bisect_right(node_reports, time, key=lambda each: each.since) - 1
+    return last >= 0 and all(each.role == "primary" for each in node_reports[last:])
 
 
 def _written(

@@ -63,7 +63,8 @@ class Session:
         self.database = 0
         self.readonly = False
         self._watches: list[Watch] = []
-        self._queue: list[Sent] | None = None  # in a transaction
+        # The commands queued since MULTI; None outside a transaction.
+        self._queue: list[Sent] | None = None
         self._queued_change = False  # the transaction has a command that changes this state
         self._listener = listener
 
@@ -120,25 +121,25 @@ class Session:
                 change(self, sent.words)
         return commands
 
-    def _multi(self, words: Command) -> None:
+    def _multi(self, args: Command) -> None:
         self._queue, self._queued_change = [], False
 
-    def _discard(self, words: Command) -> None:
+    def _discard(self, args: Command) -> None:
         self._queue = None
-        self._unwatch(words)
+        self._unwatch(args)
 
-    def _unwatch(self, words: Command) -> None:
+    def _unwatch(self, args: Command) -> None:
         self._watches = []
 
-    def _select(self, words: Command) -> None:
-        if len(words) == 2 and words[1].isdigit():
-            self.database = int(words[1])
+    def _select(self, args: Command) -> None:
+        if len(args) == 2 and args[1].isdigit():
+            self.database = int(args[1])
 
-    def _readonly(self, words: Command) -> None:
-        self.readonly = words[0].upper() == b"READONLY"
+    def _readonly(self, args: Command) -> None:
+        self.readonly = args[0].upper() == b"READONLY"
 
-    def _reset(self, words: Command) -> None:
-        self._discard(words)
+    def _reset(self, args: Command) -> None:
+        self._discard(args)
         self.database, self.readonly = 0, False
 
 

@@ -59,7 +59,7 @@ def word_of(content: bytes) -> Any:
 def with_long(
     words: Command, at: int, keys: Container[bytes], shown: Callable[[bytes], str]
 ) -> tuple[Any, ...]:
-    """Convert the arguments of a command, replacing each long argument with a `Long`.
+    """Convert the arguments of a command, replacing long ones with `LongArgument` references.
 
     Args:
         words: The raw command.
@@ -90,7 +90,7 @@ def takes_whole(words: Sequence[Any]) -> bool:
 
 
 class Values:
-    """Resolves `Long` references to digests or to the full values.
+    """Resolves `LongArgument` references to digests or to the full values.
 
     Args:
         path: The recording file.
@@ -104,7 +104,7 @@ class Values:
         self._whole = whole
 
     def filled(self, words: tuple[Any, ...], group: int, *, changed: bool) -> tuple[Any, ...]:
-        """Return the arguments of an operation on a key group, with `Long` references resolved.
+        """Return the arguments of an operation on a key group, with long arguments resolved.
 
         `changed` means that the model will not execute the operation, so digests are sufficient.
         """

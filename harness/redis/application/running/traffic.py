@@ -40,7 +40,8 @@ from harness.spec import Spec
 
 POLL_S: Final = 0.05  # between two polls of the primaries
 CLOCK_SAMPLES: Final = 5  # TIME commands; the fastest reply has the smallest error
-SETTLE_S: Final = 1.2  # until reads at a new primary certainly count as such, see `recording.roles`
+# After this time, reads at a new primary certainly count as primary reads; see `recording.roles`.
+SETTLE_S: Final = 1.2
 MIN_STREAMED_COMMANDS: Final = 20_000  # a smaller recording is kept whole
 GC_THRESHOLD: Final = 100_000  # allocations between garbage collections while a recording is read
 
@@ -98,19 +99,19 @@ async def _clock_ahead_ms(run: RunContext) -> float | None:
     """Return the offset of the servers' clock from the local monotonic clock, if available."""
     ahead: float | None = None
 
-    async def ask(connection: RedisConnection) -> None:
+    async def sample_clock(connection: RedisConnection) -> None:
         nonlocal ahead
         answers = []
         for _ in range(CLOCK_SAMPLES):
-            asked = time.monotonic_ns()
+            sent_ns = time.monotonic_ns()
             reply = await connection.call("TIME")
-            took = time.monotonic_ns() - asked
+            took = time.monotonic_ns() - sent_ns
             seconds, micros = map(int, replies.array("TIME", reply, length=2))
-            answers.append((took, seconds * 1e3 + micros / 1e3 - (asked + took / 2) / 1e6))
+            answers.append((took, seconds * 1e3 + micros / 1e3 - (sent_ns + took / 2) / 1e6))
         _, ahead = min(answers)
 
     with contextlib.suppress(EnvironmentFailed):
-        await run.probes.ask_primary(run.target.topology().shards[0], ask)
+        await run.probes.ask_primary(run.target.topology().shards[0], sample_clock)
     return ahead
 
 
@@ -158,8 +159,10 @@ async def write(
     before = None if found is None else found.before(recording)
     empty = found is None or found.began_empty
     seen = structs.replace(recording.seen, empty=empty, before=before)
-    told = events.operations(seen, None, 0, run.now())  # a script in it may be long, too
-    run.recorder.release(chain(_with_keys(run, widened(recording.operations, moved_ms)), told))
+    summary_ops = events.operations(seen, None, 0, run.now())  # a script in it may be long, too
+    run.recorder.release(
+        chain(_with_keys(run, widened(recording.operations, moved_ms)), summary_ops)
+    )
     if found is not None:
         whole = not (lost or seen.lost or recording.cut)
         run.note(await found.others(recording, whole=whole))
@@ -197,9 +200,9 @@ def _omissions(recording: Recording) -> Iterator[str]:
     lost = recording.seen.lost
     if lost:
         count, why = sum(lost.values()), next(iter(lost))
-        some = "connections" if count > 1 else "connection"
+        noun = "connections" if count > 1 else "connection"
         yield (
-            f"the recorded traffic of {count} {some} could not be interpreted, so later commands "
+            f"the recorded traffic of {count} {noun} could not be interpreted, so later commands "
             f"were not checked: {why}"
         )
 
