@@ -38,7 +38,7 @@ IMPOSSIBLE = {("local", "lossy"): "a proxy loses none"}
 
 @dataclass
 class Place:
-    """How to run in an environment. `options`: by target."""
+    """The settings for runs in one environment. `options` is keyed by target."""
 
     name: str
     options: dict[str, Sequence[str]]
@@ -71,7 +71,7 @@ def column(place: Place, folder: Path) -> list[str]:
 
 
 def cell(place: Place, target: str, fault: str, folder: Path) -> str:
-    """Run, and return how many faults had an effect, of how many that were injected."""
+    """Run one kind of fault, and return how many of its injections had an effect."""
     options = [*place.options[target], *(DURABLE if place.durable and target != "memorydb" else ())]
     argv = [
         *place.prefix, sys.executable, "-m", "harness", "run", "--target", target,

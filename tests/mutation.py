@@ -280,7 +280,7 @@ def together(
 
 
 def noticed(copy: Copy, by: Sequence[Broken], test: str) -> list[Broken]:
-    """Return a mutant with which a test fails, if there is one, found by halves."""
+    """Bisect the mutants, and return one that makes the test fail, if any does."""
     if not by or not copy.failing([test], by, "--numprocesses=0"):
         return []
     if len(by) == 1:

@@ -98,7 +98,7 @@ def test_a_hunt_on_dask_finds_the_same_although_a_worker_is_killed(
 
 
 @pytest.mark.soak
-def test_a_hunt_whose_scheduler_dies_ends_with_a_word_and_goes_on(
+def test_hunt_reports_a_dead_scheduler_and_can_be_resumed(
     cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The last test here, as nobody starts the scheduler again."""

@@ -27,7 +27,7 @@ from tests.support.scripted import fault, simulate
     ("needed", "left"),
     [("", ""), ("a", "a"), ("h", "h"), ("ah", "ah"), ("cde", "cde"), ("abcdefgh", "abcdefgh")],
 )
-def test_what_remains_fails_and_each_part_of_it_is_needed(needed: str, left: str) -> None:
+def test_shrunk_result_still_fails_and_is_minimal(needed: str, left: str) -> None:
     tried = []
 
     def fails(some) -> bool:
@@ -85,7 +85,7 @@ def written(part: Candidate) -> list[int]:
     return [each.value[1] for each in part.operations or ()]
 
 
-def test_all_that_does_not_matter_goes() -> None:
+def test_shrinking_removes_everything_irrelevant() -> None:
     part, trials = shrunk(lambda part: {30, 130} <= set(written(part)))
     assert written(part) == [30, 130]
     assert (part.faults, part.spec.nodes, part.spec.concurrency) == ((), 1, 1)
@@ -106,7 +106,7 @@ def test_options_shards_and_nodes_that_matter_stay() -> None:
     assert (part.spec.nodes, part.spec.options) == (1, {"snapshots": "60"})
 
 
-def test_the_fault_of_the_shard_that_stays_meets_the_same_node_by_its_new_name() -> None:
+def test_fault_follows_its_renamed_node_when_shards_are_removed() -> None:
     """n5 is the second node of its shard, which stays alone."""
 
     def needs(part: Candidate) -> bool:
@@ -157,7 +157,7 @@ def test_a_run_whose_operations_can_not_be_repeated_gets_smaller_too() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_a_run_becomes_smaller_and_shows_the_same(
+def test_shrunk_run_shows_the_same_violation(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], seed: int
 ) -> None:
     """The writes that the primary acknowledges while it is partitioned are lost. The resets are
@@ -196,7 +196,7 @@ def test_a_run_becomes_smaller_and_shows_the_same(
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_what_a_target_does_by_design_proves_nothing(tmp_path: Path, seed: int) -> None:
+def test_shrinking_ignores_expected_failures(tmp_path: Path, seed: int) -> None:
     """Else a bug would shrink to a run without the option that keeps the data."""
     judged = simulate(
         tmp_path, fault("power-all", 0.7, 1.0), target="redis-model", time_limit_s=2,

@@ -74,7 +74,7 @@ def sleep_forever(started: Path) -> None:
     threading.Event().wait()
 
 
-def test_what_runs_at_the_end_is_stopped(tmp_path: Path) -> None:
+def test_running_calls_are_stopped_at_shutdown(tmp_path: Path) -> None:
     threads = set(threading.enumerate())
     with workers(1) as made:
         future = made.submit(partial(isolated, sleep_forever, tmp_path / "started"))
@@ -100,7 +100,7 @@ def test_a_command_in_flight_at_the_end_receives_sigint(tmp_path: Path) -> None:
     assert future.result() == (7, "", "")
 
 
-def test_a_process_ends_with_the_one_that_has_started_it() -> None:
+def test_worker_exits_with_its_parent() -> None:
     """However that ends, and whatever it does."""
     call = "import os, time; os.write(2, b'%d\\n' % os.getpid()); time.sleep(60)"
     text = (

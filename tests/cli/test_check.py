@@ -109,7 +109,9 @@ def checked(path: Path, capsys: pytest.CaptureFixture[str], *options: str) -> tu
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_verdicts_and_words(tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str) -> None:
+def test_check_prints_expected_verdict_and_message(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
+) -> None:
     model, operations, code, said = CASES[name]
     path = tmp_path / "a.jsonl"
     path.write_text(jsonl(*operations))
@@ -144,7 +146,7 @@ def test_an_initial_value_can_be_given(
     assert (code, "model set does not accept an initial value" in text) == (254, True)
 
 
-def test_a_model_that_fails_is_told_with_the_operation(
+def test_model_exception_is_reported_with_the_operation(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "a.jsonl"
@@ -158,7 +160,7 @@ def test_a_model_that_fails_is_told_with_the_operation(
     )
 
 
-def test_a_model_must_say_whether_states_come_back(
+def test_model_must_declare_whether_states_recur(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "a.jsonl"

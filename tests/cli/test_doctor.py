@@ -15,7 +15,7 @@ from harness.cli import doctor
         ("exit 3", (False, "")),
     ],
 )
-def test_the_first_line_of_a_program_is_told(script: str, said: tuple[bool, str]) -> None:
+def test_doctor_reports_first_output_line_of_a_program(script: str, said: tuple[bool, str]) -> None:
     assert doctor._run(("sh", "-c", script)) == said
 
 

@@ -212,7 +212,7 @@ def test_the_exit_code_is_that_of_all_files_if_only_the_first_line_is_read(folde
 
 
 @pytest.mark.real
-def test_nobody_reads_what_is_printed(folder: Path) -> None:
+def test_runs_continue_after_stdout_is_closed(folder: Path) -> None:
     """The reader of a pipe may leave, as `head` does: the other runs are made all the same."""
     command = [sys.executable, "-m", "harness", "run", *LOSES, "--test-count", "2", "--quiet",
                "--junit", "j.xml"]  # fmt: skip
@@ -253,7 +253,7 @@ def test_a_known_failure_that_did_not_show_is_reported(
     assert "linearizable passed, although the baseline lists it" in capsys.readouterr().out
 
 
-def test_the_reason_is_what_is_not_known(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_verdict_states_its_reason(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["run", *LOSES, "--baseline", "half.toml", "--quiet"]) == 1
     told = capsys.readouterr().out
     assert "the baseline lists sets, but this run has no such check" in told

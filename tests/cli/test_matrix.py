@@ -121,7 +121,9 @@ def test_a_plan_is_a_test_of_its_own(folder: Path, capsys: pytest.CaptureFixture
 
 
 @pytest.mark.real
-def test_what_does_not_run_is_told(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_skipped_combinations_are_reported(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     code = run_command(["matrix", "--target", "mars", "--junit", "j.xml", *SIMULATED])
     assert code == 254
     assert "error  mars-register-none: unknown target 'mars'" in capsys.readouterr().err
@@ -204,7 +206,7 @@ def test_a_folder_that_is_no_matrix_is_refused(
     assert said in capsys.readouterr().err
 
 
-def test_nothing_else_is_said_of_a_matrix_that_goes_on(
+def test_resumed_matrix_rejects_other_options(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(["matrix", "--resume"]) == 254

@@ -127,7 +127,7 @@ def test_a_number_of_nodes_replaces_what_was_given_before(
     )
 
 
-def test_an_option_that_is_given_twice_is_told(capfd: pytest.CaptureFixture[str]) -> None:
+def test_duplicate_option_is_reported(capfd: pytest.CaptureFixture[str]) -> None:
     words = ["--time-limit", "5s", "--time-limit", "1m", "--tls", "--tls", "--nodes", "a",
              "--option", "a=1", "--option", "b=2", "--option", "a=3",
              "--label", "a=b", "--label", "a=c"]  # fmt: skip
@@ -154,7 +154,7 @@ def test_a_wrong_option_is_one_line(capfd: pytest.CaptureFixture[str]) -> None:
     assert len(capfd.readouterr().err.splitlines()) == 1
 
 
-def test_all_commands_tell_it() -> None:
+def test_all_commands_report_option_errors() -> None:
     group = cli.make_context("harness", ["run"])
     assert all(isinstance(cli.get_command(group, name), Command) for name in COMMANDS)
 

@@ -70,12 +70,12 @@ def test_patching_an_old_module_patches_its_replacement() -> None:
     assert current.versions is original
 
 
-def test_what_never_was_is_no_old_name() -> None:
+def test_unknown_name_has_no_alias() -> None:
     with pytest.raises(ImportError, match="cannot import name 'Nowhere'"):
         exec("from harness.generators import Nowhere", {})
 
 
-def test_a_name_on_the_command_line_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
+def test_deprecated_cli_name_warns_once(capsys: pytest.CaptureFixture[str]) -> None:
     current_name.cache_clear()
     for _ in range(2):
         assert current_name("harness.workloads", "transactions") == "rw-register"

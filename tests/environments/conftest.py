@@ -24,7 +24,9 @@ WHOLE_PLAN = str(Path(__file__).with_name("whole_plan.py"))
 
 @dataclass
 class Ran:
-    """The end of `harness run`. `results`: results.json; None if there is none."""
+    """The outcome of `harness run`. `results` is the parsed results.json, or None if it is
+    missing.
+    """
 
     code: int
     out: str

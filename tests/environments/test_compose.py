@@ -166,7 +166,7 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
     assert "1 of 1 partition-client fault had an effect" in ran.out
 
 
-def test_the_documented_command_is_the_one_that_is_told() -> None:
+def test_suggested_command_matches_the_docs() -> None:
     assert f"{RUN_ON_ENGINE_HOST} run " in (ROOT / "docs" / "environments.md").read_text()
 
 

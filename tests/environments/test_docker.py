@@ -242,7 +242,7 @@ def test_containers_are_told_apart_by_what_answers(tmp_path: Path, redis_server:
         reserved.close()
 
 
-def test_the_control_path_is_cut_by_nothing(engine: Engine, tmp_path: Path) -> None:
+def test_control_path_survives_all_partitions(engine: Engine, tmp_path: Path) -> None:
     program = [sys.executable, "-m", "tests.environments.control_path", "docker", str(tmp_path)]
     done = subprocess.run([*engine.prefix, *program], capture_output=True, text=True, check=False,
                           env={**os.environ, **engine.env}, timeout=100)  # fmt: skip

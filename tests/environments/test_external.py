@@ -81,7 +81,7 @@ def test_a_fault_has_an_effect_and_is_taken_back(
 
 
 @pytest.mark.real
-def test_a_partition_that_can_cut_off_clients_only_is_told_as_that_everywhere(
+def test_client_only_partition_is_labelled_in_every_output(
     servers: Servers, tmp_path: Path
 ) -> None:
     junit, summary = tmp_path / "junit.xml", tmp_path / "summary.md"
@@ -119,9 +119,7 @@ def test_a_command_of_the_user_is_a_fault_with_a_measured_effect(
 
 
 @pytest.mark.real
-def test_of_two_faults_that_change_the_same_the_second_is_skipped(
-    servers: Servers, tmp_path: Path
-) -> None:
+def test_second_fault_on_the_same_setting_is_skipped(servers: Servers, tmp_path: Path) -> None:
     """It would take what the first one has set for what was there before, and leave it."""
     settings = servers.clients[0].config_get("*")
     both = [{"at_s": 1, "until_s": 3}, {"at_s": 2, "until_s": 4}]
@@ -179,7 +177,7 @@ def test_a_command_may_leave_something_running(servers: Servers, tmp_path: Path)
         (("--fault-commands", "missing.toml"), "missing.toml"),
     ],
 )  # fmt: skip
-def test_what_is_not_possible_is_refused_in_a_line(
+def test_unsupported_fault_gives_a_one_line_error(
     options: tuple[str, ...], said: str, refused: Refused
 ) -> None:
     if "--nemesis" not in options:

@@ -45,7 +45,7 @@ def tell(process: subprocess.Popen[str], line: str) -> None:
 
 
 @pytest.mark.real
-def test_what_is_registered_is_done_at_the_end_and_what_is_withdrawn_is_not(
+def test_guard_runs_registered_cleanups_but_not_withdrawn_ones(
     tmp_path: Path, own_journals: Path
 ) -> None:
     async def main() -> None:
@@ -66,7 +66,7 @@ def test_what_is_registered_is_done_at_the_end_and_what_is_withdrawn_is_not(
 
 
 @pytest.mark.real
-def test_a_full_disk_does_not_keep_it_from_its_work(tmp_path: Path, own_journals: Path) -> None:
+def test_guard_cleans_up_despite_a_full_disk(tmp_path: Path, own_journals: Path) -> None:
     """The journal can't be written then, but the guard has read what it is to do."""
     made = subprocess.Popen(
         [sys.executable, "-m", "harness.environments.guard", str(own_journals / "j.jsonl")],
@@ -106,7 +106,7 @@ def test_the_journal_of_a_killed_guard_is_worked_off_by_whoever_finds_it(
 
 
 @pytest.mark.real
-def test_what_can_not_be_undone_is_said_and_kept(
+def test_failed_cleanup_is_reported_and_stays_in_the_journal(
     own_journals: Path, process: subprocess.Popen[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(guard, "RETRY_DELAY_S", 0.01)
@@ -119,9 +119,7 @@ def test_what_can_not_be_undone_is_said_and_kept(
 
 
 @pytest.mark.real
-def test_signals_of_the_terminal_do_not_end_it(
-    tmp_path: Path, process: subprocess.Popen[str]
-) -> None:
+def test_guard_survives_terminal_signals(tmp_path: Path, process: subprocess.Popen[str]) -> None:
     tell(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
     for number in (1, 2, 15):
         process.send_signal(number)

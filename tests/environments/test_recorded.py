@@ -75,7 +75,7 @@ def test_commands_replies_and_what_was_heard_are_recorded(tmp_path: Path) -> Non
     assert [frame.time for frame in got] == sorted(frame.time for frame in got)
 
 
-def test_nobody_writes_unseen_once_the_recording_has_ended(tmp_path: Path) -> None:
+def test_no_write_bypasses_a_finished_recording(tmp_path: Path) -> None:
     async def application(env: ServesApplications) -> None:
         host, port = env.public_address("n1")
         async with Redis(host=host, port=port, retry=None) as client:
@@ -89,7 +89,7 @@ def test_nobody_writes_unseen_once_the_recording_has_ended(tmp_path: Path) -> No
     assert got[-1].kind == frames.CLOSED
 
 
-def test_what_came_after_the_application_had_closed_was_not_heard(tmp_path: Path) -> None:
+def test_reply_after_client_close_is_recorded_as_undelivered(tmp_path: Path) -> None:
     async def application(env: ServesApplications) -> None:
         assert isinstance(env, CanPause)
         _, writer = await asyncio.open_connection(*env.public_address("n1"))
@@ -154,7 +154,7 @@ async def of_sentinel(env: ServesApplications) -> AsyncIterator[Redis]:
     ],
     ids=["cluster", "memorydb", "sentinel", "sentinel-tls"],
 )
-def test_it_is_recorded_where_the_servers_send_the_application(
+def test_redirected_application_traffic_is_recorded(
     tmp_path: Path, spec: Spec, client_of: ClientOf
 ) -> None:
     """Neither the links between the servers are, nor the connections of the harness itself."""

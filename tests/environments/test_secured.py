@@ -41,7 +41,7 @@ def test_plain_bytes_reach_the_server_and_all_comes_back(tmp_path: Path) -> None
     with_proxy(tmp_path, test)
 
 
-def test_nobody_shakes_hands_during_a_cut(tmp_path: Path) -> None:
+def test_partition_blocks_tls_handshakes(tmp_path: Path) -> None:
     async def test(proxy: ProxyControl, _: int, echo: Echo) -> None:
         port = await opened(proxy, tmp_path)
         context = ssl.create_default_context(cafile=str(tmp_path / CA))
@@ -56,7 +56,7 @@ def test_nobody_shakes_hands_during_a_cut(tmp_path: Path) -> None:
     with_proxy(tmp_path, test)
 
 
-def test_who_has_no_tls_or_does_not_trust_us_reaches_no_server(tmp_path: Path) -> None:
+def test_client_without_tls_or_trusted_ca_reaches_no_server(tmp_path: Path) -> None:
     async def test(proxy: ProxyControl, _: int, echo: Echo) -> None:
         port = await opened(proxy, tmp_path)
         with pytest.raises(ssl.SSLCertVerificationError):

@@ -187,7 +187,7 @@ def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) 
         wait_for_the_same(ssh, before, 30)
 
 
-def test_the_control_path_is_cut_by_nothing(ssh: SshHosts, tmp_path: Path) -> None:
+def test_control_path_survives_all_partitions(ssh: SshHosts, tmp_path: Path) -> None:
     names = ("hosts", "identity", "known_hosts")
     options = [f"{name}={value}" for name, value in zip(names, ssh.options[1::2], strict=True)]
     argv = [sys.executable, "-m", "tests.environments.control_path", "ssh", str(tmp_path), *options]
@@ -267,9 +267,7 @@ def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
         process.wait()
 
 
-def test_what_a_dead_watchdog_left_is_taken_back_by_the_next_run(
-    ssh: SshHosts, tmp_path: Path
-) -> None:
+def test_next_run_cleans_up_after_a_dead_watchdog(ssh: SshHosts, tmp_path: Path) -> None:
     """A restart of the host ends the watchdog, but leaves the folder of the run."""
     folder = ssh.folder / ssh.names[0] / "tmp" / "harness-run-0000000000"
     folder.mkdir(mode=0o700)

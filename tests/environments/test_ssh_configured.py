@@ -1,4 +1,4 @@
-"""What the user's OpenSSH says of a host. Files of settings are scratch files."""
+"""Reading the settings of a host from OpenSSH configuration files, which the tests create."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def asked(folder: Path, text: str, host: str = "db1") -> HostConfig:
     return host_config(parse_hosts(host)[0], file=file)
 
 
-def test_what_is_included_counts(tmp_path: Path) -> None:
+def test_include_directive_is_applied(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text("Host db1\n  HostName 10.1.2.3\n  User ann\n  Port 2222\n")
     found = asked(tmp_path, f"Include {tmp_path}/ho*\n")
     assert (found.host, found.user, found.port) == ("10.1.2.3", "ann", 2222)
 
 
 @pytest.mark.parametrize("match", ['exec "false"', "originalhost other", "user nobody-like-it"])
-def test_a_match_that_does_not_hold_does_not_count(match: str, tmp_path: Path) -> None:
+def test_non_matching_match_block_is_ignored(match: str, tmp_path: Path) -> None:
     found = asked(tmp_path, f"Match {match}\n  User root\nHost db1\n  HostName 10.1.2.3\n")
     assert (found.host, found.user != "root" or os.getuid() == 0) == ("10.1.2.3", True)
     assert asked(tmp_path, f"Match {match}\n  Port 7\n").port == 22
@@ -65,7 +65,7 @@ def test_names_of_keys_are_expanded(tmp_path: Path) -> None:
         ("Compression no", None),
     ],
 )
-def test_the_way_over_another_host_is_taken(line: str, proxy: str | None, tmp_path: Path) -> None:
+def test_jump_host_setting_is_used(line: str, proxy: str | None, tmp_path: Path) -> None:
     assert asked(tmp_path, f"Host db1\n  {line}\n").proxy == proxy
 
 
@@ -101,7 +101,7 @@ def test_hosts_are_separated_and_written_as_other_addresses(
 
 
 @pytest.mark.real
-def test_a_host_is_reached_by_way_of_another(
+def test_host_is_reached_through_a_jump_host(
     ssh: SshHosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = ssh.addresses[:2]
@@ -123,7 +123,7 @@ def test_a_host_is_reached_by_way_of_another(
     assert asyncio.run(reached()) == (second, f"{ssh.names[1]}\n")
 
 
-def test_a_way_that_leads_nowhere_says_why(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broken_jump_host_reports_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     to = HostConfig(host="db2", user="root", proxy="sh -c 'echo no route >&2'")
     monkeypatch.setattr(connection, "host_config", lambda login: to)
 

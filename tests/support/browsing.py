@@ -1,5 +1,6 @@
-"""Opens pages of the product in a browser, and says what they do there: what they ask for, what the
-browser complains about, what a checker of accessibility finds."""
+"""Opens pages in a browser, and collects their requests, console errors and accessibility
+violations.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Histories for claims, written by hand or drawn."""
+"""Builds histories for the tests of checkers."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ MS = 1_000_000
 
 
 class Row(NamedTuple):
-    """An operation: its outcome, what was asked and answered, and when, in ms. `ret` is None for
-    one that never completed."""
+    """An operation with its outcome, request, reply and times in ms. `ret` is None if it never
+    completed.
+    """
 
     f: str
     type: str

@@ -14,7 +14,7 @@ PYTHON = "3.11"  # Debian 12 has it
 
 
 def lacking() -> str | None:
-    """Return why there can be none here; None if there can."""
+    """Return why this machine cannot create a fresh Debian system, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "a fresh system needs root on Linux"
     if f"{sys.version_info[0]}.{sys.version_info[1]}" != PYTHON:

@@ -42,19 +42,19 @@ def missing(listed: Iterable[str], now: Mapping[str, str]) -> list[str]:
 
 
 def demanded(known: Collection[str], now: Mapping[str, str]) -> list[str]:
-    """Return the names that are new, and required by what was known before."""
+    """Return the required members that were added to an existing interface."""
     holders = {_holder(name) for name in known}
     return [name for name, each in now.items()
             if split(each)[2] and name not in known and _holder(name) in holders]  # fmt: skip
 
 
 def _holder(name: str) -> str:
-    """Return what has a name: a protocol, a command, a struct or a file."""
+    """Return the protocol, command, struct or file that a name belongs to."""
     return re.sub(r"[. ][^. ]+$", "", name)
 
 
 def unfit(old: str, new: str) -> list[str]:
-    """Return why calls that fit old arguments do not fit the new ones."""
+    """Return why a call that matches the old signature may not match the new signature."""
     if not new:
         return ["it can't be called"]
     a, b = _arguments(old), _arguments(new)
@@ -75,7 +75,7 @@ def unfit(old: str, new: str) -> list[str]:
 
 
 class _Call(msgspec.Struct):
-    """The arguments that a call may have. `rest`, `others`: any more, by place or by name."""
+    """The arguments that a call accepts. `rest` stands for `*args`, and `others` for `**kwargs`."""
 
     by_place: list[str]
     by_name: list[str]

@@ -23,15 +23,19 @@ NEEDED = {"dockerd": "docker.io", "containerd": "docker.io", "ip": "iproute2",
 
 
 def lacking() -> str | None:
-    """Return why there can be no such engine here; None if there can."""
+    """Return why this machine cannot run a private Docker engine, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "a Docker engine in a namespace needs root on Linux"
     return missing(NEEDED)
 
 
 class Engine:
-    """`prefix`: the command that runs another one where containers can be reached. `env`: names the
-    engine."""
+    """A private Docker engine.
+
+    Attributes:
+        prefix: The command prefix that runs a program where it can reach the containers.
+        env: The environment variables that select this engine.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder

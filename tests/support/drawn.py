@@ -1,5 +1,6 @@
-"""Draws commands as the workload `commands` does, one after the other, and compares with the model
-what a real server replies, or an engine in this process that may lie."""
+"""Generates commands as the `commands` workload does, and compares the replies of a real server or
+an in-process engine with the model.
+"""
 
 from __future__ import annotations
 
@@ -104,7 +105,7 @@ def _told(reply: Any) -> Any:
 
 
 async def operations(connection: Any, version: str, seed: int, count: int) -> list[Op]:
-    """Return so many operations of one client."""
+    """Return the requested number of operations of one client."""
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server=version))
     await workload.prepare(connection)
     generator, rng = workload.generator(), random.Random(seed)

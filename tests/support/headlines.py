@@ -1,4 +1,4 @@
-"""What every headline must be, whatever the run: a whole and short sentence."""
+"""Checks that the headline of a run is a short, complete sentence."""
 
 from __future__ import annotations
 

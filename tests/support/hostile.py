@@ -1,4 +1,4 @@
-"""Texts that a page must show and never obey, and the files of runs that are full of them."""
+"""Injection strings that reports must escape, and run files that contain them."""
 
 from __future__ import annotations
 
@@ -27,8 +27,9 @@ texts = st.lists(st.sampled_from(MARKUP + CHARACTERS), min_size=1, max_size=5).m
 
 
 def spoil(run: Path, to: Path, text: str) -> None:
-    """Copy the files of a run on a register such that whatever others name contains the text: keys,
-    values, nodes and errors."""
+    """Copy the files of a register run, inserting the text into its keys, values, node names and
+    errors.
+    """
     to.mkdir(parents=True)
     nodes = {f"n{i}": f"n{i}{text}" for i in range(1, 4)}
 
@@ -54,7 +55,7 @@ def spoil(run: Path, to: Path, text: str) -> None:
 
 
 def _mapped(data: Any, texts: Callable[[str], str], numbers: Callable[[int], Any]) -> Any:
-    """Return JSON data with other texts, also as names, and with other numbers."""
+    """Return JSON data with its strings, keys and numbers replaced."""
     if isinstance(data, dict):
         return {texts(name): _mapped(each, texts, numbers) for name, each in data.items()}
     if isinstance(data, list):

@@ -27,7 +27,7 @@ NEEDED = {"ip": "iproute2", "sshd": "openssh-server", "ssh-keygen": "openssh-cli
 
 
 def lacking() -> str | None:
-    """Return why there can be no such hosts here; None if there can."""
+    """Return why this machine cannot create the SSH hosts, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "hosts in network namespaces need root on Linux"
     return missing(NEEDED)
@@ -38,7 +38,9 @@ def _run(*argv: str) -> str:
 
 
 class SshHosts:
-    """`names`: of the namespaces. `addresses`: of the hosts."""
+    """SSH hosts in network namespaces. `names` lists the namespaces, and `addresses` the host
+    addresses.
+    """
 
     def __init__(self, folder: Path, count: int) -> None:
         self.folder = folder

@@ -25,10 +25,17 @@ Lie = Callable[[Words, Any], Any]
 
 @dataclass
 class Served:
-    """A server and its clients. `keys`: of each kind of value; `unheard`: the share of commands
-    without an answer; `expiring`: the share of keys with a time to live. `lie`: returns the reply
-    in place of the right one. `ahead`: commands that a client has under way at most. `at_once`,
-    `late`: in less than so many ms a command reaches the server, and its reply the client."""
+    """A simulated server and its clients.
+
+    Attributes:
+        keys: The keys per data type.
+        unheard: The fraction of commands that get no reply.
+        expiring: The fraction of keys with a TTL.
+        lie: Returns the reply to send instead of the correct reply.
+        ahead: The maximum number of commands in flight per client.
+        at_once: The upper bound on the delay of a command, in ms.
+        late: The upper bound on the delay of a reply, in ms.
+    """
 
     rng: random.Random
     clients: int = 4

@@ -1,4 +1,4 @@
-"""The engine of a hunt: the same runs in whatever order they end, and nothing lost."""
+"""A hunt executes the same runs regardless of completion order, and loses no results."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Listener:
 
 
 class Scripted(ThreadPoolExecutor):
-    """Answers for runs, after random times."""
+    """Returns a scripted outcome for each run after a random delay."""
 
     def __init__(self, count: int, answer: Callable[[Spec], Outcome], seed: int = 0) -> None:
         super().__init__(count)
@@ -51,7 +51,7 @@ class Scripted(ThreadPoolExecutor):
 
 
 class Counting:
-    """Draws nothing but seeds."""
+    """Generates specifications that differ only in their seeds."""
 
     seed = 0
 
@@ -97,7 +97,7 @@ def runs(folder: Path) -> dict[int, int]:
     return {line["number"]: line["outcome"]["spec"]["seed"] for line in lines}
 
 
-def test_a_hunt_is_the_same_however_many_run_and_whoever_ends_first(tmp_path: Path) -> None:
+def test_hunt_is_independent_of_worker_count_and_completion_order(tmp_path: Path) -> None:
     one = hunt(tmp_path / "one", count=1)
     many = hunt(tmp_path / "many", count=6, seed=1)
     assert runs(tmp_path / "one") == runs(tmp_path / "many")
@@ -191,7 +191,7 @@ def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_a_break(tmp
     assert guided(tmp_path / "blind", 1, 160, reaches=False) != alone
 
 
-def test_so_are_they_where_the_last_trials_are_refused(tmp_path: Path) -> None:
+def test_guided_runs_are_deterministic_when_last_scenarios_are_rejected(tmp_path: Path) -> None:
     assert guided(tmp_path / "many", 64, 70, nodes=1) == guided(tmp_path / "one", 1, 70, nodes=1)
 
 
@@ -232,13 +232,13 @@ def test_a_run_that_always_kills_its_process_is_one_without_a_verdict(tmp_path: 
     assert found.error == "BrokenExecutor: its process ended: SIGKILL"
 
 
-def test_the_budget(tmp_path: Path) -> None:
+def test_hunt_stops_at_its_budget(tmp_path: Path) -> None:
     assert hunt(tmp_path / "a", runs=None, for_s=6.0, count=1).runs == 6
     first = hunt(tmp_path / "b", until_invalid=True, count=1)
     assert (first.runs, first.groups[0].number, first.groups[0].spent_s) == (3, 2, 3.0)
 
 
-def test_what_no_run_can_do_ends_the_hunt_and_what_one_can_not_does_not(tmp_path: Path) -> None:
+def test_hunt_aborts_only_if_every_run_is_rejected(tmp_path: Path) -> None:
     def refused(spec: Spec) -> Outcome:
         raise UsageError("--option x: no such option")
 

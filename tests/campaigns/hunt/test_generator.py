@@ -1,4 +1,4 @@
-"""What a hunt draws: every workload, every fault that is possible, and nothing that is refused."""
+"""A hunt generates every workload and every supported fault, and only valid specifications."""
 
 from __future__ import annotations
 
@@ -47,7 +47,9 @@ def possible(target: str) -> set[str]:
 
 
 @pytest.mark.parametrize("target", ["memorydb", "redis-model"])
-def test_everything_is_drawn_and_nothing_is_refused(target: str, tmp_path: Path) -> None:
+def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
+    target: str, tmp_path: Path
+) -> None:
     specs = many(target)
     assert {spec.workload for spec in specs} == WORKLOADS - hunting_of(target).lacks
     assert {name for spec in specs for name in spec.nemesis.split(",")} == {
@@ -71,7 +73,7 @@ def test_every_workload_meets_strong_faults_first() -> None:
     assert suited <= set(pairs)
 
 
-def test_a_bound_is_claimed_only_of_the_trial_that_it_is_for() -> None:
+def test_bound_applies_only_to_its_own_scenario() -> None:
     bounded = [spec for spec in many("memorydb") if spec.max_unavailable_s is not None]
     trials = [
         trial for trial in hunting_of("memorydb").trials if "max_unavailable_s" in trial.bounds
@@ -86,7 +88,7 @@ def test_a_bound_is_claimed_only_of_the_trial_that_it_is_for() -> None:
         assert all(spec.max_unavailable_s is None for spec in drawn("memorydb", 60, **given))
 
 
-def test_runs_of_the_usual_length_keep_the_trials_that_have_a_pace() -> None:
+def test_default_length_runs_keep_time_scaled_scenarios() -> None:
     specs = drawn("memorydb", 50, require_ok=1)
     assert ("register", "ambush,failover") in {(spec.workload, spec.nemesis) for spec in specs}
     assert {spec.time_limit_s for spec in specs} == {12}
@@ -108,7 +110,7 @@ def test_simulated_runs_are_short() -> None:
     ],
     ids=str,
 )
-def test_what_needs_more_time_gets_it(given: dict[str, Any]) -> None:
+def test_slow_scenarios_get_a_longer_time_limit(given: dict[str, Any]) -> None:
     assert {spec.time_limit_s for spec in drawn("memorydb", 5, **given)} == {12}
 
 
@@ -135,7 +137,7 @@ def test_only_the_faults_of_a_trial_go_beyond_the_tolerance() -> None:
     assert not any(spec.beyond_tolerance for spec in others)
 
 
-def test_what_is_given_stays() -> None:
+def test_explicit_options_are_not_randomized() -> None:
     given = {"workload": "queue", "time_limit_s": 5.0, "options": {"snapshots": "33"}}
     for spec in drawn("memorydb", 40, **given):
         assert (spec.workload, spec.time_limit_s) == ("queue", 5)

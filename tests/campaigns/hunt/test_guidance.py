@@ -1,4 +1,6 @@
-"""Guidance prefers what has reached rare points, with workloads that have not met them."""
+"""Coverage guidance prefers settings that reached rare coverage marks, and tries them with other
+workloads.
+"""
 
 import random
 from collections import Counter
@@ -12,7 +14,7 @@ def suggested(corpus: Corpus, number: int) -> Counter:
     return Counter((each["nemesis"], each["workload"]) for each in fields)
 
 
-def test_a_rare_point_outlives_many_runs_and_meets_another_workload() -> None:
+def test_rare_coverage_mark_is_retried_with_another_workload() -> None:
     corpus = Corpus(["register", "set"])
     corpus.record(0, Spec(workload="register", nemesis="failover"), ["rare", "usual"])
     for number in range(1, 3 * MAX_ENTRIES):

@@ -17,7 +17,7 @@ from harness.environments.shell import LocalShell
 
 
 class Nothing(random.Random):
-    """Keeps nothing that is not synced."""
+    """Makes a power loss discard every unsynced change."""
 
     def choice(self, seq):
         return seq[0]

@@ -98,7 +98,7 @@ def is_left_of(content: bytes, file: File) -> bool:
 
 @settings(max_examples=amount(25, 300))
 @given(st.lists(CALLS, min_size=3, max_size=14), st.none() | st.integers(0, 1000))
-def test_what_is_left_is_what_the_model_allows(calls, seed: int | None) -> None:
+def test_files_after_power_loss_match_the_model(calls, seed: int | None) -> None:
     model = Model()
     for call in calls:
         model.call(*call)
@@ -165,7 +165,7 @@ os.fsync(fd)
 """
 
 
-def test_a_sync_fails_once_and_the_next_one_lies(bench: Bench) -> None:
+def test_sync_after_a_failed_sync_falsely_succeeds(bench: Bench) -> None:
     bench.order("sync", 1)
     assert bench.python(SYNCS_TWICE) == "Input/output error\n"
     assert bench.files() == {"log": b"a" * 5000 + b"b" * 100}
