@@ -27,7 +27,8 @@ from harness.redis.application.recording.values import LONG, commands_in, word_o
 # of a check, so equal values share one object.
 
 _MAX_NUMBERS: Final = 1000
-_LONG: Final = 500  # bytes of a reply that is looked up before it is decoded
+# Replies of at least this many bytes are cached, so that a repeated reply is decoded only once.
+_LONG: Final = 500
 _Text = msgspec.Raw
 
 
@@ -62,16 +63,19 @@ class InterningDecoder:
 
     def _decode_long(self, line: bytes) -> Op:
         try:
-            text = bytes(_raw_decoder.decode(line).value[1][1])
-        except msgspec.ValidationError:  # an event
-            text = b""
-        if len(text) < _LONG:
+            reply_json = bytes(_raw_decoder.decode(line).value[1][1])
+        except msgspec.ValidationError:  # the line is an event, not a command
+            reply_json = b""
+        if len(reply_json) < _LONG:
             return _decoder.decode(line)
-        digest = hashlib.blake2b(text, digest_size=16).digest()
+        digest = hashlib.blake2b(reply_json, digest_size=16).digest()
         if digest not in self._replies:
-            self._replies[digest] = shared(msgspec.json.decode(text))
-        at = line.rindex(text)  # the arguments before it may be the same
-        op = _decoder.decode(b"%bnull%b" % (line[:at], line[at + len(text) :]))
+            self._replies[digest] = shared(msgspec.json.decode(reply_json))
+        # Search from the right, because an argument may have the same bytes as the reply.
+        reply_offset = line.rindex(reply_json)
+        op = _decoder.decode(
+            b"%bnull%b" % (line[:reply_offset], line[reply_offset + len(reply_json) :])
+        )
         op.value[1][1] = self._replies[digest]
         return op
 
@@ -84,9 +88,9 @@ class InterningDecoder:
             if type(op.value[0]) is str:
                 op.value[0] = intern(op.value[0])
             args = command[0]
-            for i, word in enumerate(args):
-                if type(word) is str and len(word) < SHORT:
-                    args[i] = intern(word)
+            for i, arg in enumerate(args):
+                if type(arg) is str and len(arg) < SHORT:
+                    args[i] = intern(arg)
             return
         invocation = self._open.pop(op.process, None)
         if invocation is not None and invocation.value[1][0] == op.value[1][0]:
@@ -110,11 +114,11 @@ def _has_command(op: Op) -> bool:
     )  # fmt: skip
 
 
-# Long values are removed from a history after it has been checked. Most are only set and read
-# whole, and are digests from the start (`values`). Operations on the others cannot be replayed
-# without their bytes, so they keep only the keys that they may have changed. A later check lets
-# such a key hold anything until a command overwrites it: it finds less, but has no false positives.
-# The same holds for the commands in traces.
+# Long values are removed from a history after it has been checked, to save disk space. Values that
+# are only written and read whole are already stored as digests (see `values`). An operation on any
+# other long value cannot be replayed without the bytes, so it keeps only the names of the keys that
+# it may have changed. A later check treats those keys as unknown until they are overwritten, which
+# can miss violations but causes no false positives. Commands in script traces are treated alike.
 
 # Matches a JSON string that is long enough to be a long argument.
 _MAY_BE_LONG: Final = re.compile(rb'"(?:[^"\\]|\\.){%d}' % (LONG + 1))
@@ -128,15 +132,15 @@ def shorten(path: Path, server: Server) -> int:
     """
     rewritten_path, count = path.with_name(f"{path.name}.shorter"), 0
     try:
-        with path.open("rb") as before, rewritten_path.open("wb") as after:
-            scripts = _scripts_in(before)
-            before.seek(0)
-            for line in before:
+        with path.open("rb") as source, rewritten_path.open("wb") as destination:
+            scripts = _scripts_in(source)
+            source.seek(0)
+            for line in source:
                 op = _shortened(line, server, scripts) if _MAY_BE_LONG.search(line) else None
                 count += op is not None and op.type == "invoke"
-                after.write(line if op is None else encode(op) + b"\n")
-            after.flush()
-            os.fsync(after.fileno())
+                destination.write(line if op is None else encode(op) + b"\n")
+            destination.flush()
+            os.fsync(destination.fileno())
         rewritten_path.replace(path)
     except OSError as e:
         with contextlib.suppress(OSError):
@@ -146,12 +150,12 @@ def shorten(path: Path, server: Server) -> int:
 
 
 def _scripts_in(history: IO[bytes]) -> dict[str, str]:
-    """Return `TrafficSeen.scripts` of a history."""
-    found: dict[str, str] = {}
+    """Return the script sources and call records that a history's `TrafficSeen` events store."""
+    scripts: dict[str, str] = {}
     for line in history:
         if b'"scripts"' in line and (op := _decoded(line)) is not None and _is_traffic(op):
-            found |= op.value["scripts"]
-    return found
+            scripts |= op.value["scripts"]
+    return scripts
 
 
 def _is_traffic(op: Op) -> bool:
@@ -179,26 +183,26 @@ def _shortened(line: bytes, server: Server, scripts: Mapping[str, str]) -> Op | 
     shortened = [_short(command, server) for command in commands]
     if shortened == commands:
         return None
-    changed = dict.fromkeys(map(_bytes_of, reply or ()) if op.f == "other" else ())
+    changed_keys = dict.fromkeys(map(_bytes_of, reply or ()) if op.f == "other" else ())
     for command in commands:
         trace = decoded_call(scripts.get(f"#{call_number(command)}", "")).trace
-        for each in [command] if trace is None else trace:
-            writes, keys = server.use_of([*map(_bytes_of, each)]) or (True, ())
-            changed.update(dict.fromkeys(keys if writes else ()))
-    op.value = [group, [_with(args, shortened), [*map(word_of, changed)], *times]]
+        for executed in [command] if trace is None else trace:
+            writes, keys = server.use_of([*map(_bytes_of, executed)]) or (True, ())
+            changed_keys.update(dict.fromkeys(keys if writes else ()))
+    op.value = [group, [_with(args, shortened), [*map(word_of, changed_keys)], *times]]
     op.f = "other"
     return op
 
 
 def _short(command: Sequence[Any], server: Server) -> list[Any]:
     """Return a command with digests in place of its long values."""
-    content = [_bytes_of(word) for word in command]
+    content = [_bytes_of(arg) for arg in command]
     _, keys = server.use_of(content) or (True, ())
     return [
-        word
+        arg
         if len(arg_bytes) <= LONG or arg_bytes in keys
         else server.reply_to("read", ("GET", ""), arg_bytes)
-        for word, arg_bytes in zip(command, content, strict=True)
+        for arg, arg_bytes in zip(command, content, strict=True)
     ]
 
 
@@ -216,5 +220,5 @@ def _with(args: Sequence[Any], commands: list[Any]) -> Sequence[Any]:
     return [*args[:2], commands] if args[0] == "EXEC" else commands[0]
 
 
-def _bytes_of(word: Any) -> bytes:
-    return word.encode() if type(word) is str else str(word[0]).encode("latin-1")
+def _bytes_of(arg: Any) -> bytes:
+    return arg.encode() if type(arg) is str else str(arg[0]).encode("latin-1")

@@ -24,11 +24,14 @@ _MESSAGES: Final = (
 )  # fmt: skip
 _CONFIRMATION: Final = re.compile(rb"[*>]3\r\n\$\d+\r\n[ps]?(?:un)?subscribe\r\n")
 _MONITOR_LINE: Final = re.compile(rb"\+\d+\.\d+ \[")
-# Errors that refuse CLIENT REPLY SKIP itself, and not the next command that gets a reply.
+# A successful CLIENT REPLY SKIP gets no reply. These errors show that the server rejected it; any
+# other error belongs to a later command.
 _SKIP_REFUSED: Final = re.compile(
     rb"(?i)-NOAUTH |-(?!ERR Can't execute).*[`'](?:client\|reply|client|reply)[`']"
 )
-_CHANNELS: Final = {  # by command: which of three sets of subscriptions it changes
+# Maps each command to the subscriptions that it changes: channels (0), patterns (1) or shard
+# channels (2).
+_CHANNELS: Final = {
     b"SUBSCRIBE": 0, b"PSUBSCRIBE": 1, b"SSUBSCRIBE": 2,
     b"UNSUBSCRIBE": 0, b"PUNSUBSCRIBE": 1, b"SUNSUBSCRIBE": 2,
 }  # fmt: skip
@@ -77,26 +80,29 @@ class Conversation:
     """
 
     def __init__(self, done: Callable[[Exchange], None]) -> None:
-        """`done` is called with each exchange, in the order of the commands."""
+        """`done` is called with each completed exchange, in the order of the commands."""
         self.lost: str | None = None
         self.replicates = False
         self._done = done
         self._asked: deque[Exchange] = deque()
-        self._replies = 0  # so far, including pushes
-        self._plain = True  # only RESP3 pushes and stateful commands need inspection
+        self._replies = 0  # number of replies and pushes received so far
+        # Enables the fast path: true while no mode is active that suppresses replies or sends
+        # messages that look like replies.
+        self._plain = True
         self._mute = self._skip = self._monitors = self._resp3 = False
         self._in_multi = False
-        self._multi_began = 0  # the number of the first QUEUED, if no pushes had come between
+        # A queued command's reply number minus this offset is its index in the reply to EXEC.
+        self._multi_began = 0
         self._queued: list[tuple[int, Exchange]] = []  # stateful commands, by index in EXEC's reply
         self._subscribed: tuple[set[bytes], ...] = (set(), set(), set())
-        self._confirmed = 0  # channels of the oldest pending command
+        self._confirmed = 0  # channels confirmed so far for the oldest pending (UN)SUBSCRIBE
         self._databases = {b"0"}  # databases that are known to exist
         # When a slot moves, the server pushes `sunsubscribe`, which looks like the reply to a
         # pending SUNSUBSCRIBE. The real reply then follows: a second confirmation, or MOVED.
         self._unsubscribed: Exchange | None = None
 
     def asked(self, words: Command, time: int, at: int) -> None:
-        """Note a command of the application. `at`: the file offset of its frame."""
+        """Queue a command until its reply arrives. `at` is the file offset of its frame."""
         name = words[0].upper()
         if name in _REPLICATING:
             self.replicates = True
@@ -107,9 +113,9 @@ class Conversation:
         self._replies += 1
         pending = self._asked
         if self._plain and pending and data[0] != _PUSH and pending[0].name not in _STATEFUL:
-            first = pending.popleft()
-            first.reply, first.returned, first.number = data, time, self._replies
-            self._done(first)
+            oldest = pending.popleft()
+            oldest.reply, oldest.returned, oldest.number = data, time, self._replies
+            self._done(oldest)
             return
         if self._is_confirmation(data):
             self._confirm(data, time)
@@ -166,13 +172,13 @@ class Conversation:
         remaining = self._change_subscriptions(name, channel)
         if not pending or pending[0].name != name or self._in_multi:
             return
-        first, channels = pending[0], pending[0].words[1:]
+        oldest, channels = pending[0], pending[0].words[1:]
         if channels and channel != channels[self._confirmed]:
             return
         self._confirmed += 1
         if self._confirmed == len(channels) or not (channels or remaining):
             self._finish(data, time)
-            self._unsubscribed = first if name == b"SUNSUBSCRIBE" else None
+            self._unsubscribed = oldest if name == b"SUNSUBSCRIBE" else None
 
     def _change_subscriptions(self, name: bytes, channel: Any) -> int:
         """Apply a confirmation; return how many subscriptions of its kind remain."""
@@ -182,12 +188,15 @@ class Conversation:
         return len(channels)
 
     def _redirects_sunsubscribe(self, data: bytes) -> bool:
-        """Return whether data is the real reply to a SUNSUBSCRIBE that a push has completed."""
+        """Return whether `data` is a MOVED reply to a SUNSUBSCRIBE that was already completed,
+        because a pushed `sunsubscribe` message was mistaken for its reply.
+        """
         if self._unsubscribed is None or not _redirects(data, self._unsubscribed):
             self._unsubscribed = None
             return False
         if self._asked and _redirects(data, self._asked[0]):
-            return False  # both commands get this reply, so the next one may be dropped instead
+            # The pending command will be redirected too. Give it this MOVED and drop the next.
+            return False
         self._unsubscribed = None
         return True
 
@@ -199,33 +208,33 @@ class Conversation:
         while self._asked and self._is_silent(self._asked[0], data):
             self._finish_silent()
         if not self._asked:
-            if data[:1] != b"-":  # a server refuses a connection with an error
+            if data[:1] != b"-":  # an unsolicited error is how a server rejects a connection
                 self.lost = "the server sent an unsolicited reply"
             return
-        first = self._asked[0]
-        if first.name == b"EXEC":
+        oldest = self._asked[0]
+        if oldest.name == b"EXEC":
             self._exec(data)
-        elif first.name in _STATEFUL and data[0] not in b"-!":
+        elif oldest.name in _STATEFUL and data[0] not in b"-!":
             if self._in_multi and data == b"+QUEUED\r\n":
-                self._queue(first)
+                self._queue(oldest)
             else:
-                self._apply(first)
+                self._apply(oldest)
         self._finish(data, time)
 
     def _finish(self, data: bytes, time: int) -> None:
-        first = self._asked.popleft()
-        first.reply, first.returned, first.number = data, time, self._replies
+        oldest = self._asked.popleft()
+        oldest.reply, oldest.returned, oldest.number = data, time, self._replies
         self._skip, self._confirmed = False, 0
-        self._done(first)
+        self._done(oldest)
 
-    def _is_silent(self, first: Exchange, data: bytes) -> bool:
+    def _is_silent(self, oldest: Exchange, data: bytes) -> bool:
         """Return whether the oldest pending command gets no reply. `data`: the next reply."""
-        mode = _reply_mode(first) if not (self._in_multi or self._listens()) else None
+        mode = _reply_mode(oldest) if not (self._in_multi or self._listens()) else None
         if mode == b"ON":
             return False
-        if first.name == b"RESET" and len(first.words) == 1:
+        if oldest.name == b"RESET" and len(oldest.words) == 1:
             return self._skip
-        if self._mute or self._skip or (self._monitors and first.name == b"MONITOR"):
+        if self._mute or self._skip or (self._monitors and oldest.name == b"MONITOR"):
             return True
         if mode == b"OFF":
             return data[:1] != b"-"
@@ -235,18 +244,18 @@ class Conversation:
 
     def _finish_silent(self) -> None:
         """Complete the oldest pending command, which gets no reply, as if it had succeeded."""
-        first = self._asked.popleft()
-        first.silent, self._skip = True, False
-        name = first.name
-        if name in (b"RESET", b"MULTI", b"DISCARD") and len(first.words) > 1:
-            pass  # refused for its arguments
-        elif self._is_uncertain(first):
+        oldest = self._asked.popleft()
+        oldest.silent, self._skip = True, False
+        name = oldest.name
+        if name in (b"RESET", b"MULTI", b"DISCARD") and len(oldest.words) > 1:
+            pass  # these commands take no arguments, so the server rejected the command
+        elif self._is_uncertain(oldest):
             self.lost = (
                 f"CLIENT REPLY suppressed the reply to {name.decode()}, which may have failed"
             )
         elif name in (b"EXEC", b"DISCARD", b"RESET") or not self._in_multi:
-            self._apply(first)
-        self._done(first)
+            self._apply(oldest)
+        self._done(oldest)
 
     def _is_uncertain(self, silent: Exchange) -> bool:
         """Return whether later replies depend on the unseen outcome of a command."""
@@ -315,6 +324,6 @@ def _reply_mode(exchange: Exchange) -> bytes | None:
 def _redirects(data: bytes, exchange: Exchange) -> bool:
     """Return whether data is MOVED for the slot of one of a command's arguments."""
     return data.startswith(b"-MOVED ") and any(
-        data.startswith(b"-MOVED %d " % slot_of(word.decode("latin-1")))
-        for word in exchange.words[1:]
+        data.startswith(b"-MOVED %d " % slot_of(arg.decode("latin-1")))
+        for arg in exchange.words[1:]
     )

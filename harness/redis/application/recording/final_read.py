@@ -49,7 +49,7 @@ _VALUE_READS: Final[Mapping[bytes, Command]] = {
     b"+array\r\n": (b"ARSCAN", b"0", b"%d" % (2**64 - 2)),
     b"+vectorset\r\n": (b"VRANGE", b"-", b"+"),
 }
-# A server without one of these commands is read without it.
+# Commands that are skipped, without an error, on servers that do not implement them.
 _OPTIONAL: Final = frozenset({b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION", b"VRANGE"})
 # The commands whose replies may call for more reads, see `_next_reads`.
 _REVEALING: Final = frozenset({b"TYPE", b"VCARD", b"VRANGE", b"VRANDMEMBER", b"HGETALL", b"XINFO"})
@@ -111,9 +111,9 @@ def _next_reads(
                 yield b"VGETATTR", key, element
     elif command[0] == b"HGETALL" and b"HPTTL" not in unsupported:
         fields = [field for field in _array(decode(reply))[::2] if type(field) is bytes]
-        for first in range(0, len(fields), FIELDS_AT_ONCE):
-            some = fields[first : first + FIELDS_AT_ONCE]
-            yield b"HPTTL", key, b"FIELDS", b"%d" % len(some), *some
+        for start in range(0, len(fields), FIELDS_AT_ONCE):
+            field_batch = fields[start : start + FIELDS_AT_ONCE]
+            yield b"HPTTL", key, b"FIELDS", b"%d" % len(field_batch), *field_batch
     elif command[:2] == (b"XINFO", b"GROUPS"):
         for group in map(_array, _array(decode(reply))):
             group_name, pending = _field(group, b"name"), _field(group, b"pending")
@@ -145,50 +145,52 @@ class _Reader:
 
     def __init__(self, server: socket.socket, replies: IO[bytes], number: int) -> None:
         self._server, self._replies, self._number = server, replies, number
-        self._recorded = 0  # replies
+        self._recorded = 0  # number of replies yielded as frames so far
         self._unsupported: set[bytes] = set()
 
     def database(
         self, database: int, names: Sequence[bytes]
     ) -> Generator[Batch, None, dict[bytes, str]]:
         """Read keys of a database; return the errors by key."""
-        (selected,) = yield from self._pipeline([(b"SELECT", b"%d" % database)])
-        if selected.startswith(_NO_SUCH_DATABASE):  # a MOVE or COPY to it must have failed
+        (select_reply,) = yield from self._pipeline([(b"SELECT", b"%d" % database)])
+        # A MOVE or COPY to a nonexistent database must have failed, so there is nothing to read.
+        if select_reply.startswith(_NO_SUCH_DATABASE):
             return {}
-        if _is_error(selected):  # else the keys of another database would be read
-            return dict.fromkeys(names, _text(selected))
+        # After a failed SELECT, the reads would go to the previously selected database.
+        if _is_error(select_reply):
+            return dict.fromkeys(names, _text(select_reply))
         errors: dict[bytes, str] = {}
         keys = dict.fromkeys(names)
         if ANY in keys:
-            (listed,) = yield from self._pipeline([(b"KEYS", b"*")])
-            if type(found := decode(listed)) is list:
-                keys.update((key, None) for key in found if type(key) is bytes)
+            (keys_reply,) = yield from self._pipeline([(b"KEYS", b"*")])
+            if type(listed_keys := decode(keys_reply)) is list:
+                keys.update((key, None) for key in listed_keys if type(key) is bytes)
             else:
-                errors[ANY] = _text(listed)
-        first = (
+                errors[ANY] = _text(keys_reply)
+        initial_reads = (
             (key, (b"FUNCTION", b"LIST", b"WITHCODE") if key == FUNCTIONS else (b"TYPE", key))
             for key in keys
             if key != ANY
         )
-        yield from self._read(first, errors)
+        yield from self._read(initial_reads, errors)
         return errors
 
     def _read(self, reads: Iterable[Read], errors: dict[bytes, str]) -> Iterator[Batch]:
         """Send reads in pipelines, each followed by the reads that its replies call for."""
-        wanted = (read for read in reads if read[1][0] not in self._unsupported)
-        while some := list(islice(wanted, AT_ONCE)):
-            replies = yield from self._pipeline([command for _, command in some])
-            more: list[Read] = []
-            for (key, command), reply in zip(some, replies, strict=True):
+        supported_reads = (read for read in reads if read[1][0] not in self._unsupported)
+        while batch := list(islice(supported_reads, AT_ONCE)):
+            replies = yield from self._pipeline([command for _, command in batch])
+            follow_ups: list[Read] = []
+            for (key, command), reply in zip(batch, replies, strict=True):
                 if _is_error(reply):
                     if _is_unsupported(command, reply):
                         self._unsupported.add(command[0])
                     else:
                         errors.setdefault(key, _text(reply))
                 elif command[0] in _REVEALING:
-                    for following in _next_reads(key, command, reply, self._unsupported):
-                        more.append((key, following))
-            yield from self._read(more, errors)
+                    for follow_up in _next_reads(key, command, reply, self._unsupported):
+                        follow_ups.append((key, follow_up))
+            yield from self._read(follow_ups, errors)
 
     def _pipeline(self, commands: Sequence[Command]) -> Generator[Batch, None, list[bytes]]:
         """Send commands, yield their frames and return the raw replies.
@@ -204,8 +206,13 @@ class _Reader:
         returned = time.monotonic_ns()
         recorded = replies
         if any(map(_is_error, replies)):
-            kept = [not _is_unsupported(*each) for each in zip(commands, replies, strict=True)]
-            requests, recorded = list(compress(requests, kept)), list(compress(replies, kept))
+            is_supported = [
+                not _is_unsupported(*each) for each in zip(commands, replies, strict=True)
+            ]
+            requests, recorded = (
+                list(compress(requests, is_supported)),
+                list(compress(replies, is_supported)),
+            )
         yield Batch(REQUEST, number, called, requests)
         yield Batch(REPLY, number, returned, recorded)
         self._recorded += len(recorded)

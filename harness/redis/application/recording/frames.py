@@ -109,31 +109,31 @@ def read_batches(path: Path) -> Iterator[Batch]:
 
 
 def _batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
-    chunk, at, passed, unpack = b"", 0, 0, _SPLIT_HEAD.unpack_from
+    chunk, offset, chunk_offset, unpack = b"", 0, 0, _SPLIT_HEAD.unpack_from
     while True:
-        size, whole = 0, len(chunk)
-        last_head = whole - HEAD_BYTES
-        while at <= last_head:
-            kind, connection, time, size = _HEAD.unpack_from(chunk, at)
+        size, chunk_size = 0, len(chunk)
+        last_header_offset = chunk_size - HEAD_BYTES
+        while offset <= last_header_offset:
+            kind, connection, time, size = _HEAD.unpack_from(chunk, offset)
             if not OPENED <= kind <= PORT:
                 raise HistoryError(
                     f"{path} is damaged or is not a traffic recording: invalid frame at byte "
-                    f"{passed + at} (kind {kind})"
+                    f"{chunk_offset + offset} (kind {kind})"
                 )
             data = []
-            head = shared = chunk[at : at + _SHARED_BYTES]
-            while head == shared and (end := at + HEAD_BYTES + size) <= whole:
+            prefix = batch_prefix = chunk[offset : offset + _SHARED_BYTES]
+            while prefix == batch_prefix and (end := offset + HEAD_BYTES + size) <= chunk_size:
                 data.append(chunk[end - size : end])
-                at = end
-                if at > last_head:
+                offset = end
+                if offset > last_header_offset:
                     break
-                head, size = unpack(chunk, at)
+                prefix, size = unpack(chunk, offset)
             if not data:
                 break
             yield Batch(kind, connection, time, data)
             size = 0
-        more = file.read(max(_CHUNK, size))
-        if not more:
+        next_chunk = file.read(max(_CHUNK, size))
+        if not next_chunk:
             return
-        passed += at
-        chunk, at = chunk[at:] + more, 0
+        chunk_offset += offset
+        chunk, offset = chunk[offset:] + next_chunk, 0

@@ -25,13 +25,13 @@ class Keys:
 
     def number(self, database: int, key: bytes) -> int:
         """Return the number of a key, assigning one if the key is new."""
-        of_database = self._numbers.setdefault(database, {})
-        found = of_database.get(key)
-        if found is None:
-            found = of_database[key] = len(self.names)
+        numbers_by_key = self._numbers.setdefault(database, {})
+        number = numbers_by_key.get(key)
+        if number is None:
+            number = numbers_by_key[key] = len(self.names)
             self.names.append((database, key))
-            self._above.append(found)
-        return found
+            self._above.append(number)
+        return number
 
     def known(self, database: int, key: bytes) -> int | None:
         """Return the number of a key, None if it has none."""
@@ -43,18 +43,19 @@ class Keys:
 
     def first(self, key: int) -> int:
         """Return the representative of a key's group (the union-find root)."""
-        above = self._above
-        while above[key] != key:
-            above[key] = key = above[above[key]]
+        parents = self._above
+        while parents[key] != key:
+            # Path halving: point the key at its grandparent, which keeps the trees shallow.
+            parents[key] = key = parents[parents[key]]
         return key
 
     def join(self, keys: Sequence[int]) -> None:
         """Merge the groups of the given keys."""
-        one = self.first(keys[0])
-        for each in keys[1:]:
-            other = self.first(each)
-            one, other = min(one, other), max(one, other)
-            self._above[other] = one
+        root = self.first(keys[0])
+        for key in keys[1:]:
+            other_root = self.first(key)
+            root, other_root = min(root, other_root), max(root, other_root)
+            self._above[other_root] = root
 
     def named_groups(self) -> dict[int, Group]:
         """Return the name of each group, indexed by the group's representative.
@@ -62,16 +63,16 @@ class Keys:
         A group is named after the first key that was used. Outside database 0, the name is a pair
         (database, name).
         """
-        found: dict[int, Group] = {}
-        taken: set[tuple[int, str]] = set()
+        group_names: dict[int, Group] = {}
+        used_names: set[tuple[int, str]] = set()
         for key, (database, content) in enumerate(self.names):
             if self._above[key] == key:
                 name = text = shown(content)
-                while (database, name) in taken:  # truncated keys may collide
-                    name = f"{text} ({len(taken)})"
-                taken.add((database, name))
-                found[key] = (database, name) if database else name
-        return found
+                while (database, name) in used_names:  # truncated keys may collide
+                    name = f"{text} ({len(used_names)})"
+                used_names.add((database, name))
+                group_names[key] = (database, name) if database else name
+        return group_names
 
 
 def shown(key: bytes) -> str:

@@ -44,21 +44,21 @@ class Iterations:
         return sum(each.replies for each in self._open.values())
 
     def take(
-        self, place: tuple[str, int], words: Command, reply: Any, called: int
+        self, place: tuple[str, int], args: Command, reply: Any, called: int
     ) -> Iteration | None:
         """Add a reply to SCAN, and return the iteration if this reply completes it.
 
         `place` is the pair (node, database).
         """
-        rest = words[2:]
-        new = Iteration(called, []) if words[1] == _BEGIN else None
-        iteration = new or self._open.pop((place, rest, words[1]), None)
-        if iteration is None:  # it began before the recording
+        options = args[2:]
+        new_iteration = Iteration(called, []) if args[1] == _BEGIN else None
+        iteration = new_iteration or self._open.pop((place, options, args[1]), None)
+        if iteration is None:  # the iteration's first SCAN was not recorded
             return None
         cursor, names = reply
         iteration.names += names
         iteration.replies += 1
         if cursor == _BEGIN:
             return iteration
-        self._open[place, rest, cursor] = iteration
+        self._open[place, options, cursor] = iteration
         return None

@@ -16,11 +16,13 @@ from typing import IO, Final, NamedTuple
 from harness.redis.application.recording.conversations import Exchange, Trace
 from harness.redis.resp import Command, unpack
 
-GAP: Final = b"\r\n+gap\r\n"  # written where the observer lost its connection
-CLOSED: Final = b"+closed\r\n"  # written where the server closed it after a complete write
+GAP: Final = b"\r\n+gap\r\n"  # marks where the MONITOR connection broke
+# marks where the server closed the connection after a complete write
+CLOSED: Final = b"+closed\r\n"
 CHUNK_BYTES: Final = 1 << 15
-END_NS: Final = 1 << 62  # after all output
-RESOLUTION_NS: Final = 2_000  # of MONITOR's timestamps, which are truncated to microseconds
+END_NS: Final = 1 << 62  # a time later than any MONITOR timestamp
+# Tolerance for comparing times, because MONITOR truncates its timestamps to microseconds.
+RESOLUTION_NS: Final = 2_000
 SCRIPT_CALLS: Final = frozenset(
     {b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"}
 )
@@ -54,7 +56,7 @@ class _ScriptCall:
 
 
 class _Client(NamedTuple):
-    """The lines of one connection that no recorded command has claimed yet."""
+    """The MONITOR lines of one connection that are not yet matched with a recorded command."""
 
     times: deque[int]
     scripts: deque[_ScriptCall]
@@ -71,21 +73,23 @@ class _Output:
         self.read_ns = -1
         self._file, self._offset_ns = file, offset_ns
         self._rest = b""
-        self._stretch = [-1]  # the time of the latest line since the last gap
+        # The time of the latest line since the last gap. It is in a list so that script calls can
+        # share it and see later updates.
+        self._stretch = [-1]
         self._script: _ScriptCall | None = None
 
     def client(self, port: bytes) -> _Client:
-        found = self.clients.get(port)
-        if found is None:
-            found = self.clients[port] = _Client(deque(), deque())
-        return found
+        client = self.clients.get(port)
+        if client is None:
+            client = self.clients[port] = _Client(deque(), deque())
+        return client
 
     def read_past(self, time_ns: int) -> None:
         while self.read_ns <= time_ns:
             self._read_chunk(time_ns)
 
     def read_rest(self, script: _ScriptCall, now_ns: int) -> None:
-        """Read on for as long as more commands of a script may follow."""
+        """Read the MONITOR output until the script ends or the output breaks off."""
         while script is self._script and self.read_ns < END_NS:
             self._read_chunk(now_ns)
 
@@ -107,21 +111,22 @@ class _Output:
 
     def _take(self, lines: bytes) -> None:
         clients, offset_ns, time_ns = self.clients, self._offset_ns, self.read_ns
-        for seconds, of_script, port, arguments, marker in _LINE.findall(lines):
+        for seconds, script_command, port, arguments, marker in _LINE.findall(lines):
             if marker:
                 if self._script is not None:
                     self._script.ended = marker == b"closed"
                 self._stretch, self._script = [-1], None
                 continue
-            shown_ns = int(float(seconds) * 1e9) - offset_ns
-            # Several commands may be executed within one microsecond.
-            time_ns = shown_ns if shown_ns > time_ns else time_ns + 1
+            timestamp_ns = int(float(seconds) * 1e9) - offset_ns
+            # Commands within one microsecond have equal timestamps. Make the times strictly
+            # increasing to preserve their order.
+            time_ns = timestamp_ns if timestamp_ns > time_ns else time_ns + 1
             self._stretch[0] = time_ns
-            if of_script:
+            if script_command:
                 if self._script is None:  # some versions show FCALL after its commands
                     self.has_traces = False
                 else:
-                    self._script.commands.append(of_script)
+                    self._script.commands.append(script_command)
                 continue
             client = clients.get(port) or self.client(port)
             client.times.append(time_ns)
@@ -138,7 +143,7 @@ class _Output:
 
 
 class Monitored:
-    """What MONITOR showed of one recorded connection."""
+    """Looks up the execution times and script traces of one connection in the MONITOR output."""
 
     def __init__(self, output: _Output, port: bytes, opened_ns: int) -> None:
         self._output, self._port = output, port
@@ -168,10 +173,10 @@ class Monitored:
         """Return the commands that each script call of an exchange executed; None if any is not
         certain. For an answered exchange, call this after `executed_ns`."""
         self._output.read_past(exchange.returned)
-        found = [self._trace(exchange, call) for call in calls]
-        if not self._output.has_traces or None in found:
+        traces = [self._trace(exchange, call) for call in calls]
+        if not self._output.has_traces or None in traces:
             return None
-        return [trace for trace in found if trace is not None]
+        return [trace for trace in traces if trace is not None]
 
     def _trace(self, exchange: Exchange, call: Command) -> Trace | None:
         scripts, earliest = self._scripts, exchange.called - RESOLUTION_NS
@@ -181,8 +186,9 @@ class Monitored:
             scripts.popleft()
         if not scripts:
             return None
-        # A refused call may have no line. Otherwise the line is consumed even if its time is wrong,
-        # so that a wrong clock cannot shift identical calls against each other.
+        # A rejected call may have no MONITOR line. A successful call consumes its line even if the
+        # timestamp is out of range; otherwise clock skew could match the line with the next
+        # identical call.
         in_time = earliest <= scripts[0].time_ns <= exchange.returned
         if not in_time and (exchange.reply is None or exchange.reply[:1] not in b"*~%:$+_,#=("):
             return None

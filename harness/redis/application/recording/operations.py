@@ -76,7 +76,7 @@ class _Connection:
     def __init__(self, session: Session, connections: _Connections) -> None:
         self.conversation = Conversation(self._done)
         self.monitored: Monitored | None = None
-        self.time = 0  # of the last frame
+        self.time = 0  # timestamp of the connection's latest frame
         self._session, self._all = session, connections
         self._operations = connections.collected.operations
         self._check = None if connections.sampler is None else connections.sampler.check
@@ -109,16 +109,19 @@ class _Connection:
             self._trace(monitored, exchange)
         if self._check is not None:
             self._check.executed_ns = executed_ns
-        elif reply is not None and reply[0] not in b"-!":  # needed only for existing servers
+        # Successful commands are counted only for runs against existing servers.
+        elif reply is not None and reply[0] not in b"-!":
             self._all.executed[self._session.node, exchange.name] += 1
         recorded = self._operations
-        before = len(recorded)
+        previous_count = len(recorded)
         self._session.take(exchange)
-        if len(recorded) > before and reply is not None:
-            self._unheard.extend((exchange.number, each) for each in recorded[before:])
+        if len(recorded) > previous_count and reply is not None:
+            self._unheard.extend((exchange.number, each) for each in recorded[previous_count:])
 
     def _trace(self, monitored: Monitored, exchange: Exchange) -> None:
-        """Add to a script call, or to the EXEC of queued calls, what the scripts executed."""
+        """Attach the MONITOR traces to a script call, or to the EXEC that runs queued script
+        calls.
+        """
         reply = exchange.reply
         if exchange.name in SCRIPT_CALLS:
             if reply == b"+QUEUED\r\n" or (reply is None and self._session.in_transaction):
@@ -156,7 +159,7 @@ class _Connections:
         self.is_cut: int | None = None
         self._monitor = monitor
         self._open: dict[int, _Connection] = {}
-        self._at = 0  # where the next frame begins
+        self._at = 0  # file offset of the next frame
 
     @property
     def must_restart(self) -> bool:
@@ -164,15 +167,19 @@ class _Connections:
         return self.sampler is not None and (self.sampler.check.gave_up or self.until is not None)
 
     def read(self, path: Path, most_bytes: int) -> None:
-        budget, kept = MemoryBudget(most_bytes), self.collected.operations
+        budget, retained = MemoryBudget(most_bytes), self.collected.operations
         for batch in frames.read_batches(path):
             if self.sampler is None:
-                fitting = budget.charge(batch)
+                frames_in_budget = budget.charge(batch)
             else:
-                fitting = len(batch.data) if len(kept) < budget.operations else 0
-            if fitting < len(batch.data):
-                if fitting:
-                    self.take(Batch(batch.kind, batch.connection, batch.time, batch.data[:fitting]))
+                frames_in_budget = len(batch.data) if len(retained) < budget.operations else 0
+            if frames_in_budget < len(batch.data):
+                if frames_in_budget:
+                    self.take(
+                        Batch(
+                            batch.kind, batch.connection, batch.time, batch.data[:frames_in_budget]
+                        )
+                    )
                 self.cut(batch.time)
                 return
             self.take(batch)
@@ -180,18 +187,18 @@ class _Connections:
                 return
 
     def take(self, batch: Batch) -> None:
-        at, kind, time = self._at, batch.kind, batch.time
+        offset, kind, time = self._at, batch.kind, batch.time
         connection = self._open.get(batch.connection)
         if kind == REQUEST and connection is not None:
-            connection.time, asked = time, connection.conversation.asked
+            connection.time, add_request = time, connection.conversation.asked
             self.commands += len(batch.data)
             for data, args in zip(batch.data, unpack_all(batch.data), strict=True):
                 if args:
-                    asked(args, time, at)
-                at += HEAD_BYTES + len(data)
-            self._at = at
+                    add_request(args, time, offset)
+                offset += HEAD_BYTES + len(data)
+            self._at = offset
             return
-        self._at = at + HEAD_BYTES * len(batch.data) + sum(map(len, batch.data))
+        self._at = offset + HEAD_BYTES * len(batch.data) + sum(map(len, batch.data))
         if kind == REPLY and connection is not None:
             connection.time, conversation = time, connection.conversation
             for data in batch.data:
@@ -205,7 +212,7 @@ class _Connections:
 
     def _take_event(self, batch: Batch, data: bytes) -> None:
         kind, connection = batch.kind, self._open.get(batch.connection)
-        if connection is None:  # unless it is new, it was lost before
+        if connection is None:  # the connection is either new or no longer tracked
             if kind == frames.OPENED:
                 self._begin(batch, data.decode())
             return
@@ -233,11 +240,11 @@ class _Connections:
         session = Session(batch.connection, node, self.sampler or self.collected)
         self._open[batch.connection] = _Connection(session, self)
 
-    def _lose(self, batch: Batch, why: str) -> None:
+    def _lose(self, batch: Batch, reason: str) -> None:
         connection = self._open.pop(batch.connection)
         connection.end()
         if not connection.conversation.replicates:
-            self.lost[why] += 1
+            self.lost[reason] += 1
             self.until = batch.time if self.until is None else self.until
 
     def cut(self, time: int) -> None:
@@ -292,7 +299,8 @@ def operations(
         return read(None) if connections.must_restart else connections
 
     connections = read(check)
-    if connections.until is None:  # nothing later than that would be checked
+    # Operations after a truncation are not checked, so a final read would be useless then.
+    if connections.until is None:
         _append_final_read(path, connections, last)
     connections.end()
     if connections.sampler is not None:
@@ -321,7 +329,7 @@ def operations(
 
 
 def _written(collected: Collected) -> set[int]:
-    return {key for each in collected.operations if each.writes for key in each.keys}
+    return {key for op in collected.operations if op.writes for key in op.keys}
 
 
 def _append_final_read(path: Path, connections: _Connections, last: Last) -> None:
@@ -342,15 +350,15 @@ def _append_final_read(path: Path, connections: _Connections, last: Last) -> Non
         raise HistoryError(f"cannot write {path}: {e.strerror or e}") from e
 
 
-def _before(performed: list[Performed], time: int) -> list[Performed]:
+def _before(recorded: list[Performed], time: int) -> list[Performed]:
     """Return the operations invoked before `time`, and discard the replies after it.
 
     Later replies may reflect writes that were not recorded.
     """
-    for each in performed:
-        if each.returned >= time and each.type == "ok":
-            each.type, each.error = ("info" if each.writes else "fail"), UNSEEN
-    return [each for each in performed if each.called < time]
+    for op in recorded:
+        if op.returned >= time and op.type == "ok":
+            op.type, op.error = ("info" if op.writes else "fail"), UNSEEN
+    return [op for op in recorded if op.called < time]
 
 
 def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
@@ -359,15 +367,15 @@ def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
     unknown: dict[str, set[int]] = {}
     sampler = connections.sampler
     verified = None if sampler is None else sampler.verified()
-    for each in collected.operations:
-        if each.type != "ok" or not each.writes:
+    for op in collected.operations:
+        if op.type != "ok" or not op.writes:
             continue
-        writers.add(each.connection)
-        if sampler is not None and each.at in sampler.sampled:
+        writers.add(op.connection)
+        if sampler is not None and op.at in sampler.sampled:
             continue
-        written.update(each.keys)
-        if each.f == "other":
-            unknown.setdefault(str(each.words[0]).upper(), set()).update(each.keys)
+        written.update(op.keys)
+        if op.f == "other":
+            unknown.setdefault(str(op.words[0]).upper(), set()).update(op.keys)
     return TrafficSeen(
         connections=len(connections.opened),
         whole=connections.until is None,
@@ -378,5 +386,5 @@ def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
         verified=verified,
         unknown={name: len(unknown[name]) for name in sorted(unknown)[:NAMED]},
         scripts=dict(collected.scripts.texts),
-        lost={why[:LONG]: count for why, count in connections.lost.most_common(NAMED)},
+        lost={reason[:LONG]: count for reason, count in connections.lost.most_common(NAMED)},
     )

@@ -32,23 +32,23 @@ def looked_into(keys: Keys, recorded: Collection[Performed]) -> dict[int, bool]:
 
     If so, digests cannot stand in for the group's long values.
     """
-    found = {keys.first(each.keys[0]): False for each in recorded if has_long(each.words)}
-    if found:
-        for each in recorded:
-            group = keys.first(each.keys[0])
-            if found.get(group) is False and each.type != "fail" and not takes_whole(each.words):
-                found[group] = True
-    return found
+    is_inspected = {keys.first(op.keys[0]): False for op in recorded if has_long(op.words)}
+    if is_inspected:
+        for op in recorded:
+            group = keys.first(op.keys[0])
+            if is_inspected.get(group) is False and op.type != "fail" and not takes_whole(op.words):
+                is_inspected[group] = True
+    return is_inspected
 
 
 def grouped(collected: Collected) -> list[Performed]:
     """Find the groups of keys, and return the operations on them."""
     collected.clear_up()
     keys = collected.keys
-    recorded = [each for each in collected.operations if each.keys]
-    for each in recorded:
-        if len(each.keys) > 1:
-            keys.join(each.keys)
+    recorded = [op for op in collected.operations if op.keys]
+    for op in recorded:
+        if len(op.keys) > 1:
+            keys.join(op.keys)
     # Database-wide operations go first, so that a flush in a transaction sorts before the
     # transaction's commands.
     if collected.sweeps:
@@ -62,17 +62,17 @@ def _swept(collected: Collected, recorded: Sequence[Performed]) -> Iterator[Perf
     members: dict[int, list[int]] = {}
     for key in range(len(keys.names)):
         members.setdefault(keys.first(key), []).append(key)
-    of_database: dict[int, _Sweeps] = {}
-    wanted: dict[int, set[int]] = {group: set() for group in members}
+    sweeps_by_database: dict[int, _Sweeps] = {}
+    sweep_indices: dict[int, set[int]] = {group: set() for group in members}
     for group in members:
         database = keys.names[group][0]
-        if database not in of_database:
-            of_database[database] = _Sweeps(collected.sweeps, database)
-    for each in recorded:
-        group = keys.first(each.keys[0])
-        wanted[group].update(of_database[keys.names[group][0]].beside(each))
-    for group, numbers in wanted.items():
-        sweeps = of_database[keys.names[group][0]]
+        if database not in sweeps_by_database:
+            sweeps_by_database[database] = _Sweeps(collected.sweeps, database)
+    for op in recorded:
+        group = keys.first(op.keys[0])
+        sweep_indices[group].update(sweeps_by_database[keys.names[group][0]].beside(op))
+    for group, numbers in sweep_indices.items():
+        sweeps = sweeps_by_database[keys.names[group][0]]
         for sweep in (*(sweeps.certain[n] for n in sorted(numbers)), *sweeps.late):
             yield replace(sweep, keys=tuple(members[group]))
 
@@ -87,9 +87,7 @@ class _Sweeps:
 
     def __init__(self, sweeps: Iterable[Sweep], database: int) -> None:
         applicable = [s.done for s in sweeps if s.databases is None or database in s.databases]
-        self.certain = sorted(
-            (s for s in applicable if s.type == "ok"), key=lambda each: each.called
-        )
+        self.certain = sorted((s for s in applicable if s.type == "ok"), key=lambda op: op.called)
         self.late = [s for s in applicable if s.type == "info"]
         self._calls = [sweep.called for sweep in self.certain]
         self._ends = list(accumulate((sweep.returned for sweep in self.certain), max))
@@ -118,7 +116,7 @@ class Operations:
     ) -> None:
         """`verified`: the file positions of the operations that a streaming check verified."""
         self._verified = verified
-        performed.sort(key=lambda each: (each.called, each.at))
+        performed.sort(key=lambda op: (op.called, op.at))
         self._performed = performed
         self._keys = keys
         self._groups = keys.named_groups()
@@ -127,16 +125,16 @@ class Operations:
         self._ahead_ms = ahead_ms
 
     def __iter__(self) -> Iterator[Op]:
-        ends: list[tuple[int, int, Performed, Op]] = []
+        completions: list[tuple[int, int, Performed, Op]] = []
         lanes = _Lanes()
         for number, recorded in enumerate(self._performed):
-            while ends and ends[0][0] < recorded.called:
-                yield self._ended(*heapq.heappop(ends)[2:], lanes)
+            while completions and completions[0][0] < recorded.called:
+                yield self._ended(*heapq.heappop(completions)[2:], lanes)
             invoke = self._invoked(recorded, lanes.taken(recorded.connection))
-            heapq.heappush(ends, (recorded.returned, number, recorded, invoke))
+            heapq.heappush(completions, (recorded.returned, number, recorded, invoke))
             yield invoke
-        while ends:
-            yield self._ended(*heapq.heappop(ends)[2:], lanes)
+        while completions:
+            yield self._ended(*heapq.heappop(completions)[2:], lanes)
 
     def _invoked(self, recorded: Performed, process: int) -> Op:
         keys = self._keys
@@ -168,7 +166,10 @@ class Operations:
         )  # fmt: skip
 
     def _by_replica(self, recorded: Performed) -> bool:
-        """A verified read is linearizable, so it needs none of the allowances for replicas."""
+        """Return whether to mark an operation as a replica read, which may be stale.
+
+        A read that the streaming check verified is linearizable, so it is never marked.
+        """
         return recorded.by_replica and recorded.at not in self._verified
 
     def _ms(self, time: int) -> int:

@@ -43,7 +43,8 @@ from harness.redis.application.recording.values import LONG, Long, commands_in, 
 from harness.redis.client import DEFINITE_CODES, Form, outcome_of
 from harness.redis.resp import Command, decode, error_text
 
-# Errors that are results: the server has executed the command, and the model knows them.
+# Error codes that count as ordinary results: the server executed the command, and the model can
+# predict the error.
 _RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
 # Error codes that mean a refusal. A script may have produced any other code itself.
 _REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
@@ -53,7 +54,8 @@ _NOT_DONE: Final = ("ERR unknown command", "ERR Can't execute")
 _BAD_ARGUMENTS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
 FLUSHES: Final = frozenset({b"FLUSHALL", b"FLUSHDB"})
 SWEEPING: Final = FLUSHES | {b"SWAPDB"}  # affect all keys, as DEBUG POPULATE does
-ANYWHERE: Final = SCRIPTS | {b"PFCOUNT"}  # may write, but replicas execute them, too
+# Commands that may write, but that a replica does not reject outright.
+ANYWHERE: Final = SCRIPTS | {b"PFCOUNT"}
 # Stands for all keys of a database, for scripts that declare no keys.
 ANY: Final = b"(any key)"
 NO_KEY: Final = b"(no key)"  # the key group of traced scripts that used no key
@@ -168,13 +170,17 @@ class Collected:
             if not self._lists(session, exchange, sent):
                 self._keyless(session, exchange, sent)
             return
-        here = use if use.f != "other" else use._replace(keys=self._in(sent.database, use.keys))
-        operation = _performed(here, self._words(sent, use, session, exchange), session, exchange)
+        local_use = (
+            use if use.f != "other" else use._replace(keys=self._in(sent.database, use.keys))
+        )
+        operation = _performed(
+            local_use, self._words(sent, use, session, exchange), session, exchange
+        )
         self._finish(operation, exchange, "script" if exchange.name in SCRIPTS else "command")
         if use.f == "other":
             self._note_odd(operation, [sent])
-            for key in use.keys if here.keys != use.keys else ():
-                if key not in here.keys:
+            for key in use.keys if local_use.keys != use.keys else ():
+                if key not in local_use.keys:
                     self.operations.append(replace(operation, keys=(key,)))
         if use.trace or exchange.name in (b"MOVE", b"COPY"):
             self._note_elsewhere(use.trace or [sent.words], operation)
@@ -194,23 +200,23 @@ class Collected:
         if it changes the database or has a command on whole databases."""
         parts: list[list[Queued]] = [[]]
         traces = iter(exchange.traces or ())
-        for place, sent in enumerate(commands):
+        for reply_index, sent in enumerate(commands):
             name = sent.words[0].upper()
             use = self._use(name, sent, next(traces, None) if name in SCRIPTS else None)
             if use is None:
-                if self._keyless(session, exchange, sent, place):
+                if self._keyless(session, exchange, sent, reply_index):
                     parts.append([])
                 continue
             if parts[-1] and parts[-1][-1].sent.database != sent.database:
                 parts.append([])
-            parts[-1].append(Queued(place, sent, use))
-        first = len(self.operations)
+            parts[-1].append(Queued(reply_index, sent, use))
+        first_op_index = len(self.operations)
         for number, part in enumerate(parts):
             if part:
                 at = exchange.at if len(parts) == 1 else part[0].sent.at
                 self._part(session, exchange, part, () if number else watches, at)
         if error := wrong_result_count([each.words for each in commands], exchange.reply):
-            for op in self.operations[first:]:
+            for op in self.operations[first_op_index:]:
                 op.type, op.error, op.reply = "info" if op.writes else "fail", error, None
 
     def _part(
@@ -220,17 +226,21 @@ class Collected:
         """Add consecutive commands of a transaction that were sent to one database."""
         uses, database = [each.use for each in part], part[0].sent.database
         watches = [watch for watch in watches if self._in(database, watch.keys)]
-        named = [*(watch.keys for watch in watches), *(use.keys for use in uses)]
+        key_lists = [*(watch.keys for watch in watches), *(use.keys for use in uses)]
         by_database: dict[int, list[int]] = {}
-        for key in dict.fromkeys(chain.from_iterable(named)):
+        for key in dict.fromkeys(chain.from_iterable(key_lists)):
             by_database.setdefault(self.keys.names[key][0], []).append(key)
-        followed = all(use.f != "other" for use in uses)
-        numbers = tuple(watch.number for watch in watches)
-        texts = [self._words(each.sent, each.use, session, exchange) for each in part]
+        is_modelled = all(use.f != "other" for use in uses)
+        watch_numbers = tuple(watch.number for watch in watches)
+        stored_commands = [self._words(each.sent, each.use, session, exchange) for each in part]
         for keys in by_database.values():
-            writes, refused = any(u.writes for u in uses), any(u.needs_primary for u in uses)
-            whole = Use("exec" if followed else "other", tuple(keys), writes, refused)
-            operation = _performed(whole, ("EXEC", numbers, tuple(texts)), session, exchange)
+            writes, needs_primary = any(u.writes for u in uses), any(u.needs_primary for u in uses)
+            combined_use = Use(
+                "exec" if is_modelled else "other", tuple(keys), writes, needs_primary
+            )
+            operation = _performed(
+                combined_use, ("EXEC", watch_numbers, tuple(stored_commands)), session, exchange
+            )
             operation.at = at
             self._finish(operation, exchange, "exec", [each.place for each in part])
             if operation.f == "other":
@@ -245,20 +255,20 @@ class Collected:
         if name in KEYLESS or name in SWEEPING:
             return None
         args = sent.words
-        found = self._server.use_of(args)
-        if found is None:
+        key_usage = self._server.use_of(args)
+        if key_usage is None:
             return Use("other", self._numbers(sent.database, _probable_keys(name, args)), True)
-        writes, named = found
-        if trace is not None and (use := self._traced(sent.database, named, trace)) is not None:
+        writes, key_names = key_usage
+        if trace is not None and (use := self._traced(sent.database, key_names, trace)) is not None:
             return use
-        if not named:
+        if not key_names:
             if name not in SCRIPTS or name.endswith(b"_RO"):
                 return None
-            named = (ANY,)
+            key_names = (ANY,)
         f = "script" if name in SCRIPTS else "write" if writes else "read"
         writes = writes or (f == "script" and not name.endswith(b"_RO"))
-        refused = writes and name not in ANYWHERE
-        return Use(f, self._numbers(sent.database, named), writes, refused)
+        needs_primary = writes and name not in ANYWHERE
+        return Use(f, self._numbers(sent.database, key_names), writes, needs_primary)
 
     def _traced(self, database: int, declared: Sequence[bytes], trace: Trace) -> Use | None:
         """Return how a script used keys according to its trace; None if the trace does not name
@@ -279,17 +289,18 @@ class Collected:
                     return None
                 writes = writes or use[0]
                 keys.update(dict.fromkeys(self._numbers(selected, use[1])))
-        if not self._in(database, tuple(keys)):  # an operation belongs to a group of keys
+        # Every operation needs a key group, so fall back on the declared keys or a placeholder.
+        if not self._in(database, tuple(keys)):
             keys.update(dict.fromkeys(self._numbers(database, declared or (NO_KEY,))))
         return Use(f, tuple(keys), writes, writes, trace)
 
     def _in(self, database: int, keys: Sequence[int]) -> tuple[int, ...]:
         return tuple([key for key in keys if self.keys.names[key][0] == database])
 
-    def _numbers(self, database: int, named: Sequence[bytes]) -> tuple[int, ...]:
-        if len(named) == 1:
-            return (self.keys.number(database, named[0]),)
-        return tuple(dict.fromkeys([self.keys.number(database, key) for key in named]))
+    def _numbers(self, database: int, key_names: Sequence[bytes]) -> tuple[int, ...]:
+        if len(key_names) == 1:
+            return (self.keys.number(database, key_names[0]),)
+        return tuple(dict.fromkeys([self.keys.number(database, key) for key in key_names]))
 
     def _words(self, sent: Sent, use: Use, session: Session, exchange: Exchange) -> tuple[Any, ...]:
         """Return the name and arguments of a command as histories store them."""
@@ -328,8 +339,8 @@ class Collected:
         use = Use("read", (self.keys.number(sent.database, ANY),), False)
         arguments = word_of(name), *map(word_of, args[1:])
         operation = _performed(use, arguments, session, exchange)
-        if (wrong := misshapen(name, reply, exchange.reply)) is not None:
-            self.operations.append(replace(operation, type="fail", error=wrong))
+        if (shape_error := misshapen(name, reply, exchange.reply)) is not None:
+            self.operations.append(replace(operation, type="fail", error=shape_error))
             return True
         if name == SCAN:
             place = session.node, sent.database
@@ -361,7 +372,7 @@ class Collected:
         if not _may_have_happened(exchange.reply, place):
             return False
         databases = None if name == b"FLUSHALL" else frozenset({sent.database})
-        swapped = [int(word) for word in args[1:] if word.isdigit()] if name == b"SWAPDB" else []
+        swapped = [int(arg) for arg in args[1:] if arg.isdigit()] if name == b"SWAPDB" else []
         if name == b"SWAPDB":
             databases = frozenset(swapped)
             if len(swapped) == 2 and len(databases) == 1:
@@ -372,7 +383,9 @@ class Collected:
         operation = _performed(use, numbered, session, exchange)
         operation.at = sent.at
         self.sweeps.append(Sweep(operation, databases))
-        if name in FLUSHES:  # so that its connection notes whether the reply was delivered
+        # List the flush as an operation too, so that its connection records whether the application
+        # received the reply.
+        if name in FLUSHES:
             self.operations.append(operation)
         operation.type, operation.error, _ = _outcome(exchange, "command", writes=True)
         operation.reply = "OK"
@@ -406,30 +419,37 @@ class Collected:
     def _libraries(self) -> tuple[int, ...]:
         return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
 
-    def _note_elsewhere(self, commands: Sequence[Command], here: Performed) -> None:
+    def _note_elsewhere(self, commands: Sequence[Command], operation: Performed) -> None:
         """Note that the commands of an operation may have changed keys of other databases, too."""
-        for args in commands if here.type != "fail" else ():
+        for args in commands if operation.type != "fail" else ():
             if (target := _target(args)) is not None:
                 keys = (self.keys.number(*target),)
-                self.operations.append(replace(here, f="other", keys=keys, reply=None))
+                self.operations.append(replace(operation, f="other", keys=keys, reply=None))
 
     # --- outcomes
 
     def _finish(
         self, operation: Performed, exchange: Exchange, form: Form, kept: Sequence[int] = ()
     ) -> None:
-        """Add an operation and its outcome. `kept`: the indices of its results in EXEC's reply."""
+        """Add an operation and set its outcome from the reply.
+
+        For a transaction, `kept` selects the operation's results in the reply to EXEC.
+        """
         self.operations.append(operation)
-        operation.type, operation.error, done = _outcome(exchange, form, writes=operation.writes)
-        if form == "script" and operation.writes and not done and exchange.reply is not None:
-            done = self._settle_script_error(operation, exchange, error_text(exchange.reply) or "")
+        operation.type, operation.error, is_result = _outcome(
+            exchange, form, writes=operation.writes
+        )
+        if form == "script" and operation.writes and not is_result and exchange.reply is not None:
+            is_result = self._settle_script_error(
+                operation, exchange, error_text(exchange.reply) or ""
+            )
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
             operation.writes = (
                 operation.writes and operation.type == "info"
             )  # a command that fails has no effect
             if operation.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
                 operation.type, operation.error = "fail", error_text(exchange.reply)
-        if not done or exchange.reply is None or operation.f == "other":
+        if not is_result or exchange.reply is None or operation.f == "other":
             return
         if form != "exec":
             operation.reply = self._replies.of(
@@ -437,26 +457,29 @@ class Collected:
             )
             return
         reply = decode(exchange.reply)
-        if (wrong := misshapen(exchange.name, reply, exchange.reply)) is not None:
-            operation.type, operation.error = "info" if operation.writes else "fail", wrong
+        if (shape_error := misshapen(exchange.name, reply, exchange.reply)) is not None:
+            operation.type, operation.error = "info" if operation.writes else "fail", shape_error
             return
         if reply is not None and len(reply) <= kept[-1]:
             operation.f = "other"  # the replies cannot be matched with the commands
             return
         if reply is not None:
-            texts = operation.words[2]
+            commands = operation.words[2]
             reply = [
-                shaped(text[0].upper().encode(), reply[i])
-                for i, text in zip(kept, texts, strict=True)
+                shaped(command[0].upper().encode(), reply[i])
+                for i, command in zip(kept, commands, strict=True)
             ]
         operation.reply = self._server.reply_to(operation.f, operation.words, reply)
 
     def _settle_script_error(self, operation: Performed, exchange: Exchange, error: str) -> bool:
-        """Set the outcome of a script that may write and whose error looks like a refusal. Return
-        whether the error is the script's result.
+        """Set the outcome of a possibly writing script whose error looks like a server's rejection.
 
-        A script can return any error, such as BUSY, after it has written. The error is its own if
-        its trace has a write and its source or arguments contain the error's code.
+        A script can itself return any error, such as BUSY, after it has written. The error is
+        attributed to the script if the trace has a write and the source or arguments contain the
+        error code.
+
+        Returns:
+            Whether the error is the script's own result.
         """
         is_unknown_command = error.startswith(_NOT_DONE)
         start = b" ".join(error.encode().split()[: 2 if is_unknown_command else 1])
@@ -479,29 +502,35 @@ class Collected:
         An argument of an unknown command counts as a key if another command used it as a key.
         """
         for operation, args in self._odd:
-            found = {self.keys.known(*each) for each in args} - {None, *operation.keys}
-            named = [*operation.keys, *sorted(key for key in found if key is not None)]
-            database = self.keys.names[named[0]][0] if named else 0
-            operation.keys = tuple(key for key in named if self.keys.names[key][0] == database)
+            extra_keys = {self.keys.known(*each) for each in args} - {None, *operation.keys}
+            all_keys = [*operation.keys, *sorted(key for key in extra_keys if key is not None)]
+            database = self.keys.names[all_keys[0]][0] if all_keys else 0
+            operation.keys = tuple(key for key in all_keys if self.keys.names[key][0] == database)
         self._odd.clear()
         self.scripts.find_libraries()
-        anys = {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
+        wildcard_keys = {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
         databases = frozenset(database for database, _ in self.keys.names) - {LIBRARIES_DATABASE}
         for sweep in self.sweeps:
             sweep.databases = databases if sweep.databases is None else sweep.databases
         for operation in self.operations:
-            left = self._left(operation) if operation.f not in ("read", "write") else set()
-            if not left <= {FLUSHALL}:
+            cross_db_commands = (
+                self._left(operation) if operation.f not in ("read", "write") else set()
+            )
+            if not cross_db_commands <= {FLUSHALL}:
                 operation.f = "other"
-            if operation.f == "other" and (left - {None} or not anys.isdisjoint(operation.keys)):
+            if operation.f == "other" and (
+                cross_db_commands - {None} or not wildcard_keys.isdisjoint(operation.keys)
+            ):
                 self.sweeps.append(Sweep(operation, databases))
-            elif None in left:
+            elif None in cross_db_commands:
                 self.sweeps.append(
                     Sweep(operation, frozenset({self.keys.names[operation.keys[0]][0]}))
                 )
-            elif left == {FLUSHALL}:  # the script can still be replayed in its own database
-                others = databases - {self.keys.names[operation.keys[0]][0]}
-                self.sweeps.append(Sweep(replace(operation, f="other"), others))
+            elif cross_db_commands == {
+                FLUSHALL
+            }:  # the script can still be replayed in its own database
+                other_databases = databases - {self.keys.names[operation.keys[0]][0]}
+                self.sweeps.append(Sweep(replace(operation, f="other"), other_databases))
 
     def _untraced(self, operation: Performed) -> list[Sequence[Any]]:
         """Return the calls in an operation that may have written and have no trace."""
@@ -518,11 +547,11 @@ class Collected:
 
         The set contains None if the source of a script was not recorded.
         """
-        found: set[str | None] = set()
+        cross_db_commands: set[str | None] = set()
         for command in self._untraced(operation):
-            leaves = self.scripts.leaves(command)
-            found |= {None} if leaves is None else leaves
-        return found
+            script_commands = self.scripts.leaves(command)
+            cross_db_commands |= {None} if script_commands is None else script_commands
+        return cross_db_commands
 
     def needs_primary(self, operation: Performed) -> bool:
         """Return whether a replica would have refused an operation, regardless of its data."""
@@ -530,21 +559,22 @@ class Collected:
             command[0] == "EVALSHA"
             and (text := self.scripts.text(command[1])) is not None
             and self._server.begins_with_write(
-                text, [word.shown if type(word) is Long else word for word in command]
+                text, [arg.shown if type(arg) is Long else arg for arg in command]
             )
             for command in commands_in(operation.words)
         )
 
     def scripted(self) -> list[int]:
-        """Return the databases that may have keys which no operation on them names, because of
-        scripts without a trace or SWAPDB."""
-        found = {
+        """Return the databases in which untraced scripts or SWAPDB may have created keys whose
+        names were not recorded.
+        """
+        databases = {
             self.keys.names[operation.keys[0]][0]
             for operation in self.operations
             if operation.writes and self._untraced(operation)
         }
         swaps = (sweep for sweep in self.sweeps if sweep.done.words[0] == "SWAPDB")
-        return sorted(found.union(*(sweep.databases or () for sweep in swaps)))
+        return sorted(databases.union(*(sweep.databases or () for sweep in swaps)))
 
     def anys(self) -> set[int]:
         """Return the numbers of the pseudo-keys: `ANY` of each database, and the libraries."""
@@ -602,7 +632,9 @@ def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
 
 
 def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, str | None, bool]:
-    """Return the type of a completion, its error, and whether the reply is a result."""
+    """Return the outcome (ok, fail or info), the error text, and whether the reply is a result for
+    the model to check.
+    """
     if exchange.reply is None:
         return ("info" if writes else "fail"), NO_REPLY, False
     error = error_text(exchange.reply)

@@ -46,19 +46,21 @@ def shared(reply: Any) -> Any:
 
 
 class Replies:
+    """Converts raw replies to their stored form, and caches the long replies."""
+
     def __init__(self, server: Server) -> None:
         self._server = server
         self._long: dict[tuple[bytes, Sequence[Any]], Any] = {}
 
-    def of(self, f: str, words: Sequence[Any], name: bytes, data: bytes) -> Any:
+    def of(self, f: str, args: Sequence[Any], name: bytes, data: bytes) -> Any:
         """Convert the reply to a single command. `name` is the command name in upper case."""
         if len(data) < LONG:
-            return self._server.reply_to(f, words, shaped(name, decode(data)))
-        known = self._long.get((data, words))
-        if known is None:
-            known = shared(self._server.reply_to(f, words, shaped(name, decode(data))))
-            self._long[data, words] = known
-        return known
+            return self._server.reply_to(f, args, shaped(name, decode(data)))
+        cached = self._long.get((data, args))
+        if cached is None:
+            cached = shared(self._server.reply_to(f, args, shaped(name, decode(data))))
+            self._long[data, args] = cached
+        return cached
 
 
 # The expected shapes of replies that are taken apart before a model compares them. A server, or a
@@ -102,8 +104,8 @@ def misshapen(name: bytes, reply: Any, data: bytes) -> str | None:
     """
     if _SHAPES[name](reply):
         return None
-    shown = " ".join(data[:SHOWN].decode("ascii", "backslashreplace").split())
-    return wrong_reply(f"{name.decode()} returned {shown}")
+    excerpt = " ".join(data[:SHOWN].decode("ascii", "backslashreplace").split())
+    return wrong_reply(f"{name.decode()} returned {excerpt}")
 
 
 def wrong_result_count(commands: Sequence[Sequence[bytes]], data: bytes | None) -> str | None:

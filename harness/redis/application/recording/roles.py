@@ -35,16 +35,16 @@ class Terms:
     def __init__(self, primaries: Primaries, written: Mapping[str, Sequence[int]]) -> None:
         self._terms: dict[str, list[tuple[float, float]]] = {}
         for number, (since, shard, node) in enumerate(primaries):
-            before = any(node_reports == shard for _, node_reports, _ in primaries[:number])
-            until = (
-                time for time, node_reports, _ in primaries[number + 1 :] if node_reports == shard
+            has_predecessor = any(other_shard == shard for _, other_shard, _ in primaries[:number])
+            later_changes = (
+                time for time, other_shard, _ in primaries[number + 1 :] if other_shard == shard
             )
-            begin = since if before else -float("inf")
-            end = next(until, float("inf")) - MARGIN_NS
+            begin = since if has_predecessor else -float("inf")
+            end = next(later_changes, float("inf")) - MARGIN_NS
             if node is not None:
                 times = written.get(node, ())
                 first, last = bisect_left(times, begin - MARGIN_NS), bisect_right(times, end)
-                if before and first < len(times):
+                if has_predecessor and first < len(times):
                     begin = min(begin, times[first])
                 if last < (after := bisect_right(times, end + 2 * MARGIN_NS)):
                     end = times[after - 1]
@@ -68,20 +68,23 @@ class _ReportedRoles:
 
     def __init__(self, said: Sequence[NodeRole]) -> None:
         self._by_node: dict[str, list[NodeRole]] = {}
-        for each in said:
-            self._by_node.setdefault(each.node, []).append(each)
+        for report in said:
+            self._by_node.setdefault(report.node, []).append(report)
 
     def was_replica(self, node: str, begin: int, end: int) -> bool:
-        """Return whether no report suggests that a node was a primary between two times. While a
-        node did not answer, it may have had the role that it reported before or afterwards."""
+        """Return whether the role reports are consistent with a node being a replica throughout an
+        interval.
+
+        An unreachable node may have had the role that it reported before or after the outage.
+        """
         reports = self._by_node.get(node, [])
-        first = bisect_right(reports, begin, key=lambda each: each.since) - 1
-        last = bisect_right(reports, end + MARGIN_NS, key=lambda each: each.since) - 1
+        first = bisect_right(reports, begin, key=lambda report: report.since) - 1
+        last = bisect_right(reports, end + MARGIN_NS, key=lambda report: report.since) - 1
         while first > 0 and reports[first].role is None:
             first -= 1
         while 0 <= last < len(reports) - 1 and reports[last].role is None:
             last += 1
-        return all(each.role != "primary" for each in reports[max(first, 0) : last + 1])
+        return all(report.role != "primary" for report in reports[max(first, 0) : last + 1])
 
 
 def find_replicas(
@@ -105,11 +108,9 @@ def find_replicas(
     terms = Terms(primaries, _written(performed, since))
     reported = _ReportedRoles(said)
     writers = {
-        each.connection
-        for each in performed
-        if each.needs_primary and each.writes and each.type == "ok"
+        op.connection for op in performed if op.needs_primary and op.writes and op.type == "ok"
     }
-    to_replicas = {
+    replica_connections = {
         number
         for number, (time, node) in opened.items()
         if primaries
@@ -117,50 +118,56 @@ def find_replicas(
         and not terms.has(node, since(time), since(time))
         and not _stayed_primary(node, since(time), primaries, said)
     }
-    for each in performed:
-        if each.connection in to_replicas and each.type == "ok" and refused(each):
-            to_replicas.discard(each.connection)
-    for each in performed:
-        opted_into_replica = each.by_replica or each.connection in to_replicas
-        each.by_replica = False
+    for op in performed:
+        if op.connection in replica_connections and op.type == "ok" and refused(op):
+            replica_connections.discard(op.connection)
+    for op in performed:
+        opted_into_replica = op.by_replica or op.connection in replica_connections
+        op.by_replica = False
         if (
-            each.needs_primary or not opted_into_replica or each.words[0] == "WATCH"
+            op.needs_primary or not opted_into_replica or op.words[0] == "WATCH"
         ):  # WATCH returns no data
             continue
-        called, returned = since(each.called), since(each.returned)
-        if terms.has(each.node, called, returned):
+        called, returned = since(op.called), since(op.returned)
+        if terms.has(op.node, called, returned):
             continue
-        if not each.writes:
-            each.by_replica = True
-        elif not refused(each):
-            if terms.may_have(each.node, called, returned) or not reported.was_replica(
-                each.node, called, returned
+        if not op.writes:
+            op.by_replica = True
+        elif not refused(op):
+            if terms.may_have(op.node, called, returned) or not reported.was_replica(
+                op.node, called, returned
             ):
-                each.f = "other"  # a script may have written on a primary, or read stale data
+                op.f = "other"  # a script may have written on a primary, or read stale data
             else:
-                each.by_replica = True
+                op.by_replica = True
 
 
-def _stayed_primary(node: str, time: int, primaries: Primaries, said: Sequence[NodeRole]) -> bool:
+def _stayed_primary(
+    node: str, time: int, primaries: Primaries, role_reports: Sequence[NodeRole]
+) -> bool:
     """Return whether a node was a stable primary at `time`.
 
     Clients must have been routed to it, and it must have reported the primary role from before
     `time` until `MARGIN_NS` later.
     """
-    routed = {shard: node_reports for since, shard, node_reports in primaries if since <= time}
+    routed = {shard: primary for since, shard, primary in primaries if since <= time}
     if node not in routed.values():
         return False
-    node_reports = [each for each in said if each.node == node and each.since <= time + MARGIN_NS]
-    last = bisect_right(node_reports, time, key=lambda each: each.since) - 1
-    return last >= 0 and all(each.role == "primary" for each in node_reports[last:])
+    node_reports = [
+        report
+        for report in role_reports
+        if report.node == node and report.since <= time + MARGIN_NS
+    ]
+    last = bisect_right(node_reports, time, key=lambda report: report.since) - 1
+    return last >= 0 and all(report.role == "primary" for report in node_reports[last:])
 
 
 def _written(
-    performed: Sequence[Performed], since: Callable[[int], int]
+    operations: Sequence[Performed], to_history_time: Callable[[int], int]
 ) -> Mapping[str, Sequence[int]]:
     """Return, by node, the sorted times of accepted writes that a replica would refuse."""
-    found: dict[str, list[int]] = {}
-    for each in performed:
-        if each.needs_primary and each.writes and each.type == "ok":
-            found.setdefault(each.node, []).append(since(each.returned))
-    return {node: sorted(times) for node, times in found.items()}
+    write_times: dict[str, list[int]] = {}
+    for op in operations:
+        if op.needs_primary and op.writes and op.type == "ok":
+            write_times.setdefault(op.node, []).append(to_history_time(op.returned))
+    return {node: sorted(times) for node, times in write_times.items()}

@@ -16,7 +16,9 @@ from harness.redis.application.recording.performed import Collected
 from harness.redis.application.recording.sessions import Sent, Session, Watch
 
 SAMPLE_SIZE: Final = 2_000
-SLOW_NS: Final = 100_000_000  # an operation that takes this long, or follows such a gap, is kept
+# The sample includes operations that take this long or follow a gap this long, so that outages
+# remain visible.
+SLOW_NS: Final = 100_000_000
 
 
 class StreamingCheck(Protocol):
@@ -56,8 +58,11 @@ class StreamingCheck(Protocol):
         ...
 
     def finish(self) -> bool:
-        """Check the remaining operations. Return whether a key was rejected after operations on it
-        had been accepted. The recording must then be read again, which only classifies them."""
+        """Check the remaining operations, and return whether the recording must be read again.
+
+        A second pass is needed if a key was left to the full check after some of its operations had
+        been accepted. That pass only selects the operations to keep.
+        """
         ...
 
     def written(self) -> list[tuple[int, bytes]]:
@@ -77,7 +82,9 @@ class Sampler:
         self.check = check
         self.sampled: set[int] = set()
         self._collected = collected
-        self._stride = commands // SAMPLE_SIZE | 1  # odd, as workloads often have even periods
+        # An odd stride avoids always sampling the same step of a workload that repeats an even
+        # number of commands.
+        self._stride = commands // SAMPLE_SIZE | 1
         self._counts: defaultdict[str, int] = defaultdict(int)  # faster than a Counter
         self._kept: Counter[str] = Counter()
         self._until_next = 0
@@ -108,12 +115,12 @@ class Sampler:
             return True
         self._counts[kind] += 1
         self._until_next -= 1
-        resumes = kind != "read" and session.number not in self._writing
-        if resumes:
+        resumes_writing = kind != "read" and session.number not in self._writing
+        if resumes_writing:
             self._writing.add(session.number)
         elif self._until_next > 0:
-            long_ago_ns = exchange.returned - SLOW_NS
-            if exchange.called > long_ago_ns and self._kept_ns > long_ago_ns:
+            slow_cutoff_ns = exchange.returned - SLOW_NS
+            if exchange.called > slow_cutoff_ns and self._kept_ns > slow_cutoff_ns:
                 return False
             # A deep pipeline makes thousands of operations slow at once; one represents them.
             if exchange.returned - self._kept_ns < SLOW_NS // 10:

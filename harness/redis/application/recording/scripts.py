@@ -41,13 +41,13 @@ class Load(NamedTuple):
     functions: Container[bytes] | None
 
 
-def change_of(words: Command) -> tuple[Any, ...] | None:
+def change_of(args: Command) -> tuple[Any, ...] | None:
     """Return a command that changes libraries as an operation; None if it cannot be modelled."""
-    action = words[1].upper()
-    if action == b"LOAD" and (name := _NAME.match(words[-1])):
-        return "FUNCTION", "LOAD", word_of(name[1]), _sha(words[-1])
-    if action == b"DELETE" and len(words) == 3:
-        return "FUNCTION", "DELETE", word_of(words[2])
+    action = args[1].upper()
+    if action == b"LOAD" and (name := _NAME.match(args[-1])):
+        return "FUNCTION", "LOAD", word_of(name[1]), _sha(args[-1])
+    if action == b"DELETE" and len(args) == 3:
+        return "FUNCTION", "DELETE", word_of(args[2])
     return ("FUNCTION", "FLUSH") if action == b"FLUSH" else None
 
 
@@ -67,22 +67,22 @@ def listed(reply: Any) -> tuple[str, ...] | None:
 
 def library_of(function: bytes, call: Period, loads: list[Load]) -> str | None:
     """Return the SHA-1 of the library whose function a call ran; None if that is not certain."""
-    possible = [
+    candidates = [
         load
         for load in loads
         if load.period.called < call.returned
         and (load.functions is None or function.lower() in load.functions)
     ]
-    done = [load for load in possible if load.period.returned < call.called]
-    if not done:
+    completed = [load for load in candidates if load.period.returned < call.called]
+    if not completed:
         return None
-    last = max(done, key=lambda load: load.period.called)
-    others = [load.period for load in possible if load.sha != last.sha]
+    latest_load = max(completed, key=lambda load: load.period.called)
+    other_versions = [load.period for load in candidates if load.sha != latest_load.sha]
     # The shards of a cluster may have different versions.
-    replaced = last.period.node == call.node and all(
-        other.returned < last.period.called for other in others
+    replaced = latest_load.period.node == call.node and all(
+        other.returned < latest_load.period.called for other in other_versions
     )
-    return last.sha if replaced or not others else None
+    return latest_load.sha if replaced or not other_versions else None
 
 
 def _sha(code: bytes) -> str:
@@ -94,8 +94,9 @@ BY_SHA: Final = frozenset({b"EVALSHA", b"EVALSHA_RO"})
 FUNCTION_CALLS: Final = frozenset({b"FCALL", b"FCALL_RO"})
 SCRIPTS: Final = BY_SHA | BY_TEXT.keys() | FUNCTION_CALLS
 FLUSHALL: Final = "flushall"
-_ELSEWHERE: Final = frozenset({FLUSHALL, "move", "select", "swapdb"})  # these use other databases
-_COPIED: Final = frozenset({"copy", "db"})  # and so does COPY with DB
+# Commands that can access a database other than the selected database.
+_ELSEWHERE: Final = frozenset({FLUSHALL, "move", "select", "swapdb"})
+_COPIED: Final = frozenset({"copy", "db"})  # COPY with the DB option writes to another database
 _QUOTED: Final = re.compile(r"""['"\[](\w+)['"\]]""")
 _CALL: Final = re.compile(r"""call\s*\(\s*[^'"\s]""")  # a call with a computed command name
 
@@ -124,7 +125,8 @@ class Scripts:
         sha = self._shas.get(text)
         if sha is None:
             sha = self._shas[text] = hashlib.sha1(text).hexdigest()
-            with suppress(UnicodeDecodeError):  # an altered text would be another script
+            # Skip source that is not UTF-8, because a lossy decoding would change the script.
+            with suppress(UnicodeDecodeError):
                 self._texts[sha] = text.decode()
         return sha
 
@@ -157,12 +159,12 @@ class Scripts:
         """Return the text of a script, None if it was not seen."""
         return self._texts.get(sha)
 
-    def sources(self, words: Sequence[bytes]) -> list[bytes]:
+    def sources(self, args: Sequence[bytes]) -> list[bytes]:
         """Return the recorded code that a call may have executed."""
-        name = words[0].upper()
+        name = args[0].upper()
         if name in BY_TEXT:
-            return [*words[1:2]]
-        shas: Iterable[str | None] = (word.decode("latin-1").lower() for word in words[1:2])
+            return [*args[1:2]]
+        shas: Iterable[str | None] = (arg.decode("latin-1").lower() for arg in args[1:2])
         if name in FUNCTION_CALLS:
             shas = {load.sha for load in self.loads}
         return [self._texts[sha].encode() for sha in shas if sha in self._texts]
@@ -177,14 +179,16 @@ class Scripts:
             return None
         if sha not in self._named:
             self._named[sha] = _lowered(_QUOTED.findall(text)), bool(_CALL.search(text))
-        words, calls_any = self._named[sha]
-        if calls_any:
+        words, computes_command_names = self._named[sha]
+        if computes_command_names:
             words |= _lowered(word for word in command[2:] if type(word) is str)
         return words & _ELSEWHERE | (_COPIED if words >= _COPIED else frozenset())
 
     @property
     def texts(self) -> Mapping[str, str]:
-        """The recorded texts that were called, by SHA-1, and the calls, by `#<number>`."""
+        """The sources of the called scripts, keyed by SHA-1, and the encoded record of each call,
+        keyed by `#<number>`.
+        """
         texts = {sha: self._texts[sha] for sha in sorted(self.used & self._texts.keys())}
         return texts | {f"#{n}": encoded_call(call) for n, call in enumerate(self._calls)}
 

@@ -65,7 +65,7 @@ class Session:
         self._watches: list[Watch] = []
         # The commands queued since MULTI; None outside a transaction.
         self._queue: list[Sent] | None = None
-        self._queued_change = False  # the transaction has a command that changes this state
+        self._queued_change = False  # a queued command, such as SELECT, changes the session
         self._listener = listener
 
     @property

@@ -69,24 +69,24 @@ def with_long(
     """
     return tuple(
         [
-            word_of(word) if len(word) <= LONG or word in keys else Long(shown(word), at, index)
-            for index, word in enumerate(words)
+            word_of(arg) if len(arg) <= LONG or arg in keys else Long(shown(arg), at, index)
+            for index, arg in enumerate(words)
         ]
     )
 
 
-def commands_in(words: Sequence[Any]) -> Sequence[Sequence[Any]]:
+def commands_in(args: Sequence[Any]) -> Sequence[Sequence[Any]]:
     """Return the commands of an operation."""
-    return words[2] if words[0] == "EXEC" else (words,)
+    return args[2] if args[0] == "EXEC" else (args,)
 
 
-def has_long(words: Sequence[Any]) -> bool:
-    return any(type(word) is Long for command in commands_in(words) for word in command)
+def has_long(args: Sequence[Any]) -> bool:
+    return any(type(arg) is Long for command in commands_in(args) for arg in command)
 
 
-def takes_whole(words: Sequence[Any]) -> bool:
+def takes_whole(args: Sequence[Any]) -> bool:
     """Return whether all commands of an operation treat values as opaque."""
-    return all(command[0].upper() in _WHOLE for command in commands_in(words))
+    return all(command[0].upper() in _WHOLE for command in commands_in(args))
 
 
 class Values:
@@ -116,12 +116,12 @@ class Values:
             return (*words[:2], tuple([self._command(each, whole=whole) for each in words[2]]))
         return self._command(words, whole=whole)
 
-    def _command(self, words: tuple[Any, ...], *, whole: bool) -> tuple[Any, ...]:
-        places = {word.at for word in words if type(word) is Long}
-        if not places:
-            return words
+    def _command(self, args: tuple[Any, ...], *, whole: bool) -> tuple[Any, ...]:
+        frame_offsets = {arg.at for arg in args if type(arg) is Long}
+        if not frame_offsets:
+            return args
         if not whole:
-            return tuple([word.shown if type(word) is Long else word for word in words])
+            return tuple([arg.shown if type(arg) is Long else arg for arg in args])
         with self._path.open("rb") as file:
-            sent = unpack(data_at(file, places.pop()))
-        return tuple([word_of(sent[w.index]) if type(w) is Long else w for w in words])
+            raw_args = unpack(data_at(file, frame_offsets.pop()))
+        return tuple([word_of(raw_args[w.index]) if type(w) is Long else w for w in args])
