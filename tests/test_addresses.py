@@ -37,7 +37,7 @@ def test_each_way_to_write_an_address_is_read(text: str, found: list[tuple[str, 
     assert read(text).addresses == found
 
 
-def test_the_port_that_is_assumed_is_that_of_the_target() -> None:
+def test_default_port_comes_from_the_target() -> None:
     assert Spec(target="sentinel", addresses="db1").addresses == "db1:26379"
     assert Spec(target="valkey", addresses="db1").addresses == "db1:6379"
 
@@ -76,7 +76,7 @@ def test_a_url_has_user_password_and_tls(text: str, login: tuple[str | None, str
         ("redis://word@h1", "ambiguous login before the @"),
     ],
 )
-def test_what_is_no_address_is_refused_in_a_line(text: str, said: str) -> None:
+def test_invalid_address_gives_a_one_line_error(text: str, said: str) -> None:
     with pytest.raises(UsageError) as refused:
         read(text)
     assert said in str(refused.value)
@@ -110,7 +110,7 @@ PATHS = st.text(st.characters(codec="utf-8", exclude_characters="/\0"), min_size
 
 
 @given(st.lists(st.tuples(HOSTS, PORTS) | PATHS, min_size=1, max_size=4))
-def test_addresses_that_are_written_out_are_read_as_they_were(
+def test_addresses_round_trip_through_text(
     addresses: list[tuple[str, int]],
 ) -> None:
     assert read(joined(addresses)).addresses == addresses
@@ -140,6 +140,6 @@ def test_a_specification_has_no_password() -> None:
 
 
 def test_a_password_of_the_environment_is_sent_as_its_bytes() -> None:
-    """A variable in another encoding than UTF-8 has halves of characters in Python."""
+    """Python represents the bytes of a non-UTF-8 variable as surrogates."""
     password = os.fsdecode(b"caf\xe9")
     assert Credentials(password=password).encoded() == (None, b"caf\xe9")

@@ -1,4 +1,4 @@
-"""An application of the user's as the workload: how it is started, ended, and told of."""
+"""Starting, stopping and reporting on a user's application that serves as the workload."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def is_there(pid: int) -> bool:
 
 @pytest.mark.skipif(not Path("/proc/self/stat").exists(), reason="looks at processes in /proc")
 @pytest.mark.parametrize("exits", [True, False], ids=["by-itself", "cancelled"])
-def test_an_application_ends_with_what_it_has_started(tmp_path: Path, exits: bool) -> None:
+def test_stopping_an_application_stops_its_children(tmp_path: Path, exits: bool) -> None:
     made = program(tmp_path, "0" if exits else "60", REDIS_PASSWORD="2 passed")
 
     async def main() -> int | None:
@@ -201,7 +201,7 @@ def test_an_application_gets_the_variables_that_it_asks_for() -> None:
             variables(made, made, {"CACHE": text})
 
 
-def test_what_is_held_is_written_between_what_is_known_later(tmp_path: Path) -> None:
+def test_buffered_events_are_merged_with_later_recorded_events(tmp_path: Path) -> None:
     def op(time: int, kind: str, process: int | str) -> Op:
         return Op(0, time, kind, process, "write")
 
@@ -284,10 +284,10 @@ def test_options_that_contradict_each_other_are_refused(given) -> None:
         Spec(**given)
 
 
-def test_a_verdict_that_is_interrupted_is_not_begun_again(
+def test_interrupted_check_is_not_restarted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On a long run it would keep who wants to end it waiting for minutes."""
+    """After a long run, checking again would delay the user's exit by minutes."""
     begun: list[Run] = []
 
     def judge(folder: Run, say: object) -> None:

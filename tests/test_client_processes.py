@@ -67,7 +67,9 @@ def test_lost_writes_are_found(tmp_path: Path, target: str, faults, seconds: str
 
 @pytest.mark.parametrize("killed", [False, True])
 def test_a_process_may_end_while_the_primaries_change(tmp_path, monkeypatch, killed) -> None:
-    """It leaves topologies unread. That is no death, and its last words still count."""
+    """Exiting with unread topology updates is not a crash, and the final messages are still
+    processed.
+    """
 
     async def work(run, number, count, talk, file, last):
         await asyncio.sleep(0.1)
@@ -94,7 +96,7 @@ def test_a_process_may_end_while_the_primaries_change(tmp_path, monkeypatch, kil
 @pytest.mark.real
 @pytest.mark.xdist_group("machine")
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
-def test_they_end_with_the_harness(tmp_path: Path, ending: signal.Signals) -> None:
+def test_client_processes_exit_with_the_harness(tmp_path: Path, ending: signal.Signals) -> None:
     before = snapshot(folders=[tmp_path])
     argv = [sys.executable, "-m", "harness", "run", *THREE, "--results", str(tmp_path)]
     with subprocess.Popen(argv, start_new_session=True, env=os.environ) as process:
@@ -119,6 +121,8 @@ def test_they_end_with_the_harness(tmp_path: Path, ending: signal.Signals) -> No
         ({"concurrency": 1}, "between 1 and --concurrency"),
     ],
 )
-def test_what_can_not_be_divided_is_refused(tmp_path: Path, fields: dict, said: str) -> None:
+def test_run_that_cannot_be_split_across_processes_is_rejected(
+    tmp_path: Path, fields: dict, said: str
+) -> None:
     with pytest.raises(UsageError, match=said):
         assemble(Spec(client_processes=2, **fields), tmp_path)

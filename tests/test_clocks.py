@@ -1,4 +1,4 @@
-"""Clocks of servers that run already: how far they go wrong is measured."""
+"""Measuring the clock error of external servers."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ r.get("k")
         ([(0, 100), (-5, 99)], (-5, 100)),  # a network far away
     ],
 )
-def test_bounds_hold_for_all_that_was_seen(
+def test_clock_error_bounds_cover_all_samples(
     answers: list[tuple[int, int]], bounds: tuple[int, int]
 ) -> None:
     assert offset_bounds([(low * MS, high * MS) for low, high in answers]) == (
@@ -48,7 +48,7 @@ def test_bounds_hold_for_all_that_was_seen(
 
 @pytest.mark.real
 @pytest.mark.parametrize("workload", [{"workload": "ttl"}, {"application": APPLICATION}])
-def test_keys_that_expire_are_judged_on_a_server_that_runs_already(
+def test_key_expiry_is_checked_on_an_external_server(
     tmp_path: Path, workload: dict[str, str]
 ) -> None:
     with redis_server(tmp_path / "data") as port:

@@ -28,7 +28,7 @@ class Connecting:
         self.done += 1
 
 
-def test_a_few_connect_at_the_same_time_to_each_node() -> None:
+def test_concurrent_connects_are_limited_per_node() -> None:
     nodes = {"n1": Connecting(), "n2": Connecting()}
     limit = ConnectLimit()
 
@@ -40,7 +40,7 @@ def test_a_few_connect_at_the_same_time_to_each_node() -> None:
     assert [(c.most, c.done) for c in nodes.values()] == [(MAX_CONNECTING, 100)] * 2
 
 
-def test_who_waits_in_vain_was_not_connected_and_leaves_the_turn_to_others() -> None:
+def test_timed_out_waiter_does_not_connect_or_block_others() -> None:
     limit, free = ConnectLimit(), asyncio.Event()
 
     class Hanging:

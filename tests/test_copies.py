@@ -38,8 +38,12 @@ def text(value: Any) -> Any:
 
 
 class Node:
-    """Answers as a server does. `refuses`: commands, and the error that each gets; `then`: called
-    with the number of each look at the keys, before it."""
+    """A fake server.
+
+    Attributes:
+        refuses: The error to return for each rejected command.
+        then: Called before each scan of the keys, with the number of that scan.
+    """
 
     def __init__(self, role: list[Any], *commands: str, version: Version = NEW) -> None:
         self.engine = PythonEngine(version=version)
@@ -152,7 +156,7 @@ def test_equal_nodes_are_equal_whatever_the_order_of_members() -> None:
         ("x", "XGROUP CREATE x other 0", "group", "other"),
     ],
 )
-def test_a_difference_is_told_with_both_values(
+def test_difference_is_reported_with_both_values(
     key: str, command: str, at_primary: str, at_node: str
 ) -> None:
     found = compared(primary(), replica(command))
@@ -170,7 +174,7 @@ def test_hyperloglogs_may_differ_only_in_their_cached_count(command: str, count:
     assert compared(primary(*same, command), replica(*same)).count == count
 
 
-def test_what_differs_no_longer_at_the_next_look_is_the_same() -> None:
+def test_transient_difference_is_ignored() -> None:
     behind = replica("SET s 0")
     asked = behind.calls
 
@@ -214,7 +218,7 @@ def test_a_replica_of_redis_6_may_keep_a_key_for_longer_but_not_for_less() -> No
     ["ROLE", "TYPE", "PEXPIRETIME", "GET", "LRANGE", "HGETALL", "XINFO", "HKEYS", "HPEXPIRETIME",
      "TIME"],
 )  # fmt: skip
-def test_nodes_that_a_user_may_not_ask_are_not_compared(command: str) -> None:
+def test_nodes_that_deny_access_are_not_compared(command: str) -> None:
     for refusing in (0, 1):
         nodes = primary(), replica()
         nodes[refusing].refuses[command] = "NOPERM this user has no permissions"

@@ -1,4 +1,4 @@
-"""Clients that go where the servers send them reach a `Database` as they reach any other one."""
+"""Cluster and Sentinel clients can discover and reach the nodes of a `Database`."""
 
 from __future__ import annotations
 

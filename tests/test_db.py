@@ -80,7 +80,7 @@ def test_a_store_without_resp_is_valid(simulated: dict[str, harness.Run], worklo
     assert_valid_under_faults(simulated[workload])
 
 
-def test_its_split_brain_is_found(simulated: dict[str, harness.Run]) -> None:
+def test_split_brain_is_found_in_a_store_without_resp(simulated: dict[str, harness.Run]) -> None:
     results = simulated["buggy"].read_results()
     assert results.valid is False
     assert {violation.claim for violation in results.violations} == {"linearizable"}
@@ -100,7 +100,7 @@ def test_the_other_commands_work_without_redis(simulated: dict[str, harness.Run]
 
 
 @pytest.mark.real
-def test_it_is_valid_as_real_processes(tmp_path: Path) -> None:
+def test_store_without_resp_is_valid_on_real_processes(tmp_path: Path) -> None:
     grudge = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
     plan = plan_file(
         tmp_path,
@@ -112,7 +112,7 @@ def test_it_is_valid_as_real_processes(tmp_path: Path) -> None:
     assert_valid_under_faults(run_without_redis(tmp_path, real=f"{flags} --timeout 2")["real"])
 
 
-def test_its_database_and_client_are_short_and_use_only_documented_names() -> None:
+def test_example_store_is_short_and_uses_only_documented_names() -> None:
     source = EXAMPLE.read_text()
     assert len(source.splitlines()) < 100
     assert not re.search(r"from (harness|targets)|import (harness\.|targets)", source)

@@ -62,7 +62,7 @@ def test_a_careful_driver_is_valid(workload: str, nothing_left: Path) -> None:
 
 @pytest.mark.real
 @pytest.mark.parametrize(("how", "kind"), [("twice", TWICE), ("lies", INVENTED)])
-def test_a_careless_driver_is_told_apart_from_the_servers(
+def test_driver_errors_are_distinguished_from_server_errors(
     how: str, kind: str, nothing_left: Path
 ) -> None:
     results = play(nothing_left, f"{CARELESS} {how}")
@@ -89,7 +89,7 @@ print("my input has ended", file=sys.stderr, flush=True)
 """
 
 
-def test_what_a_driver_tells_has_no_password_and_it_ends_with_its_input(tmp_path: Path) -> None:
+def test_driver_output_hides_the_password_and_driver_exits_on_eof(tmp_path: Path) -> None:
     secret = 'pa"ss\\w0rd'
     given = {"REDIS_PASSWORD": secret, "REDIS_URL": f"redis://:{quote(secret)}@h"}
     log = tmp_path / "driver.log"
@@ -113,7 +113,7 @@ def test_what_a_driver_tells_has_no_password_and_it_ends_with_its_input(tmp_path
 
 
 @pytest.mark.real
-def test_only_what_was_there_before_is_left_on_servers_of_others(nothing_left: Path) -> None:
+def test_external_servers_keep_only_their_original_data(nothing_left: Path) -> None:
     (nothing_left / "data").mkdir()
     with redis_server(nothing_left / "data") as port:
         ask(port, "SET", "theirs", "1")
@@ -164,7 +164,7 @@ def test_a_driver_goes_to_no_server_that_it_was_not_given(driver: str, tmp_path:
     assert errors == "REDIS_URL is not set\n"
 
 
-def test_the_package_is_that_of_the_present_folder(tmp_path: Path) -> None:
+def test_driver_package_is_loaded_from_the_working_directory(tmp_path: Path) -> None:
     url = "redis://127.0.0.1:1"
     answers, errors = talk("ioredis", tmp_path, REDIS_URL=url)
     assert (answers, errors.strip()) == (
@@ -186,7 +186,9 @@ def test_the_package_is_that_of_the_present_folder(tmp_path: Path) -> None:
         (["--env", "simulated"], "cannot connect to its servers"),
     ],
 )
-def test_what_a_driver_can_not_do_is_refused(given: list[str], why: str, tmp_path: Path) -> None:
+def test_unsupported_driver_options_are_rejected(
+    given: list[str], why: str, tmp_path: Path
+) -> None:
     words = ["run", "--driver", "redis-py", "--results", str(tmp_path), *given]
     done = CliRunner().invoke(cli, words)
     assert isinstance(done.exception, UsageError)

@@ -27,7 +27,7 @@ RULE = "the commit index fell from 7 to 5"
 
 @pytest.fixture
 def breaks(monkeypatch: pytest.MonkeyPatch):
-    """Return a function that lets a process of the log end so, some seconds after its start."""
+    """Return a function that makes a log process exit with a broken invariant after a delay."""
     start = SimulatedEnvironment.start
 
     def arrange(after_s: float) -> None:
@@ -56,7 +56,9 @@ def simulated(folder: Path, **given) -> pipeline.Judged:
 
 
 @pytest.mark.parametrize("nemesis", ["none", "kill,partition"])
-def test_a_simulated_run_ends_there_and_is_invalid(tmp_path: Path, breaks, nemesis: str) -> None:
+def test_broken_invariant_stops_and_invalidates_a_simulated_run(
+    tmp_path: Path, breaks, nemesis: str
+) -> None:
     breaks(2.0)
     judged = simulated(tmp_path / "run", nemesis=nemesis)
     results, events = judged.results, judged.recorded.events
@@ -73,7 +75,7 @@ def test_a_simulated_run_ends_there_and_is_invalid(tmp_path: Path, breaks, nemes
     assert replay(judged.run).identical
 
 
-def test_a_simulated_run_may_end_so_while_a_fault_begins(tmp_path: Path, breaks) -> None:
+def test_invariant_may_break_during_fault_injection(tmp_path: Path, breaks) -> None:
     plan = tmp_path / "plan.json"
     plan.write_text(
         '[{"at_s": 0.5, "fault": "partition-turn", "until_s": 5, "arguments": {"deaf_ms": 3000}}]'
@@ -85,12 +87,12 @@ def test_a_simulated_run_may_end_so_while_a_fault_begins(tmp_path: Path, breaks)
     assert began.error == "the run ended meanwhile"
 
 
-def test_a_simulated_run_may_end_so_while_it_starts(tmp_path: Path, breaks) -> None:
+def test_invariant_may_break_during_startup(tmp_path: Path, breaks) -> None:
     breaks(0.005)
     assert "invariants: " in simulated(tmp_path / "run").results.why
 
 
-def test_an_unbroken_run_says_so(tmp_path: Path) -> None:
+def test_run_reports_intact_invariants(tmp_path: Path) -> None:
     results = simulated(tmp_path / "run").results
     claim = results.claims["invariants"]
     assert (results.valid, claim.valid, claim.judged) == (True, True, False)
@@ -111,7 +113,9 @@ class Checking(Redis):
 
 
 @pytest.mark.real
-def test_a_run_on_real_processes_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_real_run_continues_after_a_broken_invariant(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def kill_when_clients_start(event: object) -> None:
         if isinstance(event, PhaseBegan) and event.phase == "drive":
             os.kill(int(Checking.pid_file.read_text()), signal.SIGKILL)

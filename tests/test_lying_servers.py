@@ -1,7 +1,7 @@
-"""Servers that lie are never found valid by a workload that touches what they break.
+"""A faulty server is never reported valid by a workload that exercises its defect.
 
-Each lie is a target of its own (`tests/extensions/lying.py`): a simulated model of Redis that
-breaks one promise, without any fault.
+Each defect is a separate target in `tests/extensions/lying.py`: a simulated Redis that violates one
+guarantee without any injected fault.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ def judged(
 
 
 @pytest.mark.parametrize(("kind", "workload", "seconds"), CASES)
-def test_a_lie_is_never_valid(
+def test_faulty_server_is_never_valid(
     tmp_path: Path, kind: type[lying.LyingNode], workload: str, seconds: float
 ) -> None:
     results = judged(tmp_path, f"tests.extensions.lying:Target{kind.__name__}", workload, seconds)
@@ -107,7 +107,7 @@ def test_a_lie_is_never_valid(
 
 
 @pytest.mark.parametrize("workload", [w if w == "lock" else soak(w) for w in WRITING])
-def test_the_same_model_without_a_lie_is_valid(tmp_path: Path, workload: str) -> None:
+def test_model_without_the_defect_is_valid(tmp_path: Path, workload: str) -> None:
     results = judged(tmp_path, "tests.extensions.lying:Lying", workload)
     assert results.valid is True, results.why
 
@@ -117,7 +117,7 @@ def test_the_same_model_without_a_lie_is_valid(tmp_path: Path, workload: str) ->
 @pytest.mark.parametrize(
     "kind", [lying_engine.DropsWrites, lying_engine.ForgetsTimesToLive, lying_engine.Miscounts]
 )
-def test_arbitrary_commands_find_an_engine_that_lies(
+def test_random_commands_detect_a_faulty_engine(
     tmp_path: Path, kind: type[lying_engine.LyingEngine], seed: int
 ) -> None:
     target = f"tests.extensions.lying_engine:Target{kind.__name__}"
@@ -152,6 +152,6 @@ def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_arbitrary_commands_find_nothing_in_the_same_engine_without_a_lie(tmp_path: Path) -> None:
+def test_random_commands_accept_a_correct_engine(tmp_path: Path) -> None:
     results = judged(tmp_path, "tests.extensions.lying_engine:TargetLyingEngine", "commands")
     assert results.valid is True, results.why

@@ -1,5 +1,6 @@
-"""A reference that lies to clients that wait, about entries of streams, or about times to live is
-found invalid."""
+"""Incorrect replies of the reference database about blocking commands, stream entries or TTLs make
+a run invalid.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +23,7 @@ SAMPLE = ("last first", "served after they left", "XACK not logged", "replicas f
 
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", [name if name in SAMPLE else soak(name) for name in LIES])
-def test_a_lie_is_found(
+def test_scripted_operations_detect_an_incorrect_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, seed: int
 ) -> None:
     told = LIES[name]
@@ -56,7 +57,9 @@ def is_found_by_a_generated_run(folder: Path, told: Told, seed: int) -> bool:
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
 @pytest.mark.parametrize("name", [name for name in LIES if name != "replicas forget"])
-def test_generated_operations_find_a_lie(tmp_path: Path, name: str, seed: int) -> None:
+def test_generated_operations_detect_an_incorrect_reply(
+    tmp_path: Path, name: str, seed: int
+) -> None:
     """A random search. In 2 to 7 measured runs for each bug, the lowest hit rate was 2 of 7 ("LMOVE
     wakes nobody"), at which 30 runs miss less than once in 20,000 nights. "replicas forget" was
     found in 0 of 7 runs, which justifies no bound, so only its script tests it."""

@@ -1,4 +1,4 @@
-"""Programs that reach servers round the recorder: their writes must not look like losses."""
+"""Writes by foreign clients that bypass the recorder must not be reported as data loss."""
 
 from __future__ import annotations
 
@@ -110,13 +110,13 @@ def run(
     return results, seen.what
 
 
-def test_what_an_application_says_itself_is_no_others(tmp_path: Path, port: int) -> None:
+def test_application_commands_are_not_counted_as_foreign(tmp_path: Path, port: int) -> None:
     results, seen = run(tmp_path, port, BUSY)
     assert seen == OthersSeen()
     assert results.claims["kept-writes"].valid is True, results.why
 
 
-def test_only_keys_that_were_there_before_may_have_held_anything(tmp_path: Path) -> None:
+def test_only_preexisting_keys_have_unknown_initial_values(tmp_path: Path) -> None:
     application = """
 import os, redis
 for database in 0, 1:
@@ -160,7 +160,7 @@ def other(folder: Path, port: int, said: str, then: Callable[[], object] = bool)
             thread.join()
 
 
-def test_a_write_of_others_is_told_and_no_loss(tmp_path: Path, port: int) -> None:
+def test_foreign_write_is_reported_and_is_not_data_loss(tmp_path: Path, port: int) -> None:
     with other(tmp_path, port, "delete('order')"):
         results, seen = run(tmp_path, port, PATIENT)
     assert seen.written == {"n1": {"del": 1}}
@@ -182,7 +182,9 @@ def test_a_write_of_others_is_told_and_no_loss(tmp_path: Path, port: int) -> Non
         ("client|list", None),
     ],
 )
-def test_what_a_user_may_not_ask_is_not_known(tmp_path: Path, denied: str, why: str | None) -> None:
+def test_foreign_activity_is_unknown_without_permission_to_query_it(
+    tmp_path: Path, denied: str, why: str | None
+) -> None:
     rights = "on", "nopass", "~*", "&*", "+@all", f"-{denied}"
     (tmp_path / "go on").touch()
     with redis_server(tmp_path / "data", "--user", "ann", *rights) as port:
@@ -198,7 +200,7 @@ def test_what_a_user_may_not_ask_is_not_known(tmp_path: Path, denied: str, why: 
     assert results.claims["others"].why.startswith(told)
 
 
-def test_a_loss_is_told_where_others_only_read(
+def test_data_loss_is_reported_if_foreign_clients_only_read(
     tmp_path: Path, any_server: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The server has no persistence, and is restarted: what it counts begins anew, too."""

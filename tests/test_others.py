@@ -1,4 +1,4 @@
-"""What servers executed beside a recording."""
+"""Detecting commands that servers executed but the recorder did not see."""
 
 from __future__ import annotations
 
@@ -53,13 +53,13 @@ def seen(*, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)) -
         return asyncio.run(ask())
 
 
-def test_commands_without_an_answer_do_not_hide_what_others_wrote() -> None:
+def test_commands_without_a_reply_do_not_hide_foreign_writes() -> None:
     """A program was seen that writes, and more was executed than was answered."""
     assert seen(executed=9, answered=5, unanswered=8).written == {"n1": {"set": 4}}
     assert seen(executed=5, answered=5, unanswered=8).written == {}
 
 
-def test_what_recorded_scripts_execute_is_not_counted_as_that_of_others() -> None:
+def test_commands_of_recorded_scripts_are_not_counted_as_foreign() -> None:
     assert seen(executed=56, answered=0, scripts=(56, 54)).written == {"n1": {"eval": 2}}
     beside = seen(executed=56, answered=0, scripts=(54, 54))
     assert (beside.written, beside.of_scripts) == ({"n1": {"set": 56}}, ["set"])

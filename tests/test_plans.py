@@ -62,7 +62,7 @@ def test_every_kind_in_a_plan_is_available_and_no_plan_is_harmless(
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("target", TARGETS)
-def test_many_plans(target: str, tmp_path: Path) -> None:
+def test_plans_are_valid_for_many_seeds(target: str, tmp_path: Path) -> None:
     plans_with: dict[str, int] = {}
     for seed in seeds(500, nightly=500):
         made = parts(target, seed, tmp_path)
@@ -105,7 +105,7 @@ def test_the_same_seed_draws_the_same_plan_and_another_seed_another(tmp_path: Pa
     assert len({msgspec.json.encode(plan) for plan in plans}) == 10
 
 
-def test_a_short_run_has_one_cycle_and_names_faults_without_room(tmp_path: Path) -> None:
+def test_short_run_has_one_cycle_and_lists_faults_that_do_not_fit(tmp_path: Path) -> None:
     left = set()
     for seed in range(50):
         plan = parts("memorydb", seed, tmp_path, time_limit_s=7.9).plan
@@ -188,7 +188,7 @@ def test_the_sentinel_that_is_lost_beside_a_cut_leaves_a_majority(tmp_path: Path
     assert {resolve(each, system) for each in drawn} == {"sentinel1", "sentinel3"}
 
 
-def test_all_draws_as_many_kinds_as_have_room_in_30_s_on_real_processes(tmp_path: Path) -> None:
+def test_nemesis_all_picks_as_many_kinds_as_fit_in_30_s(tmp_path: Path) -> None:
     drawn = set()
     for seed in range(40):
         plan = assemble(Spec(target="memorydb", nemesis="all", seed=seed), tmp_path).plan

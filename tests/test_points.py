@@ -1,4 +1,4 @@
-"""Points of the code that a run reached."""
+"""Coverage marks, which record the places in the code that a run reached."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from harness.points import listening, sometimes
 ROOT = Path(__file__).resolve().parents[1]
 
 
-def test_points_are_heard_while_somebody_listens() -> None:
+def test_marks_are_recorded_while_a_listener_is_active() -> None:
     sometimes("before")
     with listening() as reached:
         assert reached == set()
@@ -22,7 +22,7 @@ def test_points_are_heard_while_somebody_listens() -> None:
     assert reached == {"a lease ended"}
 
 
-def test_one_who_listens_inside_takes_nothing_away() -> None:
+def test_nested_listener_does_not_hide_marks_from_the_outer_listener() -> None:
     with listening() as outer:
         sometimes("first")
         with contextlib.suppress(RuntimeError), listening() as inner:
@@ -33,8 +33,8 @@ def test_one_who_listens_inside_takes_nothing_away() -> None:
     assert outer == {"first", "second", "third"}
 
 
-def test_every_point_is_a_constant_text() -> None:
-    """One that is made of values would be another point in every run."""
+def test_every_mark_is_a_string_literal() -> None:
+    """A mark that includes runtime values would count as a new mark in every run."""
     found = 0
     for path in sorted([*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]):
         text = path.read_text()

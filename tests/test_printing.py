@@ -1,4 +1,4 @@
-"""Text of others is shown, never obeyed."""
+"""Control characters in untrusted text are escaped before the text is printed."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ TEXTS = st.lists(st.sampled_from(PIECES) | st.characters(), max_size=8).map("".j
 
 
 @given(st.lists(st.builds(Styled, TEXTS, st.sampled_from([None, "red"])) | TEXTS, max_size=3))
-def test_a_line_holds_nothing_that_is_obeyed(parts: list[str | Styled]) -> None:
+def test_printed_line_has_no_control_characters(parts: list[str | Styled]) -> None:
     line = CODES.sub("", as_line(*parts))
     assert len(line.splitlines()) <= 1
     assert not {unicodedata.category(each) for each in line} & {"Cc", "Cs", "Zl", "Zp"}
@@ -61,7 +61,7 @@ def test_ordinary_text_stays_as_it_is(text: str) -> None:
      ("\u202eabc", r"\u202eabc"),
      (os.fsdecode(b"caf\xe9"), r"caf\xe9"), ("\t\x7f\x9b", r"\t\x7f\x9b")],
 )  # fmt: skip
-def test_what_can_not_be_seen_is_escaped(text: str, shown: str) -> None:
+def test_invisible_characters_are_escaped(text: str, shown: str) -> None:
     assert as_shown(text) == shown
 
 
@@ -84,7 +84,7 @@ def test_json_keeps_its_values(text: str) -> None:
     assert as_line(printed[0]) == printed[0]
 
 
-def test_pages_show_marks_of_direction(tmp_path: Path) -> None:
+def test_pages_make_bidi_marks_visible(tmp_path: Path) -> None:
     (tmp_path / "page").write_text("<b>{{ value }}</b>")
     page = rendered(tmp_path / "page", value="a\u202e<\n\x1b")
     assert page == "<b>a\\u202e&lt;\n\\x1b</b>"
@@ -95,7 +95,7 @@ PRINTING = ("print", "click.echo", "click.secho", "click.style", "sys.stdout.wri
 
 
 def test_commands_print_by_echo_alone() -> None:
-    """But for what processes of ours say to each other."""
+    """Messages between the processes of the harness are exempt."""
     talk = {"harness/host.py", "harness/environments/fault_proxy/server.py",
             "harness/environments/guard.py",
             "harness/__main__.py", "harness/printing.py",

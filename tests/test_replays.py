@@ -72,7 +72,7 @@ def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_pat
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
-def test_many_seeds_twice(tmp_path: Path) -> None:
+def test_many_seeds_are_reproducible(tmp_path: Path) -> None:
     for seed in seeds(20, nightly=20):
         assert here(tmp_path, spec(seed)) == in_a_fresh_process(tmp_path, spec(seed)), seed
 

@@ -1,4 +1,4 @@
-"""Files of the user's hide no module of ours, and errors in his code name their place."""
+"""User files never shadow harness modules, and errors in user code report their location."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ class Mine(OperatorFailover):
         ("return harness.P", "harness.P", "mine.py, Mine: AttributeError: 'NoneType' object has"),
     ],
 )
-def test_what_a_users_class_lacks_or_returns_wrongly_is_told_as_its_error(
+def test_missing_member_or_bad_return_value_is_a_user_error(
     folder: Path, right: str, wrong: str, why: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """It fails where none of his code runs."""
@@ -107,7 +107,7 @@ def test_what_a_users_class_lacks_or_returns_wrongly_is_told_as_its_error(
     assert len(error.splitlines()) == 1
 
 
-def test_an_error_of_the_harness_is_no_users(folder: Path) -> None:
+def test_harness_error_is_not_blamed_on_user_code(folder: Path) -> None:
     with pytest.raises(UsageError) as caught:
         load("harness.models", "nowhere:Thing")
     own = caught.value.__cause__
@@ -137,7 +137,7 @@ def test_what_is_wrong_with_a_users_module_is_one_sentence(
     assert renamed == ("redis" in why or "import name" in why)
 
 
-def test_only_namesakes_are_to_be_renamed(folder: Path) -> None:
+def test_renaming_is_suggested_only_for_name_collisions(folder: Path) -> None:
     assert namesake("redis.client") is not None
     assert namesake("spec") is None
     assert namesake("msgspec") is None

@@ -78,7 +78,7 @@ def losing_day(folder: Path, monkeypatch, shop: str = TESTS) -> Verdict:
     return results.claims["kept-writes"]
 
 
-def test_all_that_the_shop_says_is_judged_and_valid(tmp_path: Path, monkeypatch) -> None:
+def test_all_shop_commands_are_checked_and_valid(tmp_path: Path, monkeypatch) -> None:
     results, run = day(tmp_path, monkeypatch, 1, seed=1)
     assert results.valid is True, results.why
     assert results.claims["application"].evidence["code"] == 0

@@ -309,7 +309,7 @@ def test_settings_of_the_user_are_not_drawn() -> None:
     assert "--interval 0.7" in spec.command()
 
 
-def test_the_share_of_reads_is_that_of_the_world(tmp_path: Path) -> None:
+def test_read_ratio_follows_the_simulator_configuration(tmp_path: Path) -> None:
     shares = []
     for seed in (1, 2, 3, 4):
         _, folder = run(tmp_path, workload="set", nemesis="all", time_limit_s=2, seed=seed)

@@ -1,4 +1,4 @@
-"""Who owns which slots, asked in the end."""
+"""The check of slot ownership at the end of a run."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_scattered_slots_fit_into_a_line_and_differences_show() -> None:
     assert len(set(other.owners.values())) == 2
 
 
-def test_a_move_of_the_harness_that_ends_late_is_not_the_servers_fault() -> None:
+def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
     """It ends after 40 s, while the nodes are being asked."""
     clock, one = Mock(return_value=0), Scattered()
 

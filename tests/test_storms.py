@@ -110,7 +110,7 @@ def turn_at_the_next_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_a_cut_that_turns_shows_a_lease_that_counts_from_its_answer(
+def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     """The bug extends the lease by the delay of the last reply. The partition begins when a renewal

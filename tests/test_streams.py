@@ -79,7 +79,7 @@ def drawn(folder: Path, workload: str, seed: int, *, clients: int, faults: int) 
 
 
 @pytest.mark.parametrize("workload", [w if w == "register" else soak(w) for w in DRAWN])
-def test_a_client_draws_the_same_with_one_fault_less_and_with_one_client_less(
+def test_client_choices_are_independent_of_other_faults_and_clients(
     tmp_path: Path, workload: str
 ) -> None:
     seed = list(DRAWN).index(workload)  # all seeds differ
@@ -96,7 +96,7 @@ def test_a_client_draws_the_same_with_one_fault_less_and_with_one_client_less(
     assert len({str(sequence) for sequence in whole}) == CLIENTS, "each draws its own"
 
 
-def test_each_command_takes_one_number_whatever_was_answered(
+def test_each_command_consumes_one_random_number_regardless_of_replies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Which command it is depends on what is there, so histories differ. But with one fault less a
@@ -127,7 +127,7 @@ def test_each_command_takes_one_number_whatever_was_answered(
         assert its[:shared] == found[1][worker][:shared]
 
 
-def test_a_stream_is_the_same_everywhere() -> None:
+def test_random_stream_is_the_same_on_every_platform() -> None:
     assert [stream(7, "faults").randrange(10**6) for _ in range(2)] == [708889, 708889]
     assert stream(7, "faults").random() != stream(7, "workers").random()
     assert stream(7, "client/1").random() != stream(8, "client/1").random()

@@ -111,6 +111,6 @@ def test_without_a_primary_a_client_uses_the_last_one_that_it_knew() -> None:
 
 
 @pytest.mark.parametrize(("node", "asked"), [("n4", "n4"), ("n1", "n3"), ("n2", "n4")])
-def test_a_node_of_another_shard_stands_for_one_of_the_shard(node: str, asked: str) -> None:
+def test_node_of_another_shard_is_mapped_to_the_shard_of_the_key(node: str, asked: str) -> None:
     done = invoke(client_of(Router(TWO)), key_of("s2"), node)
     assert (done.type, done.node) == ("ok", asked)

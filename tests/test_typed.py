@@ -29,13 +29,13 @@ def test_a_number_alone_keeps_the_unit_of_its_option() -> None:
 @pytest.mark.parametrize(
     "text", ["", "soon", "-1", "inf", "nan", "1,5s", "5x", "s", "1s2", "1.2.3s", "0x10", "٣s"]
 )
-def test_what_is_no_time_is_refused_by_the_name_of_its_option(text: str) -> None:
+def test_invalid_duration_error_names_the_option(text: str) -> None:
     with pytest.raises(UsageError, match=r"^--wait .*expected a duration such as 30s"):
         seconds(text, "--wait")
 
 
 @given(st.floats(0, 1e6))
-def test_a_time_that_is_written_out_is_read_as_it_was(value: float) -> None:
+def test_durations_round_trip_through_text(value: float) -> None:
     assert seconds(repr(value), "--x") == seconds(f"{value!r}s", "--x") == value
 
 
@@ -47,7 +47,7 @@ def test_a_number_may_be_in_thousands(text: str, found: float) -> None:
     assert number(text, "--rate") == found
 
 
-def test_a_list_is_separated_by_what_people_use() -> None:
+def test_list_accepts_common_separators() -> None:
     assert listed(" a, b;c  d\n") == ["a", "b", "c", "d"]
 
 

@@ -128,7 +128,7 @@ def test_wrong_declarations_break_no_command(installed: Path) -> None:
         assert why in line
 
 
-def test_containers_come_before_hosts_and_what_runs_before_what_is_started() -> None:
+def test_environment_choice_prefers_containers_and_running_servers() -> None:
     """Whatever is given together."""
     values = {"image": "i", "compose_project": "p", "labels": ("a=b",), "hosts": "h",
               "service": "s", "upload": True}  # fmt: skip

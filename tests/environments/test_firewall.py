@@ -29,7 +29,7 @@ def matches(source: Endpoint, sink: Endpoint) -> list[str]:
             for line in text.splitlines() if line.startswith("add rule")]  # fmt: skip
 
 
-def test_an_address_of_one_process_alone_is_dropped_whole_in_both_families() -> None:
+def test_exclusive_address_is_fully_blocked_in_ipv4_and_ipv6() -> None:
     assert matches(N1, N2) == ["ip saddr 10.9.0.1"]
     assert matches(N2, N1) == ["ip saddr 10.9.0.2", "ip6 saddr fd09::2"]
 
@@ -133,7 +133,7 @@ def test_loss_drops_a_share(pair: Pair) -> None:
 
 
 @pytest.mark.real
-def test_a_delayed_class_gets_what_is_meant_for_it_and_nothing_else(pair: Pair) -> None:
+def test_delay_class_receives_only_matching_packets(pair: Pair) -> None:
     """With another queue than netem, which not every kernel has."""
     delay = shaping.Delay(sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0,
                           bytes_per_s=0)  # fmt: skip
@@ -162,7 +162,7 @@ def test_a_queue_of_somebody_else_is_left_alone(pair: Pair) -> None:
     assert queue() == before
 
 
-def test_netem_is_asked_for_what_a_delay_says() -> None:
+def test_delay_is_translated_to_netem_arguments() -> None:
     """Its syntax is that of tc-netem(8): `delay TIME [JITTER]`, `rate RATE`."""
     sink = Endpoint(addresses=("10.9.0.2",))
     slow = shaping.Delay(sink=sink, delay_ms=100, jitter_ms=25, bytes_per_s=1000)

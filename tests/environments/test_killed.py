@@ -1,5 +1,6 @@
-"""SIGKILL of the harness, in each environment, at any moment: nothing is left, and what was there
-before is as it was."""
+"""After SIGKILL of the harness at any moment, every environment is restored to its earlier
+state.
+"""
 
 from __future__ import annotations
 
@@ -126,7 +127,7 @@ def _composed(engine: Engine) -> None:
     engine.until_replicated("killed-a-1", replicas=2)
 
 
-def test_nothing_is_left(quick: Case, tmp_path: Path) -> None:
+def test_killed_harness_leaves_no_resources(quick: Case, tmp_path: Path) -> None:
     kill_while_it_starts(quick, tmp_path)
     kill_in_a_fault(quick, tmp_path)
 
@@ -155,7 +156,7 @@ def test_nothing_is_left_on_hosts_after_random_kills(hosts: Case, tmp_path: Path
     kill_at_random(hosts, tmp_path)
 
 
-def test_the_next_run_takes_back_what_a_killed_guard_left(tmp_path: Path) -> None:
+def test_next_run_cleans_up_after_a_killed_guard(tmp_path: Path) -> None:
     case = Case(["--target", "redis", "--nemesis", "partition"], snapshot)
     before = case.see()
     argv = [sys.executable, "-m", "harness", "run", *case.options, "--results", str(tmp_path)]

@@ -1,4 +1,6 @@
-"""SIGKILL of the harness while a fault of disks, clocks or packets lasts: all is taken back."""
+"""Disk, clock and packet faults are undone if the harness receives SIGKILL while they are
+active.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +67,7 @@ def case_of(fault: str, folder: Path) -> Case:
 
 @pytest.mark.usefixtures("namespaces")
 @pytest.mark.parametrize("fault", ["garble", "clock-freeze"])
-def test_nothing_is_left(fault: str, tmp_path: Path) -> None:
+def test_kill_during_a_fault_leaves_no_resources(fault: str, tmp_path: Path) -> None:
     kill_during(case_of(fault, tmp_path), [fault], tmp_path)
 
 

@@ -307,7 +307,7 @@ def test_a_wrong_command_is_an_error_and_the_proxy_goes_on(tmp_path: Path) -> No
     with_proxy(tmp_path, test)
 
 
-def test_it_ends_with_its_parent_and_kills_the_processes_it_guards(tmp_path: Path) -> None:
+def test_proxy_exits_with_its_parent_and_kills_guarded_processes(tmp_path: Path) -> None:
     sleeper = subprocess.Popen(["sleep", "600"], start_new_session=True)
     proxy = subprocess.Popen(
         [sys.executable, "-m", "harness.environments.fault_proxy.server", "0"],
@@ -326,7 +326,7 @@ def test_it_ends_with_its_parent_and_kills_the_processes_it_guards(tmp_path: Pat
 
 
 @pytest.mark.parametrize("killed", [False, True])
-def test_what_was_recorded_is_private_and_goes_if_the_harness_is_killed(
+def test_recording_is_private_and_deleted_if_the_harness_is_killed(
     tmp_path: Path, killed: bool
 ) -> None:
     file = tmp_path / "traffic.bin"
@@ -346,7 +346,7 @@ def test_what_was_recorded_is_private_and_goes_if_the_harness_is_killed(
 
 
 @pytest.mark.parametrize("most", [{"most_commands": 5}, {"most_bytes": 400}], ids=str)
-def test_a_recording_ends_when_it_is_too_much_and_the_traffic_goes_on(
+def test_recording_stops_at_its_size_limit_while_traffic_continues(
     tmp_path: Path, most: dict[str, int]
 ) -> None:
     file = tmp_path / "traffic.bin"
@@ -441,7 +441,7 @@ def test_a_socket_that_was_just_reset_does_not_stop_the_healing(tmp_path: Path) 
     with_proxy(tmp_path, test)
 
 
-def test_silent_connections_tell_no_end_and_new_ones_work(tmp_path: Path) -> None:
+def test_silenced_connections_hide_eof_and_new_connections_work(tmp_path: Path) -> None:
     async def test(proxy: ProxyControl, port: int, echo: Echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
         writer.write(b"a")
@@ -463,7 +463,7 @@ def test_silent_connections_tell_no_end_and_new_ones_work(tmp_path: Path) -> Non
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="others may not refuse at a bound port")
-def test_a_port_that_refuses_is_given_to_nobody_else(tmp_path: Path) -> None:
+def test_refusing_port_stays_reserved(tmp_path: Path) -> None:
     async def test(proxy: ProxyControl, port: int, echo: Echo) -> None:
         await proxy.refuse("s", refuse=True)
         with pytest.raises(ConnectionRefusedError):

@@ -1,4 +1,4 @@
-"""Which containers are nodes where Sentinels watch some, and what is given back to containers."""
+"""Selecting the containers that Sentinels monitor, and restoring containers after a run."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_sentinels_of_two_primaries_are_refused(monkeypatch):
 
 
 @pytest.mark.parametrize(("failed", "code"), [([], None), (["container a: gone", "b"], 1)])
-def test_what_could_not_be_given_back_is_told(monkeypatch, failed, code):
+def test_failure_to_restore_a_container_is_reported(monkeypatch, failed, code):
     monkeypatch.setattr(clean, "connect", lambda: "the engine")
     asked = []
     monkeypatch.setattr(clean, "restore", lambda *given: asked.append(given) or failed)

@@ -37,7 +37,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
             os.kill(int(process.split()[0]), signal.SIGTERM)
 
 
-def test_a_watchdog_tries_again_until_everything_is_taken_back(folder: Path) -> None:
+def test_watchdog_retries_until_cleanup_succeeds(folder: Path) -> None:
     """A server that can't be started again at first, as on a full disk, is not given up."""
     mended, tried = folder.parent / "mended", folder.parent / "tried"
     more = f"echo >> {tried}; [ -e {mended} ]"
@@ -85,7 +85,7 @@ def test_a_run_that_goes_on_is_not_cleaned(folder: Path, monkeypatch: pytest.Mon
     assert not folder.exists()
 
 
-def test_nothing_is_started_where_everything_was_taken_back(folder: Path) -> None:
+def test_no_process_starts_after_watchdog_cleanup(folder: Path) -> None:
     """A run that was silent for a while, as on a laptop that slept, has no watchdog any more."""
     start = scripts.start(str(folder), "n1", ["touch", "started"], {}, {}, 1)
     assert sh(start).returncode == 0
@@ -96,7 +96,7 @@ def test_nothing_is_started_where_everything_was_taken_back(folder: Path) -> Non
     assert not folder.exists()
 
 
-def test_a_service_that_does_not_stay_up_is_told() -> None:
+def test_service_that_exits_at_once_is_reported() -> None:
     """Its supervisor starts it, and it ends at once, as with damaged data."""
     functions = (
         "service_start() { sleep 0.2 & pid=$!; }\nservice_alive() { [ -e /proc/$pid ]; }\npid=x\n"

@@ -48,7 +48,7 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
         soak("test_links.cpp", "thread", (), "faults lose and reorder nothing*"),
     ],
 )
-def test_the_core(
+def test_native_unit_tests_pass_with_sanitizers(
     tmp_path: Path, runner: Path, source: str, sanitizers: str, more: Sequence[str], cases: str
 ) -> None:
     """Memory errors, undefined behaviour and data races fail the test, as wrong verdicts do.

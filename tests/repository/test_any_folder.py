@@ -1,4 +1,4 @@
-"""The wheel works in any folder: whatever lies there hides no module of ours."""
+"""The wheel works in any folder, because local files never shadow the modules of the harness."""
 
 from __future__ import annotations
 
@@ -88,9 +88,7 @@ COMMANDS: Sequence[Sequence[str]] = (
 
 
 @pytest.mark.parametrize("path", [soak(""), "."])
-def test_commands_work_beside_files_with_the_names_of_ours(
-    programs: Path, folder: Path, path: str
-) -> None:
+def test_local_files_do_not_shadow_harness_modules(programs: Path, folder: Path, path: str) -> None:
     for words in COMMANDS:
         code, output = run(programs, folder, *words, PYTHONPATH=path)
         assert code == 0, (words, output)

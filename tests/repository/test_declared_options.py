@@ -47,5 +47,5 @@ def test_only_environments_name_their_options() -> None:
         ("--hosts-file of known hosts, a service with labels", set()),
     ],
 )
-def test_a_name_that_is_put_back_is_found(text: str, found: set[str]) -> None:
+def test_option_name_outside_its_environment_is_detected(text: str, found: set[str]) -> None:
     assert named_in(text) == found

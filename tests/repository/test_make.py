@@ -1,4 +1,4 @@
-"""What `make` says where it can't install."""
+"""The error messages of `make` when a prerequisite is missing."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ exec {python} "$@"
         ("Python.h", "are missing: apt install python3-dev"),
     ],
 )
-def test_what_is_missing_is_said_in_a_line(word: str, said: str, tmp_path: Path) -> None:
+def test_missing_prerequisite_gives_a_one_line_error(word: str, said: str, tmp_path: Path) -> None:
     lame = tmp_path / "python"
     lame.write_text(FAILS.format(word=word, python=sys.executable))
     lame.chmod(0o755)
     assert said in refused(tmp_path, f"PYTHON={lame}")
 
 
-def test_a_missing_compiler_is_said_in_a_line(tmp_path: Path) -> None:
+def test_missing_compiler_gives_a_one_line_error(tmp_path: Path) -> None:
     assert refused(tmp_path, "CXX=none") == "a C++ compiler is missing: apt install g++"
 
 

@@ -47,7 +47,7 @@ def test_the_type_of_a_fixture_is_public() -> None:
     assert "harness.testing.database.Database" in surface.fixture_types()
 
 
-def test_what_is_listed_as_gone_has_a_reason_and_is_not_listed_as_there() -> None:
+def test_accepted_removals_have_a_reason_and_are_not_listed_as_present() -> None:
     there = {split(each)[0] for section, lines in LISTED.items() if section != GONE
              for each in lines}  # fmt: skip
     for each in LISTED[GONE]:
@@ -75,13 +75,13 @@ def test_what_is_listed_as_gone_has_a_reason_and_is_not_listed_as_there() -> Non
         ("(a)", "", ["it can't be called"]),
     ],
 )
-def test_a_call_fits_as_long_as_nothing_is_taken_or_demanded(
+def test_signature_is_compatible_unless_arguments_are_removed_or_required(
     old: str, new: str, problems: list[str]
 ) -> None:
     assert unfit(old, new) == problems
 
 
-def test_more_is_no_loss_unless_it_is_required() -> None:
+def test_additions_are_compatible_unless_required() -> None:
     listed = ["run", "run --seed", "P.one() (required)"]
     now = {"run": "run", "run --seed": "run --seed", "P.one": "P.one() (required)"}
     assert missing(listed, now) == []
