@@ -35,18 +35,22 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """What other programs said to the servers, as it was recorded.
+    """A summary of the recorded traffic from applications to the servers.
 
-    `connections`, `commands`: how many. `idle`: how many of these connections never wrote. `asked`:
-    how often the commands came that name no keys, the most frequent ones. `written`: how many keys
-    had acknowledged writes. `unknown`: how many keys were changed by what the model can't follow,
-    by command. `lost`: how many connections could not be followed to their end, by the reason; the
-    history has no operations after the first of them was lost. `whole`: the history has all that
-    was said.
-    `scripts`: the texts of scripts, which operations name by their SHA-1. `empty`: no key had a
-    value before, as on servers that were started for the run. `before`: on others, by database,
-    which of the keys that were used had one, in Latin-1; None where that is not known.
-    `verified`: the operations that were checked while streaming; None if the history has all.
+    Attributes:
+        connections: The number of connections.
+        commands: The number of commands.
+        idle: The number of connections that never wrote.
+        asked: The counts of the most frequent commands without keys.
+        written: The number of keys with acknowledged writes.
+        unknown: By command, the number of keys changed in ways that the model does not support.
+        lost: By reason, the number of connections that were not recorded to their end. The history
+            has no operations after the first such loss.
+        scripts: The source of each script, by SHA-1.
+        empty: The database was initially empty.
+        before: By database, the accessed keys that already existed, in Latin-1; None if unknown.
+        whole: The history covers all traffic.
+        verified: The operations checked while streaming; None if the history has all operations.
     """
 
     NAME: ClassVar[str] = "traffic"
@@ -65,12 +69,15 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OthersSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """What reached the servers round the recorder, by programs that use other addresses.
+    """Traffic from programs that bypassed the recorder by using other addresses.
 
-    `written`: by node, how often which commands that write were executed and not recorded.
-    `of_scripts`: those of them that recorded scripts may have executed, too. `writers`, `readers`:
-    connections of such programs, each with its address and what it was seen to send; readers sent
-    nothing that writes. `untold`: why it is not known what others wrote."""
+    Attributes:
+        written: The counts of unrecorded write commands, by node and command.
+        of_scripts: The commands in `written` that recorded scripts may also have executed.
+        writers: The address and observed commands of each unrecorded connection that wrote.
+        readers: The same for connections that only read.
+        untold: Why unrecorded writes could not be determined.
+    """
 
     NAME: ClassVar[str] = "others"
     written: dict[str, dict[str, int]] = {}
@@ -81,12 +88,16 @@ class OthersSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """The application whose commands were the workload has ended, `seconds` after it began.
+    """The application that generated the workload has finished.
 
-    `runs`: how often it ended by itself; `failed`: how often of these with another exit code than
-    0. `code`: the exit code of the first time that it failed, or 0; None if it never ended by
-    itself. `stopped`: the harness has ended it, when the time was over. `output`: the last lines
-    that it printed, when it first failed or at last."""
+    Attributes:
+        code: The exit code of its first failure, or 0; None if it never exited.
+        runs: The number of times that it exited.
+        failed: The number of non-zero exits.
+        stopped: The harness terminated it at the time limit.
+        seconds: The time since it started.
+        output: The last lines that it printed before its first failure, or else before the end.
+    """
 
     NAME: ClassVar[str] = "application"
     code: int | None = None
@@ -98,8 +109,15 @@ class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DriverCall(msgspec.Struct, frozen=True, array_like=True):
-    """A call of a driver. `caller`: makes one after the other. `called`, `returned`: in ns; None if
-    it never returned. `command`: its words. `value`: what the driver returned, or `error`."""
+    """One call of a client library.
+
+    Attributes:
+        caller: Identifies the caller, whose calls are sequential.
+        called: The time of the call, in ns.
+        command: The command and its arguments.
+        returned: The time of the return, in ns; None if the call never returned.
+        value: The result, unless `error` is set.
+    """
 
     caller: int
     called: int

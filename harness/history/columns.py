@@ -38,10 +38,16 @@ DIFFERED: Final = Marker("DIFFERED")  # seen by a failed comparison: any value b
 
 @dataclass(slots=True)
 class Columns:
-    """One row per operation. `call`, `ret`: positions of its invocation and completion; `ret` is
-    OPEN where the outcome is unknown. `f`: index in `names`. `key`: index in `keys`; empty without
-    keys. `shape`, `a`, `b`, `c`: the value, by indices in `values`, whose first is None and whose
-    lists are tuples."""
+    """Operations as parallel arrays, with one row per operation.
+
+    Attributes:
+        call: The position of the invocation in the history.
+        ret: The position of the completion, or OPEN if the outcome is unknown.
+        key: An index into `keys`. The array is empty if the history has no keys.
+        f: An index into `names`.
+        shape: How many of `a`, `b` and `c` form the value, or WHOLE. Each indexes `values`.
+        values: The distinct values, with None first and lists converted to tuples.
+    """
 
     call: array[int] = field(default_factory=lambda: array("q"))
     ret: array[int] = field(default_factory=lambda: array("q"))
@@ -82,7 +88,7 @@ def freeze(value: Any) -> Hashable:
 
 
 class _Table:
-    """Numbers distinct values; those that are equal in Python are one, as they are for models."""
+    """Assigns an index to each distinct value. Like the models, it uses Python's equality."""
 
     def __init__(self, values: list[Hashable]) -> None:
         self.values = values
@@ -160,7 +166,7 @@ class _Rows:
         columns.c.append(c)
 
     def add_differed(self, invoke: Op, done: Op) -> None:
-        """Add a failed comparison of (old, new), as an observation of another value than old."""
+        """Add a failed compare-and-set as a read of any value except the expected one."""
         self.add(invoke, invoke.value, done.index)
         columns = self._columns
         if columns.shape[-1] != 2:

@@ -19,8 +19,10 @@ DAMAGED: Final = (EOFError, zlib.error, zstandard.ZstdError, UnicodeError)
 
 
 def opened(path: Path) -> IO[bytes]:
-    """Open a file to read its text in UTF-8, without the compression that its name or its first
-    bytes tell. Raises OSError, or what `DAMAGED` lists, and so may reads."""
+    """Open a file as UTF-8 bytes, detecting compression by its suffix or magic number.
+
+    Opening and reading may raise OSError or one of `CORRUPTION_ERRORS`.
+    """
     file = _decompressed(path)
     if not file.peek(3).startswith(MARKS):
         return file
@@ -46,8 +48,7 @@ def _by_magic_number(path: Path) -> str | None:
 
 
 def _frames(path: Path) -> bytes:
-    """Return the content of all frames. A stream of the library would not notice that one is cut
-    off."""
+    """Decompress frame by frame, because zstandard's stream reader does not detect truncation."""
     parts, left = [], path.read_bytes()
     while left:
         frame = zstandard.ZstdDecompressor().decompressobj()

@@ -1,7 +1,7 @@
-"""A dialogue as a history has it: what one client says on several connections, and what it hears.
+"""The history format of a dialogue: a scenario in which one client uses several connections.
 
-The invocation has [number, steps], the completion [number, transcript]. Keys have the same short
-names in every dialogue, as a line of the history is short.
+The invocation holds [number, steps] and the completion [number, transcript]. All dialogues record
+the same short key names, because history lines are limited in length.
 """
 
 from __future__ import annotations
@@ -13,21 +13,27 @@ import msgspec
 
 KEYS: Final = ("{d}a", "{d}b", "{d}c")  # of one slot, and used by no other dialogue
 ELSEWHERE: Final = "{e}a"  # of another slot; nobody writes it
-# Lines are connections. These two lead to other nodes than the primary: one of the shard, after
-# READONLY, and any one without it. Others lead to who is the primary when they are first used.
+# Connection names. "r" connects to a replica of the shard and sends READONLY; "x" connects to any
+# node but the primary, without READONLY. Other names connect to the current primary on first use.
 REPLICA, STRANGER = "r", "x"
-PAUSE, MOVE = "pause", "move"  # no lines: the client rests, or waits for another primary
+PAUSE, MOVE = "pause", "move"  # pseudo connections: sleep, or wait for a new primary
 HANG_UP: Final = "hang up"  # no command: the client closes the connection
 ANSWER: Final = -1  # as `Step.then_ms`
-REFUSED: Final = "REFUSED"  # the code of each error by which a node says that it executes nothing
+REFUSED: Final = "REFUSED"  # replaces the code of any error that means "not executed"
 
 Words = Sequence[Any]
 
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
-    """Something that is sent on a line. `commands`: one, or those of a script. `script`: how that
-    is written: it declares its keys, or another one, or has a loop, too. `then_ms`: until the next
-    step; with 0 both go in one piece; `ANSWER`: until this one is answered."""
+    """One request of a multi-connection scenario.
+
+    Attributes:
+        line: The name of the connection.
+        commands: One command, or the commands of a script.
+        then_ms: The delay before the next step. 0 pipelines both; `AWAIT_REPLY` waits for the
+            reply.
+        script: Whether the script declares its keys, declares another key, or also has a loop.
+    """
 
     line: str
     commands: Sequence[Words]
@@ -41,7 +47,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Heard(msgspec.Struct, frozen=True, array_like=True):
-    """What became of a step. `sent`, `answered`: in µs since the dialogue began; None: never."""
+    """The reply to a step. Times are in µs since the scenario began; None means no reply."""
 
     sent: int
     answered: int | None = None
@@ -49,10 +55,18 @@ class Heard(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Transcript(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`heard`: for each step; None if it was not sent. `nodes`: by line. `began_ms`: by the clock
-    of the servers. `took`: in µs. `several`: there were several shards. `demoted`: a node said in
-    the end that it was a replica, and need not refuse clients then. `outlived`: the first step that
-    was answered on a line after its node had said there that the cluster is down."""
+    """The results of a multi-connection scenario.
+
+    Attributes:
+        heard: The result of each step; None if it was not sent.
+        nodes: The node of each connection.
+        began_ms: The start time on the servers' clock.
+        took: The duration in µs.
+        several: The cluster had several shards.
+        demoted: A node finally reported being a replica, and need not refuse clients in that role.
+        outlived: The first step that got a reply on a connection that had reported the cluster
+            down.
+    """
 
     heard: Sequence[Heard | None]
     nodes: dict[str, str]

@@ -56,11 +56,17 @@ class Healed(msgspec.Struct, frozen=True):
 
 
 class Settled(msgspec.Struct, frozen=True, kw_only=True):
-    """Every node was up and connected again, and every shard took a write, `ms` milliseconds after
-    healing; if the event has an error, that did not happen. `waited_ms`: for how long it was
-    awaited. `stalled_ms`: for how long of that the harness could not run. `usual_ms`: how long the
-    servers' own settings may let them wait before they connect again, if they are not ours.
-    `unfinished`: the harness itself could not end what it had begun."""
+    """The database recovered: all nodes were connected, and every shard accepted a write.
+
+    If the event has an error, the database did not recover.
+
+    Attributes:
+        ms: The time from healing to recovery.
+        waited_ms: How long the harness waited.
+        stalled_ms: The part of that wait during which the harness could not run.
+        usual_ms: The reconnection delay that the settings of external servers allow.
+        unfinished: The harness could not complete an action of its own.
+    """
 
     NAME: ClassVar[str] = "settle"
     ms: int | None = None
@@ -120,8 +126,12 @@ class Crashed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Alarm(msgspec.Struct, frozen=True, kw_only=True):
-    """A process logged a text that the target declares an alarm. `what`: a description. `damage`:
-    it found its data damaged."""
+    """A log line matched one of the target's crash patterns.
+
+    Attributes:
+        what: A description.
+        damage: The process reported corrupt data.
+    """
 
     NAME: ClassVar[str] = "alarm"
     process: str
@@ -130,8 +140,7 @@ class Alarm(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class InvariantBroken(msgspec.Struct, frozen=True, kw_only=True):
-    """A process ended because a rule that it checks about itself did not hold. `what`: what is
-    wrong, in a sentence."""
+    """A process exited because an internal invariant failed, which `what` describes."""
 
     NAME: ClassVar[str] = "invariant"
     process: str
@@ -150,8 +159,13 @@ class LogRead(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DifferentKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A key that is not as a replay of the log makes it. `holder`: the node, or the snapshot, that
-    has it so. `held`, `logged`: what it is there, and by the log, as text."""
+    """A key whose value differs from a replay of the transaction log.
+
+    Attributes:
+        holder: The node or snapshot that has the differing value.
+        held: That value, as text.
+        logged: The value according to the log, as text.
+    """
 
     holder: str
     key: str
@@ -200,12 +214,18 @@ class Difference(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """Who owns which slots, as each node said in the end: `0-5460=s1 …`, or None if it did not
-    answer. `moving`: the moves that were still under way; `unowned`: the slots without an owner;
-    `strays`: how many keys primaries have in slots of other shards, if any, None for one that did
-    not answer; `after_ms`: since the nodes were first asked. `by_hand`: those of `moving` that the
-    harness itself makes, and had not ended though no node refused.
-    `changes`: how often another node became a primary meanwhile."""
+    """The slot ownership that the nodes reported at the end of a run.
+
+    Attributes:
+        owners: Each node's view, such as `0-5460=s1 …`; None if it did not reply.
+        moving: The migrations still in progress.
+        unowned: The number of slots without an owner.
+        strays: By primary, the number of keys in other shards' slots; None if it did not reply.
+        after_ms: The time since the first query.
+        by_hand: The migrations that the harness drove and left unfinished, although no node
+            refused.
+        changes: The number of primary changes during the queries.
+    """
 
     NAME: ClassVar[str] = "slots"
     owners: dict[str, str | None] = {}
@@ -218,10 +238,17 @@ class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """What nodes told clients of the cluster in the end. `nodes`: those that answered, and `silent`
-    those that did not. `wrong`: some sentences about answers that were wrong still, and `count`, of
-    how many. `after_ms`: since they were first asked. `unsteady`: in the second half of the time
-    that they have to agree, the primaries changed more than once, and no answer stayed wrong."""
+    """A check of the routing information that nodes gave clients at the end of a run.
+
+    Attributes:
+        nodes: The nodes that replied.
+        silent: The nodes that did not reply.
+        wrong: Descriptions of some replies that were still incorrect.
+        count: The number of incorrect replies.
+        after_ms: The time since the first query.
+        unsteady: No reply stayed incorrect, but primaries changed more than once in the second half
+            of the time allowed for agreement.
+    """
 
     NAME: ClassVar[str] = "routes"
     nodes: list[str] = []
@@ -233,8 +260,13 @@ class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Rival(msgspec.Struct, frozen=True, kw_only=True):
-    """The `old` primary of a shard answered the read `how` at `time`, which was sent after the
-    `new` one had answered one at `since`. Times in ns."""
+    """A read that the `old` primary served, although the `new` primary had already served one.
+
+    Attributes:
+        since: When the new primary replied, in ns. The read was sent later.
+        time: When the old primary replied, in ns.
+        how: The kind of read.
+    """
 
     old: str
     new: str
@@ -244,8 +276,13 @@ class Rival(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RivalsSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """In so many takeovers the old primary was `asked` for reads, and in `count` of them it
-    answered. `served`: some of these."""
+    """The results of reading from old primaries after failovers.
+
+    Attributes:
+        asked: The number of failovers in which the old primary was queried.
+        count: The number of failovers in which it served a read.
+        served: Examples of such reads.
+    """
 
     NAME: ClassVar[str] = "rivals"
     asked: int = 0
@@ -254,9 +291,13 @@ class RivalsSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SlotsRepaired(msgspec.Struct, frozen=True, kw_only=True):
-    """No node claimed to own some slots since `since`, until an operator gave them to the shard of
-    `node` at `until`; or, with `known`, this node did not know the owner, though it heard from it,
-    until it was told. Times in ns."""
+    """Slots had no owner until an operator assigned them to the shard of `node`.
+
+    Attributes:
+        since: When the problem began, in ns.
+        until: When it was repaired, in ns.
+        known: The slots had an owner, which `node` did not learn despite receiving its messages.
+    """
 
     NAME: ClassVar[str] = "repaired"
     since: int
@@ -267,16 +308,21 @@ class SlotsRepaired(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Compared(msgspec.Struct, frozen=True, kw_only=True):
-    """What the nodes of a shard hold of the run's keys was compared, after the last write.
+    """A comparison of a shard's replicas with its primary, after the last write.
 
-    `keys`: how many were looked for; `held`: how many of them the primary had; `replicas`: those
-    that were compared with the primary; `looks`: how often. `differences`: those that were the same
-    in the last looks, at most as many as fit into a line; `count`: all of them. `groups`: how many
-    groups of consumers of streams the primary had; `consumers`: an example of streams whose
-    consumers differ; `consumers_count`: how many there are. `error`: why nodes could not be
-    compared. `gone`: former primaries that were replaced and are no longer there. `late`: how many
-    copies of keys live longer than the primary's, as their version explains, and `late_ms`, by how
-    much at most.
+    Attributes:
+        keys: The number of keys queried.
+        held: The number of those keys that the primary had.
+        replicas: The replicas compared.
+        looks: The number of comparison rounds.
+        differences: The differences that persisted in the last rounds, as many as fit in a line.
+        count: The total number of such differences.
+        groups: The number of stream consumer groups on the primary.
+        consumers: An example of the `consumers_count` streams whose consumers differ.
+        error: Why the nodes could not be compared.
+        gone: Former primaries that were replaced and removed.
+        late: The number of replica keys that expire late, as expected of their server version.
+        late_ms: The largest such delay.
     """
 
     NAME: ClassVar[str] = "compared"
@@ -305,9 +351,14 @@ class Primaries(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeRole(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a node said of its role, `since` then, in ns: `primary`, `replica`, or None while it did
-    not answer. `history`: the beginning of its replication id. `epoch`: of its configuration in a
-    cluster, or of the primary's in Sentinel."""
+    """The role that a node reported.
+
+    Attributes:
+        since: The time of the first such report, in ns.
+        role: `primary`, `replica`, or None while the node did not reply.
+        history: A prefix of its replication id.
+        epoch: Its configuration epoch in a cluster, or the primary's epoch in Sentinel.
+    """
 
     since: int
     node: str
@@ -317,7 +368,7 @@ class NodeRole(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class RolesSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """What nodes said of their roles during the run, one entry for each change."""
+    """The roles that nodes reported during the run, with one entry per change."""
 
     NAME: ClassVar[str] = "roles"
     changes: list[NodeRole] = []

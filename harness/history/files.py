@@ -81,7 +81,7 @@ class HistoryWriter:
 
 @contextlib.contextmanager
 def uncollected() -> Iterator[None]:
-    """Suspend the collector of garbage, which would look at all that was read again and again."""
+    """Suspend garbage collection, which would repeatedly scan all objects loaded so far."""
     collects = gc.isenabled()
     gc.disable()
     try:

@@ -62,7 +62,7 @@ HARMS: Final[Mapping[str, Sequence[str]]] = {
     "move-slots": ("slots",),
     "slow-disk": ("disks",),
 }
-# What had to succeed in a run of a workload that has more kinds of operation now.
+# The minimum successful operations in format 1, for workloads that have since gained operations.
 MINIMUM: Final[Mapping[str, Mapping[str, int]]] = {"rw-register": {"read": 10, "txn": 20}}
 # Names of keys, as patterns, with what stands for them now: queues, lists, groups of registers.
 KEYS: Final[Mapping[re.Pattern[str], str]] = {
@@ -72,8 +72,7 @@ KEYS: Final[Mapping[re.Pattern[str], str]] = {
 
 
 def check_known(path: Path, found: object, known: int, otherwise: str = "") -> None:
-    """Raise `UsageError` for a file of a later format than is known. `otherwise`: what else than an
-    update helps."""
+    """Raise `UsageError` if a file's format is too new. `otherwise` is appended to the advice."""
     if isinstance(found, int) and found > known:
         raise UsageError(
             f"{path} was written by a later version of harness (format {found}, this one reads "
@@ -106,7 +105,7 @@ def upgraded(data: Data, path: Path, history: Callable[[], History]) -> Data:
 
 
 def _with_a_plan(data: Data, history: Callable[[], History]) -> Data:
-    """The plan is that of the history: faults were drawn while the run went on."""
+    """Upgrade to format 2. Format 1 stored no fault plan, so rebuild the plan from the history."""
     spec = dict(data["spec"])
     spec["workload"] = WORKLOADS.get(spec["workload"], spec["workload"])
     spec["target"] = TARGETS.get(spec["target"], spec["target"])
@@ -147,8 +146,10 @@ def _played(history: History, limit_s: float) -> Iterator[Data]:
 
 
 def _arguments(fault: str, did: Data) -> Data:
-    """Return the arguments with which a fault does again what it did; those that have no equal now
-    are left out, which draws them."""
+    """Return the arguments that repeat a recorded fault.
+
+    Arguments without a current equivalent are omitted, and so are chosen at random.
+    """
     if fault.startswith("partition"):
         return {"kind": did["kind"], "grudge": _grudge(did)}
     if fault == "failover":
@@ -202,7 +203,7 @@ def upgrade_events(history: History) -> None:
 
 
 def _effect(f: str, value: Data) -> Data:
-    """Return what was done, or what was measured, on a level of its own."""
+    """Nest the flat details of a format 1 fault under `did` or `effect`."""
     if f.startswith(STOP):
         rest = {name: each for name, each in value.items() if name != "effective"}
         return {"effective": value.get("effective", False), "effect": rest}
@@ -212,7 +213,7 @@ def _effect(f: str, value: Data) -> Data:
 
 
 def _upgrade_log(op: Op) -> None:
-    """The entries of the log stood alone, and keys had other names."""
+    """Wrap the log entries of format 1 in an object, and update their key names."""
     try:
         found = msgspec.convert(op.value, list[LogEntry])
     except msgspec.ValidationError:

@@ -1,4 +1,4 @@
-"""Whether the times of a history are those of a clock."""
+"""Distinguishes real timestamps in a history from placeholders."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ from typing import Final
 
 from harness.history.operations import Op
 
-_SHORT_NS: Final = 100_000  # no run ends so soon: who writes a history by hand counts 10, 20, 30
+_SHORT_NS: Final = 100_000  # below any real run, above made-up times such as 10, 20
 
 
 def are_real(operations: Iterable[Op]) -> bool:
-    """Return whether the times of operations tell anything. If not, their positions in the history
-    do, which are also the times of a history that was written without any."""
+    """Return whether the times come from a clock. If not, only the order is meaningful."""
     return any(op.time >= _SHORT_NS and op.time != op.index for op in operations)

@@ -1,4 +1,4 @@
-"""What happened in a run beside operations and faults, in sentences."""
+"""Describes the events of a run that are neither operations nor faults."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from harness.history.sentences import counted, lasting, listed, replicas_match
 
 
 def told(event: Event[Noted]) -> str:
-    """Return an event of the run in a sentence without its end; empty if that is told elsewhere."""
+    """Describe an event, without a full stop. Return "" for events that are reported elsewhere."""
     if isinstance(event.what, Settled):
         return _settled(event.what, event.error)
     sentence = _of_the_run(event.what) or _of_processes(event.what) or _of_data(event.what)

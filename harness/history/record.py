@@ -74,8 +74,12 @@ class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Promise(msgspec.Struct, frozen=True):
-    """What a target promises under a kind of fault. `binds`: False if that is nothing, so that what
-    the fault does is measured, not judged; `says` has the reason then."""
+    """A target's guarantee under one kind of fault.
+
+    Attributes:
+        says: The guarantee, or the reason why there is none.
+        binds: False if nothing is guaranteed, so that the fault's effects are only measured.
+    """
 
     says: str
     binds: bool = True
@@ -104,8 +108,11 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
-    """What the servers told when they had started. `settings`: by node, those on which it depends
-    what a killed server keeps; of servers that run already, and that tell them."""
+    """The topology and settings that the servers reported at the start.
+
+    Attributes:
+        settings: The persistence settings by node, for already running servers that expose them.
+    """
 
     shards: list[Shard] = []
     settings: dict[str, dict[str, str]] = {}
@@ -180,9 +187,14 @@ class Verdict(msgspec.Struct, kw_only=True):
 
 
 class Looked(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The nodes of a run, each in the first list that fits. `answered`: operations; `compared`:
-    what they hold was compared with what their primary holds; `asked`: only for their role or
-    slots; `unseen`: none of this is in the history."""
+    """How far a run exercised each node. A node appears in the first list that applies.
+
+    Attributes:
+        answered: Nodes that replied to operations.
+        compared: Nodes whose data was compared with their primary's.
+        asked: Nodes that were only queried for their role or slots.
+        unseen: All other nodes.
+    """
 
     answered: list[str] = []
     compared: list[str] = []
@@ -191,8 +203,14 @@ class Looked(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Acted(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The faults of a kind. `injected`, `effective`: how many. `effect`: what was measured of them,
-    summed up. `only_clients`: they acted on links of clients, and on no link between nodes."""
+    """Statistics for one kind of fault.
+
+    Attributes:
+        injected: The number of faults injected.
+        effective: The number of faults with a measured effect.
+        effect: The sums of the measurements.
+        only_clients: The faults affected client links, but no link between nodes.
+    """
 
     injected: int = 0
     effective: int = 0

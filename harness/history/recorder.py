@@ -19,7 +19,7 @@ from harness.history.operations import NEMESIS, Op
 
 FLUSH_EVERY_S = 0.05
 OTHERS_BYTES_MAX = 1 << 30  # of a line: Redis takes values of up to 512 MB
-LOGGED_MAX = 60  # characters of a word of an entry that is too long for a line
+LOGGED_MAX = 60  # applies to log entries that are too long for a history line
 
 
 class Recorder:
@@ -38,7 +38,7 @@ class Recorder:
         self._timer: asyncio.TimerHandle | None = None
         self._error: HistoryError | None = None
         self._held: list[Op] | None = None
-        self._open: Op | None = None  # of the nemesis
+        self._open: Op | None = None  # the nemesis operation in flight
         self.index = 0  # of the next line
 
     def __call__(self, op: Op) -> None:
@@ -61,12 +61,15 @@ class Recorder:
             self._timer = asyncio.get_running_loop().call_later(FLUSH_EVERY_S, self._flush)
 
     def hold(self) -> None:
-        """Keep what is recorded from now on until `release`, as there are others of the same time
-        that are not known yet."""
+        """Buffer operations until `release`, which merges in concurrent ones from another
+        source.
+        """
         self._held = []
 
     def release(self, others: Iterable[Op]) -> None:
-        """Write what was kept and the others, which are in order of time, too, with new indices."""
+        """Merge the buffer with `others`, which must be sorted by time, then renumber and write
+        them.
+        """
         held, self._held = self._held or [], None
         self.index -= len(held)
         for op in heapq.merge(held, others, key=lambda op: op.time):
@@ -120,7 +123,7 @@ class Recorder:
 
 
 def _with_digests(entry: LogEntry) -> LogEntry:
-    """Return the entry of a log with the beginnings and the digests of its long words."""
+    """Replace each long argument of a log entry with its prefix and hash."""
     number, effects = entry
     return number, [[_with_digest(word) for word in effect] for effect in effects]
 

@@ -50,7 +50,7 @@ def measured(details: Mapping[str, Any]) -> str:
 
 
 def listed(names: Sequence[str], most: int | None = None) -> str:
-    """Return `n1, n2 and n3`. `most`: names to tell; of more, the number of the others."""
+    """Join names as `n1, n2 and n3`. More than `most` names are abbreviated with `N others`."""
     if most is not None and len(names) > most:
         names = [*names[: most - 1], f"{len(names) - most + 1} others"]
     return " and ".join([", ".join(names[:-1]), names[-1]] if names[1:] else names)

@@ -1,10 +1,8 @@
-"""True and false of a history file, which are other values than 1 and 0.
+"""Booleans from history files that do not compare equal to 1 and 0.
 
-In Python True == 1, also inside of tuples and as a key of a dict, where checkers compare what was
-written with what was read. So readers put a `Truth` in the place of each bool. It is equal to that
-bool, so that a model may compare it with one that it computes, and to nothing else. Other ways were
-tried: a comparison by type in each model is forgotten in the next one, and a text would be equal to
-the text "true" of a database that answers so.
+In Python True == 1, even in tuples and dict keys, which could hide an incorrect read. Parsers
+therefore replace each bool with a `Truth`, which equals only itself and that bool. Comparing types
+in every model would be easy to forget, and a string would collide with the reply "true".
 """
 
 from __future__ import annotations

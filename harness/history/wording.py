@@ -1,4 +1,4 @@
-"""Details of events in words."""
+"""Formats the details of events as text."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from harness.history.record import Scope
 
 
 def decimals(times: Iterable[int]) -> int:
-    """Return with how many decimals of a second to tell times, in nanoseconds: with as many as tell
-    them apart, but with no more than a thousandth of what they span takes, and at least 3."""
+    """Return how many decimals of a second distinguish some times, which are given in ns.
+
+    The result is at least 3, and otherwise resolves no more than a thousandth of the times' range.
+    """
     distinct = set(times)
     span = max(distinct, default=0) - min(distinct, default=0)
     most = min(9, max(3, 13 - len(str(span))))
@@ -21,7 +23,7 @@ def decimals(times: Iterable[int]) -> int:
 
 
 def named(faults: str, tested: Scope | None) -> str:
-    """Return names of faults, each with the limit of what was done, where its name says more."""
+    """Append `(clients only)` to the name of each fault that affected only client links."""
     acted = {} if tested is None else tested.faults
     weaker = {name for name, its in acted.items() if its.only_clients and "client" not in name}
     return ",".join(
