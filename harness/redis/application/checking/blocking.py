@@ -25,7 +25,8 @@ def narrow_blocking(operations: Sequence[Done], model: ServerModel) -> None:
     }
     if not narrowed:
         return
-    writes: dict[bytes | None, list[Done]] = {}  # None: on any key
+    # Writes by key. The entry None holds the operations that may write any key.
+    writes: dict[bytes | None, list[Done]] = {}
     for op in operations:
         if op.call not in narrowed and _may_unblock(op):
             anywhere = op.f == "other" or op.is_scripted

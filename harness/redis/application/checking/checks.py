@@ -120,11 +120,13 @@ class Analyzer:
         model.learn({sha: text for each in traffic for sha, text in each.scripts.items()})
         changes = terms_of_primaries(recorded)
         verified = next((each.verified for each in traffic if each.verified is not None), None)
-        foreign = not all(each.empty for each in traffic)
-        model.shared = foreign or verified is not None  # listings have keys that a sample omits
+        has_existing_data = not all(each.empty for each in traffic)
+        # Key listings may include keys that the history lacks: pre-existing keys, and keys that the
+        # streaming check verified and omitted.
+        model.shared = has_existing_data or verified is not None
         model.clustered = len({shard for _, shard, _ in changes}) > 1
-        acts = recorded.history.nemesis_pairs()
-        faults = [p.invoke.time for p in acts if p.invoke.f.startswith("start-")]
+        nemesis_ops = recorded.history.nemesis_pairs()
+        faults = [p.invoke.time for p in nemesis_ops if p.invoke.f.startswith("start-")]
         failovers = Failovers(model, changes, faults)
         search = Search(model)
         windows = risk_windows(recorded, {"read"})
@@ -135,7 +137,9 @@ class Analyzer:
             replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts
-            if not foreign:  # existing servers may have replicas that the run does not know
+            if (
+                not has_existing_data
+            ):  # existing servers may have replicas that the run does not know
                 search.found.wrong += _impossible_waits(recorded, operations)
             if replay.unexplained or replay.bound:
                 self._search(search, operations, replay, unknown, failovers)
@@ -162,9 +166,11 @@ class Analyzer:
         found = analysis.found
         if wrong := [*found.wrong[:MAX_DETAILED_FINDINGS], *found.stale[:MAX_DETAILED_FINDINGS]]:
             calls = {op.call for op in operations}
-            if here := [op for op in wrong if op.call in calls]:
+            if wrong_in_database := [op for op in wrong if op.call in calls]:
                 lost = {each.write.call for each in found.lost}
-                analysis.expected |= expectations(self._model, operations, unknown, here, lost)
+                analysis.expected |= expectations(
+                    self._model, operations, unknown, wrong_in_database, lost
+                )
 
     def _search(
         self,
@@ -174,15 +180,17 @@ class Analyzer:
         unknown: Collection[bytes],
         failovers: Failovers,
     ) -> None:
-        """Decide the replies that a replay could not explain."""
-        some = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
-        unexplained, known = replay.unexplained, search.found.count
+        """Search for an order, or for lost writes, that explains the replies on which the replay
+        failed.
+        """
+        all_operations = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
+        unexplained, previous_count = replay.unexplained, search.found.count
         if unexplained and not self._explained_by_failovers(
-            search, some, unexplained, unknown, failovers
+            search, all_operations, unexplained, unknown, failovers
         ):
-            search.check(some, unexplained, unknown)
-        if replay.bound and search.found.count == known:
-            search.check(some, replay.bound, unknown)
+            search.check(all_operations, unexplained, unknown)
+        if replay.bound and search.found.count == previous_count:
+            search.check(all_operations, replay.bound, unknown)
 
     def _explained_by_failovers(
         self,
@@ -238,14 +246,14 @@ def _impossible_waits(recorded: Recorded, operations: Iterable[Done]) -> Iterato
 
 def _unknown_before(keys: set[bytes], database: str, traffic: Iterable[TrafficSeen]) -> set[bytes]:
     """Return the keys of a database whose initial value is unknown."""
-    found: set[bytes] = set()
+    unknown_keys: set[bytes] = set()
     for each in traffic:
         if each.before is not None:
             existing = {name.encode("latin-1") for name in each.before.get(database, ())}
-            found |= keys & existing
+            unknown_keys |= keys & existing
         elif not each.empty:
             return keys
-    return found
+    return unknown_keys
 
 
 def _observed(operations: list[Done], model: ServerModel) -> bool:
@@ -294,13 +302,15 @@ class KeptWrites:
                 (revealing_read, _with_reply(revealing_read, describe, recorded)),
             ]
             node = (write.done or write.invoke).node or ""
-            shown_at = (revealing_read.done or revealing_read.invoke).time
-            after = successor(promotions, node, write.invoke.time, shown_at)
+            revealed_at = (revealing_read.done or revealing_read.invoke).time
+            promotion = successor(promotions, node, write.invoke.time, revealed_at)
             # The counterexample of a stale primary's write begins with the promotion.
-            start = after[0] if after is not None and after[0] < write.invoke.time else None
+            start = (
+                promotion[0] if promotion is not None and promotion[0] < write.invoke.time else None
+            )
             findings.report(
                 LOST, rows, first=write, wrong=revealing_read, lost=[write], command=rows[0][1],
-                promotion="" if after is None else promotion_clause(node, after[1], after[0] / 1e9),
+                promotion="" if promotion is None else promotion_clause(node, promotion[1], promotion[0] / 1e9),
                 time=start, effects=effects, total=len(lost), keys=_named_keys(each.keys),
             )  # fmt: skip
         evidence["lost_commands"] = _by_command(lost)
@@ -340,12 +350,16 @@ class LinearizableReplies:
         if lost:
             why += f", apart from {counted(lost, 'lost write')}"
         sent = keyless_commands(recorded)
-        if left := ", ".join(f"{name} ({sent[name]})" for name in KEYLESS_READS if sent[name]):
-            why += f"; replies to {left} were not checked"
-            evidence["left_out"] = left
-        if old := sum(p.type == "ok" and not recorded.on_primary(p) for p in recorded.pairs):
-            why += f"; this excludes {counted(old, 'replica read')}, which may be stale"
-            evidence["of_replicas"] = old
+        if unchecked_commands := ", ".join(
+            f"{name} ({sent[name]})" for name in KEYLESS_READS if sent[name]
+        ):
+            why += f"; replies to {unchecked_commands} were not checked"
+            evidence["left_out"] = unchecked_commands
+        if replica_reads := sum(
+            p.type == "ok" and not recorded.on_primary(p) for p in recorded.pairs
+        ):
+            why += f"; this excludes {counted(replica_reads, 'replica read')}, which may be stale"
+            evidence["of_replicas"] = replica_reads
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
@@ -367,24 +381,24 @@ def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
     return [
         {
             "command": name,
-            "writes": len(some),
-            "keys": sorted({key_text(key) for each in some for key in each.keys}),
+            "writes": len(losses),
+            "keys": sorted({key_text(key) for each in losses for key in each.keys}),
         }
-        for name, some in sorted(writes.items())
+        for name, losses in sorted(writes.items())
     ]
 
 
 def _merged(lost: Iterable[Lost]) -> list[Lost]:
     """Return each lost write once, in order of invocation. A transaction may be found lost on each
     of its keys."""
-    found: dict[int, Lost] = {}
+    by_invocation: dict[int, Lost] = {}
     for each in lost:
-        first = found.setdefault(each.write.call, each)
+        first = by_invocation.setdefault(each.write.call, each)
         if first is not each:
             write = replace(first.write, keys=first.write.keys.union(first.keys, each.keys))
             losses = {**each.losses, **first.losses} if first.losses and each.losses else {}
-            found[write.call] = Lost(write, first.shown, losses)
-    return [found[call] for call in sorted(found)]
+            by_invocation[write.call] = Lost(write, first.shown, losses)
+    return [by_invocation[call] for call in sorted(by_invocation)]
 
 
 def _why_unknown(analysis: Analysis) -> str | None:

@@ -119,12 +119,16 @@ class Interrupted:
                 f"{counted(len(hung), 'connection')} hung while others received replies "
                 f"(connection {hung[0].connection} waited {hung[0].waited_s:.3f} s)"
             )
-        if left := len(unrecovered) - len(hung):
+        if closed_count := len(unrecovered) - len(hung):
             last = max(each.from_s for each in unrecovered)
-            went_on = success_times and success_times[-1] > last
+            writes_continued = success_times and success_times[-1] > last
             parts.append(
-                f"{counted(left, 'connection')} ended after a failed or unanswered write, and "
-                + ("other connections continued writing" if went_on else "no later write succeeded")
+                f"{counted(closed_count, 'connection')} ended after a failed or unanswered write, and "
+                + (
+                    "other connections continued writing"
+                    if writes_continued
+                    else "no later write succeeded"
+                )
             )
         why = (
             "; ".join(parts)
@@ -168,7 +172,8 @@ def retries(writes: Sequence[Pair]) -> Iterator[tuple[Pair, Pair]]:
     waiting: dict[Hashable, deque[Pair]] = {
         _command(p): deque() for p in writes if _is_unanswered(p)
     }
-    first_sent: dict[tuple[Hashable, int], int] = {}  # by command and connection
+    # The history index at which each (command, connection) pair first occurs.
+    first_sent: dict[tuple[Hashable, int], int] = {}
     for p in _once_per_command(writes) if waiting else ():
         command = _command(p)
         unanswered = waiting.get(command)

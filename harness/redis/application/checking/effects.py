@@ -1,8 +1,8 @@
-"""Finds the lost writes that still had an effect, and what their loss did to each key.
+"""Finds the lost writes that matter to the application, and how their loss changed each key.
 
-An application does not miss what it removed or replaced itself: an element that was pushed and
-popped again, a field that was set again, a key that has expired. So the lost operations are
-executed again, and each part of a key remembers the writes that gave it its value.
+A lost write is harmless if its effect would have vanished anyway: an element that was pushed and
+then popped, a field that was overwritten, or a key that expired. To exclude such writes, the lost
+operations are re-executed while tracking which writes determine each field, element, value and TTL.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import Done
 
-# Kinds of parts in `ServerModel.differences`. A part is its kind, or a tuple that begins with it.
+# `ServerModel.differences` identifies each changed part of a key by a tag such as these, or by a
+# tuple that begins with the tag.
 TTL_PART: Final = "deadline"
 GROUP_PART: Final = "group"
 PENDING_PART: Final = "pending"
@@ -41,7 +42,9 @@ class KeyLoss(NamedTuple):
     change: Change
 
     def effect_at(self, time_ms: int) -> Effect | None:
-        """Return what a read would show; None if the key has expired either way."""
+        """Return how the loss appears to a read at `time_ms`; None if the key is absent by then
+        both with and without the lost writes.
+        """
         expected, actual = time_ms < self.expected_until, time_ms < self.actual_until
         if expected and actual:
             return self.change
@@ -62,12 +65,16 @@ class Lost(NamedTuple):
 
     @property
     def keys(self) -> Iterable[bytes]:
-        """The affected keys. A flush names none, so those of the read stand in for them."""
+        """The keys that the loss affects. A flush names no keys, so the revealing read's keys are
+        used instead.
+        """
         return self.losses or self.write.keys or self.shown.keys
 
 
 def visible(losses: Mapping[bytes, KeyLoss], op: Done) -> dict[bytes, KeyLoss]:
-    """Return the losses whose keys had not expired either way when an operation was answered."""
+    """Return the losses that were still observable when `op` completed, omitting keys that would
+    have expired regardless.
+    """
     return {key: loss for key, loss in losses.items() if loss.effect_at(op.value[3]) is not None}
 
 
@@ -80,7 +87,9 @@ class _Part:
 
     def __init__(self, before: Any) -> None:
         self.writes: list[Done] = []
-        self._before = before  # for a list element: how many more there are than before
+        # The original value. For a list element, this is instead the net change in its number of
+        # occurrences.
+        self._before = before
 
     def change(self, op: Done, difference: Any, *, adds: bool) -> None:
         if type(difference) is int:
@@ -90,11 +99,11 @@ class _Part:
         else:  # an undelivered write is not reported, so it must not hide the earlier writes
             self.writes = [*self.writes, op] if adds or op.is_undelivered else [op]
 
-    def _count(self, op: Done, more: int) -> None:
-        before, self._before = self._before, self._before + more
-        cancelled = min(abs(before), abs(more)) if before * more < 0 else 0
+    def _count(self, op: Done, delta: int) -> None:
+        before, self._before = self._before, self._before + delta
+        cancelled = min(abs(before), abs(delta)) if before * delta < 0 else 0
         del self.writes[:cancelled]
-        self.writes += [op] * (abs(more) - cancelled)
+        self.writes += [op] * (abs(delta) - cancelled)
 
 
 class _Key:
@@ -126,7 +135,8 @@ class _Key:
         elif differences:
             self._last = op
         for name, difference in (differences or {}).items():
-            if name is None:  # the order of a list, whose elements are parts of their own
+            # None marks a pure reordering of a list; elements are tracked individually.
+            if name is None:
                 continue
             if name not in self._parts:
                 self._parts[name] = _Part(0 if type(difference) is int else difference[0])

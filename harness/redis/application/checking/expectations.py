@@ -84,7 +84,7 @@ class _Expecting(Replay):
 
     def _expected(self, op: Done) -> str | None:
         """Execute an operation and undo it. Return the model's reply, if it differs."""
-        keyspace, (words, reply) = self._state.keyspace, op.value[:2]
+        keyspace, (args, reply) = self._state.keyspace, op.value[:2]
         savepoint = Savepoint(keyspace, op.keys)
         keyspace.expected = None
         correct = executed(keyspace, op)
@@ -92,13 +92,14 @@ class _Expecting(Replay):
         savepoint.undo_last()
         if correct:
             return None
-        if op.f == "exec" and savepoint.broken.intersection(words[1]):
+        if op.f == "exec" and savepoint.broken.intersection(args[1]):
             return "nil (a watched key had changed)"
-        if words[0] != op.pair.value[1][0][0]:  # what a listing says about one key
+        # The operation is a synthetic EXISTS, derived from a key listing such as KEYS.
+        if args[0] != op.pair.value[1][0][0]:
             return f"a reply {'without' if reply else 'with'} {key_text(min(op.keys))}"
         if compared is None:
             return "a run of the script with other commands" if op.is_scripted else None
         if op.f != "exec":
             return reply_text(compared[1])
-        is_wrong = compared not in zip(words[2], reply, strict=False)
+        is_wrong = compared not in zip(args[2], reply, strict=False)
         return f"{reply_text(compared[1])} from {command_text(compared[0])}" if is_wrong else None

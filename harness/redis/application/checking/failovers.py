@@ -38,20 +38,25 @@ from harness.redis.application.checking.operations import Done
 from harness.redis.application.checking.replay import Replay
 
 EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
-MAX_ROUNDS: Final = 40  # replays of a term, each after another rollback
-CUTS_NEAR_FAULT: Final = 64  # cuts that are tried backwards from the start of a fault
+# The maximum number of times that a primary's term is replayed while searching for lost writes.
+MAX_ROUNDS: Final = 40
+# The number of rollback points to try, going backwards from the start of a fault.
+CUTS_NEAR_FAULT: Final = 64
 FAULT_DELAY_NS: Final = 50_000_000  # The time allowed for a fault to take effect.
-# Budgets of a shard, in executed operations.
-MAX_EXECUTED_PER_START: Final = 50_000  # for the cuts from one starting point
+# Each shard's search budgets count executed operations. This budget applies to the rollback points
+# that are tried from one starting position.
+MAX_EXECUTED_PER_START: Final = 50_000
 # The budget for trying rollback points without reordering operations.
 MAX_EXECUTED: Final = 100_000
 # The budget for trying rollback points that need another order of the operations.
 MAX_SEARCHED: Final = 30_000
-SCRIPT_COST: Final = 20  # operations that take as long as a script
-SEARCH_WINDOW: Final = 128  # operations before a cut whose order a search may change
+SCRIPT_COST: Final = 20  # a script is charged to the budgets as this many operations
+# The number of operations before a rollback point that a search may reorder.
+SEARCH_WINDOW: Final = 128
 SEARCHES_PER_START: Final = 24
 MAX_ALTERNATIVES: Final = 3  # concurrent writes that are tried as the first lost write
-Changes = Sequence[tuple[int, str, str | None]]  # since when, in ns, a shard has had which primary
+# Changes of primary, as (time in ns, shard, new primary).
+Changes = Sequence[tuple[int, str, str | None]]
 Groups = Mapping[bytes, tuple[set[bytes], list[Done]]]
 
 
@@ -102,8 +107,11 @@ class Explained(msgspec.Struct):
 
 
 class _Trial(Replay):
-    """A replay that can be undone. It treats a connection's operations on different keys as
-    independent, because an unexplained reply on other keys would move the cut too far back."""
+    """A tentative replay that can be undone.
+
+    It ignores the order of a connection's operations on different keys. Otherwise an unexplained
+    reply on an unrelated key would cause too many writes to be rolled back.
+    """
 
     def __init__(
         self, model: ServerModel, keyspace: Keyspace, former: Container[int], *, searches: bool
@@ -113,7 +121,7 @@ class _Trial(Replay):
             model, keyspace, searches=searches, may_execute=self._may_execute, independent_keys=True
         )
         self._former = former
-        self._touched: set[bytes] = set()  # by the current primary
+        self._touched: set[bytes] = set()  # keys that the current primary has written
         self._executed = Span(keyspace)
 
     def _on_reply(self, op: Done) -> None:
@@ -166,7 +174,7 @@ class _Log:
         return self.done.pop()
 
     def redo(self, undone: Sequence[Done]) -> None:
-        """Execute undone operations again; they are given with the last one first."""
+        """Re-execute undone operations. `undone` lists the newest operation first."""
         for op in reversed(undone):
             self.execute(op)
 
@@ -220,29 +228,30 @@ class _Shard:
         self._unexplainable: set[tuple[bool, int]] = set()  # calls that no rollback explains
         self._executed = 0  # The number of operations executed while looking for cuts.
         self._searched = 0  # The number of operations executed while reordering around cuts.
-        self._reordered = 0  # how often such a search succeeded
-        self._terms: list[tuple[int, int]] = []  # the first index in the log, and the end in ns
+        self._reordered = 0  # The number of successful reorderings.
+        # For each primary's term: its first index in the log, and its end time in ns.
+        self._terms: list[tuple[int, int]] = []
 
     def add_term(self, term: Term) -> None:
         """Replay the next primary's term, rolling back earlier terms as far as necessary."""
-        known = [op for op in term.operations if op.known]
+        completed = [op for op in term.operations if op.known]
         self._former.update(op.call for op in self._open)
         self._open += [op for op in term.operations if not op.known]
         before = len(self.discarded)
-        self._undo_after(min((op.ret for op in known), default=OPEN))
+        self._undo_after(min((op.ret for op in completed), default=OPEN))
         searches = False
         for _ in range(MAX_ROUNDS):
             trial = _Trial(self._model, self._log.keyspace, self._former, searches=searches)
-            operations = sorted([*known, *self._unexecuted()], key=lambda op: op.call)
+            operations = sorted([*completed, *self._unexecuted()], key=lambda op: op.call)
             trial.run(operations)
             order = _in_real_time(trial.roll_back())
             if not trial.unexplained:
                 break
-            more = [*operations, *trial.listing_reads]
+            with_listings = [*operations, *trial.listing_reads]
             rolled_back = (
-                self._rolled_back(more, trial.unexplained, whole=True)
-                or self._rolled_back(more, trial.unexplained, whole=False)
-                or self._lost_all(more)
+                self._rolled_back(with_listings, trial.unexplained, whole=True)
+                or self._rolled_back(with_listings, trial.unexplained, whole=False)
+                or self._lost_all(with_listings)
             )
             if searches and not rolled_back:
                 break
@@ -282,39 +291,43 @@ class _Shard:
         """
         log, before, reordered = self._log, len(self.discarded), self._reordered
         groups = _groups(operations)
-        first: dict[int, Done] = {}  # by group of keys; its cut may explain the others
+        # Try only the first unexplained reply of each key group, because its rollback may explain
+        # the group's other replies.
+        first_by_group: dict[int, Done] = {}
         for op in unexplained:
             if op.keys and (whole, op.call) not in self._unexplainable:
-                first.setdefault(id(groups[next(iter(op.keys))]), op)
-        unexplained = list(first.values())
+                first_by_group.setdefault(id(groups[next(iter(op.keys))]), op)
+        unexplained = list(first_by_group.values())
         later_terms: list[tuple[int, list[Done]]] = []  # the terms of later primaries
         while unexplained and self._terms:
             groups = _groups(
                 [*chain.from_iterable(members for _, members in later_terms), *operations]
             )
-            (start, until), left = self._terms.pop(), []
+            (start, until), still_unexplained = self._terms.pop(), []
             starts = self._starts(start, until)
-            known = len(self.discarded)
-            cut: dict[int, bool] = {}  # by group; later terms may have joined groups
+            discarded_count = len(self.discarded)
+            # Try each key group once. Operations of later terms may have merged several suspects
+            # into one group.
+            is_explained: dict[int, bool] = {}
             for suspect in unexplained:
                 keys, members = groups[next(iter(suspect.keys))]
-                if id(members) in cut:
-                    left += [] if cut[id(members)] else [suspect]
+                if id(members) in is_explained:
+                    still_unexplained += [] if is_explained[id(members)] else [suspect]
                     continue
                 group = id(members)
                 end = OPEN - 1 if whole else suspect.ret
                 members = [op for op in members if op.call < end]
                 undone = len(self.discarded)
-                cut[group] = (
+                is_explained[group] = (
                     self._cut(starts, keys, members, end)
-                    or (not later_terms and self._advance_cut(known, keys, members, end))
+                    or (not later_terms and self._advance_cut(discarded_count, keys, members, end))
                     or (whole and self._cut_with_search(self._starts(start, until), keys, members))
                 )
-                if not cut[group]:
-                    left.append(suspect)
+                if not is_explained[group]:
+                    still_unexplained.append(suspect)
                 if len(self.discarded) != undone:
                     starts = self._starts(start, until)
-            unexplained = left
+            unexplained = still_unexplained
             members = [log.undo() for _ in range(len(log.done) - start)]
             later_terms.insert(0, (until, members[::-1]))
         for until, members in later_terms:
@@ -364,8 +377,10 @@ class _Shard:
     def _cut(
         self, starts: Iterable[_Start], keys: set[bytes], later: Sequence[Done], until: int
     ) -> bool:
-        """Roll the log back until later operations on some keys can follow; return whether they
-        can. If not, the log is unchanged."""
+        """Undo logged operations until the replies of `later` on `keys` become valid.
+
+        Returns whether such a rollback point exists. If not, the log is unchanged.
+        """
         if self._executed > MAX_EXECUTED:
             return False
         if self._can_follow(later, until, searches=True):
@@ -406,8 +421,11 @@ class _Shard:
         return False
 
     def _cuts(self, start: _Start, keys: set[bytes], undone: list[Done]) -> Iterator[None]:
-        """Roll the log back by one operation on some keys at a time, and yield at each cut.
-        `undone` receives the undone operations, the last one first."""
+        """Step backwards through the log, yielding at each candidate rollback point.
+
+        Each step undoes the log through the previous operation on `keys`. The undone operations are
+        appended to `undone`, newest first.
+        """
         log = self._log
         while len(log.done) > start.cut:
             undone.append(log.undo())
@@ -421,7 +439,9 @@ class _Shard:
                     break
 
     def _maybe_last(self, start: _Start, keys: set[bytes]) -> list[Done]:
-        """Return the logged writes to some keys that may have been executed after the last one."""
+        """Return the writes to `keys` that are concurrent with the last logged write, and so may
+        really have been executed last.
+        """
         found: list[Done] = []
         last_call, connections, is_last = -1, set[int](), True
         for op in reversed(self._log.done[max(start.term, len(self._log.done) - SEARCH_WINDOW) :]):
@@ -434,8 +454,10 @@ class _Shard:
         return found[:MAX_ALTERNATIVES]
 
     def _reorder(self, later: Sequence[Done], without: Sequence[Done]) -> bool:
-        """Reorder the end of the log, without some operations, so that later operations can follow.
-        Return whether that is possible; if not, the log is unchanged."""
+        """Reorder the log's tail, omitting `without`, so that the replies of `later` become valid.
+
+        Returns whether such an order exists. If not, the log is unchanged.
+        """
         log = self._log
         window = [log.undo() for _ in range(min(len(log.done), SEARCH_WINDOW))][::-1]
         in_window = set(window).difference(without)
@@ -453,19 +475,22 @@ class _Shard:
     def _advance_cut(
         self, known: int, keys: set[bytes], members: Sequence[Done], until: int
     ) -> bool:
-        """Move an earlier group's cut forward until these operations can follow too; if they never
-        can, change nothing. Any cut before its first write explains a group of keys, and an early
-        one may have been tried first. `known`: the length of `discarded` before these cuts."""
-        log, back = self._log, list[Done]()
+        """Restore discarded operations one by one until the replies of `members` become valid.
+
+        The rollback for a previous key group may have gone further back than necessary, and undone
+        writes that this group needs. Only the entries of `discarded` from index `known` on are
+        restored. On failure, nothing changes and False is returned.
+        """
+        log, restored = self._log, list[Done]()
         while len(self.discarded) > known:
-            back.append(self.discarded.pop())
-            log.execute(back[-1])
-            touches = back[-1].whole or not keys.isdisjoint(back[-1].keys)
+            restored.append(self.discarded.pop())
+            log.execute(restored[-1])
+            touches = restored[-1].whole or not keys.isdisjoint(restored[-1].keys)
             if touches and self._can_follow(members, until):
                 return True
-        while back:
+        while restored:
             log.undo()
-            self.discarded.append(back.pop())
+            self.discarded.append(restored.pop())
         return False
 
     def _starts(self, start: int, until: int) -> list[_Start]:
@@ -474,10 +499,10 @@ class _Shard:
         done = self._log.done
         times = [_time(op) for op in done[start:]]
         faults = [fault for fault in self._faults if min(times, default=until) < fault < until]
-        places = [
+        positions = [
             start + sum(t < fault + FAULT_DELAY_NS for t in times) for fault in reversed(faults)
         ]
-        near_faults = [_Start(start, place, CUTS_NEAR_FAULT) for place in places]
+        near_faults = [_Start(start, position, CUTS_NEAR_FAULT) for position in positions]
         return [*near_faults, _Start(start, len(done), len(done))]
 
     def _can_follow(self, members: Sequence[Done], until: int, *, searches: bool = False) -> bool:
@@ -499,18 +524,22 @@ class _Shard:
         late = _late_reads(
             order, [op for op in discarded if op.known and op.f == "read" and op.is_read]
         )
-        later: dict[bytes, list[_Use]] = {key: [] for _, losses in self._unseen for key in losses}
-        for place, op in enumerate(order):
-            for key in later if op.whole else op.keys:
-                if key in later and op.known:
-                    later[key].append(_Use(op.ret, op, log.keyspace.lifetime(key)))
+        uses_by_key: dict[bytes, list[_Use]] = {
+            key: [] for _, losses in self._unseen for key in losses
+        }
+        for position, op in enumerate(order):
+            for key in uses_by_key if op.whole else op.keys:
+                if key in uses_by_key and op.known:
+                    uses_by_key[key].append(_Use(op.ret, op, log.keyspace.lifetime(key)))
             log.execute(op)
-            self.stale += [read for read in late.get(place, ()) if not executed(log.keyspace, read)]
-        for uses in later.values():
+            self.stale += [
+                read for read in late.get(position, ()) if not executed(log.keyspace, read)
+            ]
+        for uses in uses_by_key.values():
             uses.sort(key=_reply_index)
         unseen, self._unseen = self._unseen, []
         for write, losses in unseen:
-            self._find_reader(write, losses, later)
+            self._find_reader(write, losses, uses_by_key)
 
     def _find_reader(
         self, write: Done, losses: Mapping[bytes, KeyLoss], later: Mapping[bytes, list[_Use]]
@@ -574,38 +603,40 @@ def _late_reads(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Se
     """Return the old primary's reads that began after a write of the new primary had completed, by
     the index of that write. Reads that overlap another write are left out: they may be correct."""
     writes: dict[bytes, list[int]] = {}
-    for place, op in enumerate(order if reads else ()):
+    for index, op in enumerate(order if reads else ()):
         if not op.is_read:
             for key in op.keys:
-                writes.setdefault(key, []).append(place)
-    found: dict[int, list[Done]] = {}
+                writes.setdefault(key, []).append(index)
+    reads_by_write: dict[int, list[Done]] = {}
     for read in reads:
-        places = sorted(place for key in read.keys for place in writes.get(key, ()))
-        before = [place for place in places if order[place].ret < read.call]
+        indices = sorted(index for key in read.keys for index in writes.get(key, ()))
+        before = [index for index in indices if order[index].ret < read.call]
         if before and not any(
-            order[place].call < read.ret and order[place].ret > read.call for place in places
+            order[index].call < read.ret and order[index].ret > read.call for index in indices
         ):
-            found.setdefault(max(before), []).append(read)
-    return found
+            reads_by_write.setdefault(max(before), []).append(read)
+    return reads_by_write
 
 
 def _groups(operations: Iterable[Done]) -> Groups:
-    """Return for each key the keys that operations connect it with, and these operations."""
+    """Map each key to its group: the keys that multi-key operations link it with, and all
+    operations on those keys.
+    """
     groups: dict[bytes, tuple[set[bytes], list[Done]]] = {}
     for op in operations:
         members = {id(groups[key]): groups[key] for key in op.keys if key in groups}
-        keys, done = max(members.values(), key=lambda each: len(each[0]), default=(set(), []))
-        one = next((each for each in members.values() if each[0] is keys), (keys, done))
+        keys, group_ops = max(members.values(), key=lambda each: len(each[0]), default=(set(), []))
+        largest = next((each for each in members.values() if each[0] is keys), (keys, group_ops))
         for other in members.values():
-            if other is not one:
+            if other is not largest:
                 keys |= other[0]
-                done += other[1]
+                group_ops += other[1]
         keys |= op.keys
-        done.append(op)
+        group_ops.append(op)
         for key in keys if len(members) > 1 else op.keys:
-            groups[key] = one
-    for _, done in {id(each): each for each in groups.values()}.values():
-        done.sort(key=lambda op: op.call)
+            groups[key] = largest
+    for _, group_ops in {id(each): each for each in groups.values()}.values():
+        group_ops.sort(key=lambda op: op.call)
     return groups
 
 
@@ -625,7 +656,7 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
     others = [(members[0], shard, node) for node, members in times.items() if node not in named]
     changes = sorted([*changes, *others], key=lambda change: change[0])
     begins: dict[str | None, list[tuple[int, int]]] = {}
-    last: dict[str, int] = {}  # by shard
+    last: dict[str, int] = {}  # index of each shard's latest term
     terms = [Term([], OPEN) for _ in changes]
     for number, (since, node_shard, node) in enumerate(changes):
         begin = -1
@@ -647,8 +678,9 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
 
 
 def _begin(times: Sequence[int], after: int, until: int) -> int:
-    """Return when a former primary began its new term: after its longest silence since another node
-    took over."""
+    """Estimate when a former primary was promoted again: at the end of the longest gap in its
+    replies since it was replaced.
+    """
     end = until + PROMOTION_DETECTION_DELAY_NS
     bounds = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
     return max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])[1]

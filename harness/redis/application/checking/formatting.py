@@ -9,10 +9,11 @@ from typing import Any, Final
 from harness.history.operations import Pair
 from harness.history.script_events import as_sent
 
-CONNECTIONS: Final = 1_000_000  # processes with the same remainder belong to one connection
-MAX_ARGUMENT_CHARS: Final = 48  # of a command's key, and of its other arguments together
+CONNECTIONS: Final = 1_000_000  # a process number modulo this value is the connection number
+# The display limit for a command's key, and separately for its remaining arguments.
+MAX_ARGUMENT_CHARS: Final = 48
 MAX_REPLY_CHARS: Final = 80
-MAX_NESTED: Final = 3  # commands that are shown of a transaction or script
+MAX_NESTED: Final = 3  # maximum commands displayed for a transaction or script
 _DIGEST: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
 # The recording inserts a number as their first argument, to identify each call.
 _NUMBERED: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})

@@ -28,7 +28,8 @@ from harness.redis.application.recording.values import commands_in
 # The budget, in simulated operations. Beyond it, the remaining losses count as hidden.
 MAX_STEPS: Final = 20_000
 STEPS_PER_OPERATION: Final = 2
-# After these commands, values that differed still differ. Omitting a command only costs time.
+# Commands that never make two different values equal. The set is only an optimization and may be
+# incomplete.
 _PRESERVING: Final = frozenset({b"LPUSH", b"RPUSH", *map(str.encode, ADDING)})
 _TTL_UNITS_MS: Final = {b"EXPIRE": 1000, b"PEXPIRE": 1}
 Commands = Callable[[Done], Iterable[Sequence[bytes]]]
@@ -102,7 +103,9 @@ def hidden_losses(
 
 
 class _Simulation:
-    """Executes a history without losses, and beside it with the loss of each write at risk."""
+    """Executes a history without data loss, and in parallel simulates the loss of each write that a
+    fault put at risk.
+    """
 
     def __init__(
         self, model: ServerModel, keyspace: Keyspace, order: Sequence[Done], commands_of: Commands
@@ -110,8 +113,10 @@ class _Simulation:
         self._model, self._keyspace, self._commands_of = model, keyspace, commands_of
         self._end_ms = max(op.value[3] or op.value[2] for op in order)
         self._steps_left = MAX_STEPS + STEPS_PER_OPERATION * len(order)
-        self._pending: dict[tuple[RiskWindow, str | None], list[_Loss]] = {}  # before their fault
-        self._active: dict[bytes, dict[_Loss, None]] = {}  # by key
+        # Simulated losses whose fault has not taken effect yet, by risk window and node.
+        self._pending: dict[tuple[RiskWindow, str | None], list[_Loss]] = {}
+        # the simulated losses that affect each key
+        self._active: dict[bytes, dict[_Loss, None]] = {}
         self._seen: set[_Loss] = set()  # the active losses that a script has seen
         self._hidden: dict[Done, frozenset[bytes]] = {}
         self._last_flush = max((i for i, op in enumerate(order) if op.whole), default=-1)
@@ -155,7 +160,9 @@ class _Simulation:
                 self._follow(loss, step, position)
         for window in windows:
             pending = self._pending.setdefault((window, _node(op)), [])
-            values = {key: before[key] for named in writes for key in named if key in before}
+            values = {
+                key: before[key] for command_keys in writes for key in command_keys if key in before
+            }
             pending.append(_Loss(op, window, values))
 
     def _writes(self, op: Done, keys: Collection[bytes]) -> list[Collection[bytes]]:
@@ -196,9 +203,11 @@ class _Simulation:
         replaced = self._model.replaced_key(*op.value[:2]) if op.f == "write" and op.known else None
         if affected == {replaced}:  # the result is the same, even if the model cannot compute it
             self._drop(loss, affected.pop())
-        for named in step.writes:  # only a command that names both keys carries data between them
-            if not affected.isdisjoint(named):
-                affected |= step.before.keys() & named
+        for (
+            command_keys
+        ) in step.writes:  # only a command that names both keys carries data between them
+            if not affected.isdisjoint(command_keys):
+                affected |= step.before.keys() & command_keys
         values = {key: scratch.copy(key) for key in sorted(affected)}
         self._update(loss, values, step.after, position)
 
@@ -279,8 +288,8 @@ def _may_be_seen(loss: _Loss, step: _Step, with_loss: Sequence[PartialScript]) -
 def has_untraced_script(model: ServerModel, op: Done) -> bool:
     """Return whether an operation runs a script whose commands were not observed."""
     return op.is_scripted and any(
-        str(words[0]).upper().startswith(("EVAL", "FCALL")) and model.trace_of(words) is None
-        for words in commands_in(op.value[0])
+        str(args[0]).upper().startswith(("EVAL", "FCALL")) and model.trace_of(args) is None
+        for args in commands_in(op.value[0])
     )
 
 
@@ -290,7 +299,7 @@ def contains(window: RiskWindow, op: Done) -> bool:
 
 
 def _connected(operations: Iterable[Done], keys: set[bytes]) -> set[bytes]:
-    """Return some keys, and the keys that operations on several keys connect with them."""
+    """Return `keys` and all keys that are transitively linked to them by multi-key operations."""
     groups: dict[bytes, list[frozenset[bytes]]] = {}
     for group in {frozenset(op.keys) for op in operations if len(op.keys) > 1}:
         for key in group:

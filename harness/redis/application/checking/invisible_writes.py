@@ -1,4 +1,6 @@
-"""Finds the writes that the model follows, but whose loss contradicts no reply."""
+"""Finds the writes whose loss would be undetectable, because no recorded read shows the state that
+they change.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ KeyHistory = Sequence[tuple[Done, Sequence[Sequence[bytes]]]]
 
 def may_be_invisible(command: Sequence[bytes]) -> bool:
     """Return whether `invisible_writes` may yield a command, so that the history must keep it."""
-    names = [word.upper() for word in command[:2]]
+    names = [arg.upper() for arg in command[:2]]
     return names[0] == b"XIDMPRECORD" or names == [b"XGROUP", b"DELCONSUMER"]
 
 
@@ -111,8 +113,8 @@ def unread_metadata(
 
 def _may_only_change_ttl(model: ServerModel, key: bytes, history: KeyHistory) -> bool:
     """Return whether the last operation stores a value that a key with a TTL has had before."""
-    words = (word.upper() for _, commands in history for each in commands for word in each)
-    if (_TTL_WRITES | _TTL_OPTIONS).isdisjoint(words):
+    args = (arg.upper() for _, commands in history for each in commands for arg in each)
+    if (_TTL_WRITES | _TTL_OPTIONS).isdisjoint(args):
         return False
     last = _stored(model, key, history[-1][0])
     earlier = (_stored(model, key, op) for op, _ in reversed(history[:-1]))

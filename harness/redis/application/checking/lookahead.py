@@ -17,7 +17,8 @@ from harness.redis.application.checking.preconditions import preconditions
 from harness.redis.application.checking.replay_state import ReplayState
 
 MAX_ATTEMPTS: Final = 200  # operations that one depth-first search executes
-DECREMENTS: Final = ("DECR", "DECRBY")  # other commands that count return increasing numbers
+# Counter commands whose successive replies decrease. Other integer replies are assumed to increase.
+DECREMENTS: Final = ("DECR", "DECRBY")
 Sighting = tuple[int, int]  # the position of a reply in the history, and an index within the reply
 NEVER_SEEN: Final[Sighting] = OPEN, 0
 
@@ -33,7 +34,9 @@ class Lookahead:
 
     @cached_property
     def _sightings(self) -> dict[int, Sighting]:
-        """See `first_sightings`. Most short replays end before they need them."""
+        """Where each written value first appeared in a reply. Computed lazily, because most short
+        replays never need it.
+        """
         return first_sightings(self._state.operations)
 
     def explains(self, op: Done) -> bool:
@@ -146,7 +149,9 @@ class Lookahead:
         return False
 
     def _candidates(self, op: Done, waiting: frozenset[int]) -> Iterator[Done]:
-        """Yield the concurrent writes that may explain a reply, in the order of their sightings."""
+        """Yield the concurrent writes that may explain a reply, ordered by when their values first
+        appeared in replies.
+        """
         writes = [o for o in self._state.concurrent_writes(op) if o.connection not in waiting]
         writes.sort(key=lambda o: (self._sighting(o), o.ret))
         for write in writes:
@@ -159,7 +164,7 @@ class Lookahead:
     def _sighting(self, op: Done) -> Sighting:
         return self._sightings.get(op.call, NEVER_SEEN)
 
-    # --- the trail
+    # --- tentative execution
 
     def _attempt(self, op: Done) -> bool:
         """Execute an operation early if its reply is correct now; return whether it is."""
@@ -179,7 +184,7 @@ class Lookahead:
         return True
 
     def _undo(self, start: int) -> None:
-        """Undo the trail from an index on."""
+        """Undo the tentatively executed operations from index `start` on."""
         self._state.reexecutions_left -= len(self._trail) - start
         while len(self._trail) > start:
             op, savepoint = self._trail.pop()
@@ -188,7 +193,7 @@ class Lookahead:
             self._state.spans[-1].done.pop()
 
     def _commit(self, op: Done) -> None:
-        """Keep the trail that explains an operation's reply."""
+        """Accept the tentatively executed operations, because they explain the reply of `op`."""
         self._trail.clear()
         self._state.early.remove(op.call)
 

@@ -25,7 +25,7 @@ MAX_KEYS: Final = 1000  # The maximum number of keys listed for each group.
 NO_TTL_S: Final = 10**11  # a longer lifetime means that a key has no TTL
 _TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
 _VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
-_REPEATED: Final = re.compile(r"\*([-_.]\*)+")  # as in a UUID
+_REPEATED: Final = re.compile(r"\*([-_.]\*)+")  # matches a run of wildcards, as a UUID produces
 
 
 def alike(key: str) -> str:
@@ -42,31 +42,38 @@ def terms(
     for each in sorted(lost, key=_acknowledged):
         node = (each.write.pair.done or each.write.pair.invoke).node or ""
         by_term.setdefault((node, promotions.term(node, _acknowledged(each))), []).append(each)
-    found = []
+    summaries = []
     for (node, _), writes in by_term.items():
         begin, end = writes[0].write.pair.invoke.time, _acknowledged(writes[-1])
-        shown = min((each.shown.pair.done or each.shown.pair.invoke).time for each in writes)
-        after, groups = successor(promotions, node, begin, shown), key_groups(writes, describe)
-        if after is not None:  # the faults of interest are those that led to the promotion
-            begin, end = min(begin, after[0]), after[0]
-        found.append(
+        revealed_at = min((each.shown.pair.done or each.shown.pair.invoke).time for each in writes)
+        promotion, groups = (
+            successor(promotions, node, begin, revealed_at),
+            key_groups(writes, describe),
+        )
+        if promotion is not None:  # the faults of interest are those that led to the promotion
+            begin, end = min(begin, promotion[0]), promotion[0]
+        summaries.append(
             Term(
                 node=node,
                 from_s=_acknowledged(writes[0]) / 1e9,
                 until_s=_acknowledged(writes[-1]) / 1e9,
                 writes=len(writes),
-                next=None if after is None else (after[1], after[0] / 1e9),
+                next=None if promotion is None else (promotion[1], promotion[0] / 1e9),
                 faults=list(_active_faults(recorded, begin, end)),
                 alike=groups[:MAX_GROUPS],
                 others=sum(group.count for group in groups[MAX_GROUPS:]),
             )
         )
-    return found
+    return summaries
 
 
 def successor(promotions: Promotions, node: str, sent: int, shown: int) -> tuple[int, str] | None:
-    """Return when which node replaced the node that acknowledged a lost write. That was before the
-    write if the node was a stale primary. `sent`, `shown`: the times of the write and the read."""
+    """Return the promotion (time, new primary) that replaced the node which acknowledged a lost
+    write.
+
+    The promotion precedes the write if `node` was a stale primary. `sent` is the time of the write,
+    and `shown` the time of the read that revealed the loss.
+    """
     return promotions.other_primary(node, sent) or promotions.after(node, sent, shown)
 
 

@@ -52,10 +52,11 @@ class Keyspace(Protocol):
     used: dict[bytes, Any]
     has_unnamed_keys: bool
     unbounded: bool
-    skipped: set[str]  # the commands of which some reply was not compared
+    skipped: set[str]  # commands with at least one unchecked reply
     script_runs: dict[Any, Any]  # (commands, is_partial), by a call's arguments and times
     guesses: Guesses | None
-    partial_scripts: list[PartialScript] | None  # if a list, it receives the executed ones
+    # Set this to a list to collect the script calls that the model could only partly interpret.
+    partial_scripts: list[PartialScript] | None
     expected: tuple[Any, Any] | None  # the last compared command, and the model's reply
 
     @property
@@ -114,8 +115,11 @@ class Keyspace(Protocol):
 
 
 class Transfers(Protocol):
-    """The values that commands carry between databases. While `recording`, executing the source's
-    operation notes them for the destination's operation."""
+    """Tracks the values that MOVE, COPY, SWAPDB and DUMP/RESTORE transfer between databases.
+
+    While `recording` is true, executing the source operation stores the value for the destination
+    operation.
+    """
 
     recording: bool
 
@@ -129,7 +133,9 @@ class Transfers(Protocol):
         ...
 
     def add_swap(self, keys: Iterable[bytes]) -> tuple[Any, Any]:
-        """Add a SWAPDB; return the words of its operations in the two databases."""
+        """Register a SWAPDB, and return the synthetic command that represents it in each of the two
+        databases.
+        """
         ...
 
     def unparsed_payload(self, words: Sequence[Any]) -> str | None:
@@ -141,7 +147,7 @@ class Transfers(Protocol):
         ...
 
     def contents(self) -> Hashable:
-        """Return a value that differs whenever the noted values do."""
+        """Return a hashable snapshot of the transferred values, for detecting changes."""
         ...
 
     def clear_values(self) -> None:
@@ -159,7 +165,9 @@ class Guesses(Protocol):
     keys: set[bytes]
 
     def vary(self, keys: Iterable[bytes]) -> None:
-        """Choose differently for some keys from now on; after the last variant, not at all."""
+        """Switch to the next possible outcome for `keys`. When none is left, stop guessing their
+        values.
+        """
         ...
 
 

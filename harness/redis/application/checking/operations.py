@@ -73,9 +73,9 @@ class Done(msgspec.Struct, eq=False, gc=False):
 
 def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[Done]]:
     """Return the operations on each database, in order of invocation."""
-    found: dict[str, list[Done]] = {}
+    databases: dict[str, list[Done]] = {}
     watched: dict[str, frozenset[bytes]] = {}
-    flushes: set[tuple[str, Any]] = set()  # by database and numbered command
+    flushes: set[tuple[str, Any]] = set()  # the (database, command) of each flush already added
     frozen = _Frozen()
     keys: dict[frozenset[bytes], frozenset[bytes]] = {}  # interned, to save memory
     for p in pairs:
@@ -94,27 +94,28 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[D
         elif args[0] == "EXEC":
             op.keys = op.keys.union(*(watched.get(number, ()) for number in args[1]))
         elif op.whole:  # a flush is recorded once for each group of keys
-            same = database, args
-            if same in flushes:
+            flush_id = database, args
+            if flush_id in flushes:
                 continue
-            flushes.add(same)
-        found.setdefault(database, []).append(op)
-    return found
+            flushes.add(flush_id)
+        databases.setdefault(database, []).append(op)
+    return databases
 
 
 class _Frozen:
     """Converts replies to hashable values. Replies that share a list share the result too."""
 
     def __init__(self) -> None:
-        self._lists: dict[int, Any] = {}  # by the identity of the list, which its operation keeps
+        # Cached by id(). That is safe because the history keeps each list alive.
+        self._lists: dict[int, Any] = {}
 
     def of(self, reply: Any) -> Any:
         if type(reply) is not list:
             return freeze(reply)
-        known = self._lists.get(id(reply))
-        if known is None:
-            known = self._lists[id(reply)] = freeze(reply)
-        return known
+        cached = self._lists.get(id(reply))
+        if cached is None:
+            cached = self._lists[id(reply)] = freeze(reply)
+        return cached
 
 
 def _done(p: Pair, value: Any, known: bool, model: ServerModel) -> Done:
@@ -138,14 +139,14 @@ def as_delivered(operations: Iterable[Done]) -> Iterator[Done]:
 
 def as_exists(listing: Done, key: bytes, *, exists: bool) -> Done:
     """Return the presence or absence of a key in a listing as an EXISTS of that key."""
-    word = (key.decode("latin-1"),)
+    key_arg = (key.decode("latin-1"),)
     invoke, done = listing.pair.invoke, listing.pair.done
     assert done is not None, "it was answered"
     name = key.decode("utf-8", "backslashreplace")
     description = [done.value[1][0], f"a reply {'with' if exists else 'without'} {name}"]
     return replace(
         listing,
-        value=(("EXISTS", word), int(exists), *listing.value[2:]),
+        value=(("EXISTS", key_arg), int(exists), *listing.value[2:]),
         keys=frozenset({key}),
         pair=Pair(invoke, replace(done, value=[done.value[0], description])),
     )

@@ -127,8 +127,11 @@ class _SearchModel:
 
 
 class _PipelinedModel(_SearchModel):
-    """A model whose values are (position or None, value), and whose states are (state, the next
-    place in each pipeline)."""
+    """A search model that also enforces the order of pipelined commands.
+
+    Each operation's value is paired with its pipeline position, or None. Each state is paired with
+    the next expected position in every pipeline.
+    """
 
     def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
         position, inner_value = value

@@ -14,11 +14,13 @@ from harness.redis.application.checking.operations import Done
 from harness.redis.application.checking.pipelines import decide, pipeline_keys
 from harness.redis.application.checking.replay_state import ReplayState
 
-SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)  # the numbers of spans that a search reorders
+# How many spans (batches of recent operations) successive search attempts reorder.
+SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)
 MAX_MOVED_SPANS: Final = 6  # spans over which an operation may move
 MAX_REEXECUTED: Final = 2_000  # operations that are executed again to find one operation's position
 STEPS_PER_OP: Final = 20
-MAX_FOLLOWING: Final = 32  # operations of its connection that move with it
+# When an operation is moved earlier, at most this many later commands of its pipeline move too.
+MAX_FOLLOWING: Final = 32
 BUDGET: Final = Budget(configurations=2_000)
 # The smallest budget worth spending on a search that involves pipelines.
 MIN_CONFIGURATIONS: Final = 100
@@ -60,37 +62,37 @@ class Reordering:
         ):
             span_count += 1
         span_count = min(span_count, len(self._state.spans))
-        last = [each for span in self._state.spans[-span_count:] for each in span.done]
+        recent = [each for span in self._state.spans[-span_count:] for each in span.done]
         span = None
-        left = MAX_REEXECUTED
+        budget_left = MAX_REEXECUTED
         own: list[Done] = []  # The earlier operations of the same connection.
         following = [o for o in self._state.pipelines.after(op) if o.call not in self._state.early][
             :MAX_FOLLOWING
         ]
-        for place in range(len(last) - 1, -1, -1):
-            other = last[place]
+        for position in range(len(recent) - 1, -1, -1):
+            other = recent[position]
             if other.connection == op.connection and other.call < op.call:
                 own.insert(0, other)
                 continue
             if other.ret < min(each.call for each in (op, *own)):
                 break
             if other.whole or not all(other.keys.isdisjoint(each.keys) for each in (op, *own)):
-                if min(left, self._state.reexecutions_left) <= 0:
+                if min(budget_left, self._state.reexecutions_left) <= 0:
                     break
-                left -= len(last)
-                self._state.reexecutions_left -= len(last)
+                budget_left -= len(recent)
+                self._state.reexecutions_left -= len(recent)
                 span = span or self._state.joined(span_count)
                 span.save(key for o in following for key in o.keys)
-                later = [each for each in last[place:] if each not in own]
-                for some in (following, []) if following else ([],):
-                    order = [*last[:place], *own, op, *some, *later]
+                later = [each for each in recent[position:] if each not in own]
+                for moved_along in (following, []) if following else ([],):
+                    order = [*recent[:position], *own, op, *moved_along, *later]
                     if self._reexecute(span, order):
-                        self._state.early.update(o.call for o in some)
+                        self._state.early.update(o.call for o in moved_along)
                         span.done = order
                         self._state.spans[-span_count:] = [span]
                         return True
         if span is not None:
-            self._reexecute(span, last)
+            self._reexecute(span, recent)
         return False
 
     def _reexecute(self, span: Span, order: Sequence[Done]) -> bool:
@@ -116,15 +118,17 @@ class Reordering:
             in_flight = {
                 o.call: o for key in keys for o in self._state.in_flight.get(key, {}).values()
             }
-            new = [
+            unexecuted = [
                 o
                 for o in in_flight.values()
                 if o.keys <= keys and o.call not in self._state.early and self._state.may_execute(o)
             ]
-            some = [o for o in span.done if o.whole or not keys.isdisjoint(o.keys)]
-            if any(o.whole for o in some):
+            related = [o for o in span.done if o.whole or not keys.isdisjoint(o.keys)]
+            if any(o.whole for o in related):
                 return False
-            if self._reorder_keys(op, span, keys, [*some, *(o for o in new if o is not op)]):
+            if self._reorder_keys(
+                op, span, keys, [*related, *(o for o in unexecuted if o is not op)]
+            ):
                 self._state.spans[-span_count:] = [span]
                 if not pipelined:
                     self._note_bound(op, span)
@@ -146,15 +150,15 @@ class Reordering:
     ) -> frozenset[bytes]:
         """Return an operation's keys and the keys that recent or pending operations connect with
         them. `pipelined`: a pipeline connects keys, too."""
-        used = [o.keys for o in others]
+        key_sets = [o.keys for o in others]
         if pipelined:
-            used += _writing_pipelines([*others, *self._state.pipelines])
+            key_sets += _writing_pipelines([*others, *self._state.pipelines])
         keys, before = set(op.keys), 0
         while len(keys) > before:
             before = len(keys)
-            for some in used:
-                if not keys.isdisjoint(some):
-                    keys |= some
+            for key_set in key_sets:
+                if not keys.isdisjoint(key_set):
+                    keys |= key_set
             for key in list(keys):
                 for other in self._state.in_flight.get(key, {}).values():
                     if other.known:
@@ -209,6 +213,6 @@ def _writing_pipelines(operations: Sequence[Done]) -> list[frozenset[bytes]]:
     of the final read, the order does not matter."""
     writes = [op for op in operations if not op.is_read]
     written = {key for op in writes for key in op.keys}
-    whole = any(op.whole for op in writes)
-    some = pipeline_keys(operations) if writes else []
-    return [keys for keys in some if whole or not written.isdisjoint(keys)]
+    has_flush = any(op.whole for op in writes)
+    pipelines = pipeline_keys(operations) if writes else []
+    return [keys for keys in pipelines if has_flush or not written.isdisjoint(keys)]

@@ -142,7 +142,10 @@ class Replay:
                 del self._contended[key]
 
     def _check_listing(self, listing: Done) -> None:
-        """Check a listing by the keys that it unexpectedly includes or omits."""
+        """Check a reply to KEYS, SCAN, RANDOMKEY or DBSIZE.
+
+        Each key that is unexpectedly present or missing is checked as a synthetic EXISTS.
+        """
         if listing.value[0][0] == "DBSIZE":
             if not self.unexplained and not self._is_possible_count(listing):
                 self.miscounts.append(listing)
@@ -164,7 +167,7 @@ class Replay:
         concurrent = [op for op in last if op.ret > listing.call]
         if self._unnamed.may_come or (
             last and len(concurrent) == len(last)
-        ):  # perhaps older ones too
+        ):  # operations older than the retained spans may be concurrent too
             return True
         if self._state.flushes or any(op.whole for op in concurrent):
             return True

@@ -32,7 +32,9 @@ class _WrittenValues:
 
     def __init__(self, recorded: Recorded, model: ServerModel) -> None:
         self._values: dict[tuple[bytes | None, str], int] = {}
-        self._anything: dict[bytes | None, int] = {}  # None: of all keys
+        # The history index from which each key may hold any value. The entry None applies to all
+        # keys.
+        self._anything: dict[bytes | None, int] = {}
         if not all(event.what.empty for event in recorded.events.of(TrafficSeen)):
             self._anything[None] = 0
         for p in recorded.pairs:
@@ -85,9 +87,9 @@ class ValuesOfReplicas:
     def _check_read(self, read: Pair, written: _WrittenValues, findings: Findings) -> bool:
         """Check a read; return whether it had a value that could be checked."""
         assert read.done is not None
-        words, seen = read.value[1][:2]
+        args, reply = read.value[1][:2]
         position, compared = read.done.index, False
-        for key, value in self._model.shown(words, seen):
+        for key, value in self._model.shown(args, reply):
             if written.is_unknown(key, position):
                 continue
             compared = True

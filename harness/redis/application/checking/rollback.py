@@ -21,7 +21,8 @@ from harness.redis.application.checking.operations import Done
 MAX_SURVIVORS: Final = 2  # concurrent writes after a cut that may have survived
 SURVIVOR_WINDOW: Final = 16  # writes after a cut among which survivors are sought
 MAX_CUTS_WITH_SURVIVORS: Final = 1_000
-MAX_STEPS_PER_CUT: Final = 40  # before a full search takes over
+# The model steps spent on one rollback point before falling back on a full search.
+MAX_STEPS_PER_CUT: Final = 40
 MAX_SEARCHES: Final = 20
 MAX_STEPS: Final = 20_000  # The budget of model steps for all candidate rollback points together.
 
@@ -62,7 +63,8 @@ class Rollback:
         self._states = [state]
         for op in writes:
             self._states.append(self._step(self._states[-1], op.f, op.value, op.known))
-            if self._states[-1] is INCONSISTENT:  # it depended on a value that a read had revealed
+            # Without the reads, the model lacks a value that this write depends on.
+            if self._states[-1] is INCONSISTENT:
                 self._writes = ()
                 break
         self._cut_steps_left, self._searches_left, self._steps_left = 0, MAX_SEARCHES, MAX_STEPS
@@ -137,7 +139,11 @@ class Rollback:
 
 
 def _cuts(writes: Sequence[Done]) -> Iterator[_Cut]:
-    """Yield the candidate cuts: the likeliest kind first, and within a kind the smallest loss."""
+    """Yield the candidate rollback points, likeliest first.
+
+    Plain prefixes of the writes come first, then prefixes plus surviving concurrent writes, then
+    prefixes plus unanswered operations. Each kind starts with the smallest loss.
+    """
     prefixes = range(len(writes) - 1, -1, -1)
     for prefix in prefixes:
         yield _Cut(prefix)

@@ -35,14 +35,18 @@ SCRIPT_BUDGET: Final = Budget(configurations=20_000, bytes=1 << 28)
 SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
 # The budget of all searches together, which takes about a minute.
 MAX_CONFIGURATIONS: Final = 400_000
-MAX_PROBED_CONFIGURATIONS: Final = 50_000  # to find the unanswered operations that were executed
+# The search budget for determining which unanswered operations must have been executed.
+MAX_PROBED_CONFIGURATIONS: Final = 50_000
 # A reply that a failover leaves unexplained is searched only if its keys have at most this many
 # operations.
 MAX_OPS_AFTER_LOSS: Final = 200
-MAX_UNANSWERED: Final = 3  # operations of which all subsets are tried
+# All subsets of unanswered operations are tried, so their number must be small.
+MAX_UNANSWERED: Final = 3
 MIN_SEGMENT_OPS: Final = 64  # The minimum number of operations that are searched together.
 MAX_DROPPED_CANDIDATES: Final = 64  # writes that are tried as the only lost one
-DROPPED_BUDGET_OPS: Final = 20_000  # reduces that number in long histories
+# In long histories, the candidates for a single lost write are limited to about this number divided
+# by the number of writes.
+DROPPED_BUDGET_OPS: Final = 20_000
 MAX_TERMS: Final = 4  # recent changes of the replying node that are tried as the failover
 # How many later operations are used to test whether a key listing was correct.
 OPS_AFTER_LISTING: Final = 8
@@ -119,12 +123,13 @@ def _within(
 
 
 class Search:
-    """Decides the histories of keys, and collects the violations in `found`."""
+    """Searches each key group for a linearization, and collects the violations in `found`."""
 
     def __init__(self, model: ServerModel) -> None:
         self.found = Found()
         self._model = model
-        self._unexplained: frozenset[int] = frozenset()  # by call
+        # invocation indices of unexplained operations
+        self._unexplained: frozenset[int] = frozenset()
         # `_maybe_unexecuted` has a separate, smaller budget, so it leaves no search undecided.
         self._probes = Found(searched=MAX_CONFIGURATIONS - MAX_PROBED_CONFIGURATIONS)
 
@@ -156,23 +161,29 @@ class Search:
         """Check the replies that failovers leave unexplained, if their keys have few operations. A
         reply that seems wrong counts as undecided, since more writes may be lost than were
         found."""
-        few, known = [], len(self.found.wrong)
-        wanted = {key for suspect in unexplained for key in suspect.keys}
-        on: dict[bytes, list[int]] = {key: [] for key in wanted}
-        for place, op in enumerate(operations):
-            for key in wanted.intersection(op.keys):
-                on[key].append(place)
+        searchable, previous_count = [], len(self.found.wrong)
+        suspect_keys = {key for suspect in unexplained for key in suspect.keys}
+        indices_by_key: dict[bytes, list[int]] = {key: [] for key in suspect_keys}
+        for index, op in enumerate(operations):
+            for key in suspect_keys.intersection(op.keys):
+                indices_by_key[key].append(index)
         for suspect in unexplained:
             if (
-                len({place for key in suspect.keys for place in on[key][: MAX_OPS_AFTER_LOSS + 1]})
+                len(
+                    {
+                        index
+                        for key in suspect.keys
+                        for index in indices_by_key[key][: MAX_OPS_AFTER_LOSS + 1]
+                    }
+                )
                 <= MAX_OPS_AFTER_LOSS
             ):
-                few.append(suspect)
+                searchable.append(suspect)
             else:
                 self.found.undecided.append(suspect.keys)
-        self.check(operations, few, unknown)
-        self.found.undecided += [op.keys for op in self.found.wrong[known:]]
-        del self.found.wrong[known:]
+        self.check(operations, searchable, unknown)
+        self.found.undecided += [op.keys for op in self.found.wrong[previous_count:]]
+        del self.found.wrong[previous_count:]
 
     def refutes(
         self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
@@ -303,38 +314,38 @@ class _Segment:
             outcome = self._decided(self._state, self._operations, BUDGET)
             if outcome.valid is not False:
                 return outcome.valid is True
-            at = self._refuted()
-            if at is None:
+            suspect = self._refuted()
+            if suspect is None:
                 return False
-            if at.node in self._replaced:
-                self._operations.remove(at)
-                if at.is_read:
-                    self._found.stale.append(at)
+            if suspect.node in self._replaced:
+                self._operations.remove(suspect)
+                if suspect.is_read:
+                    self._found.stale.append(suspect)
                 else:
-                    self._found.lost.append(Lost(at, at))
-            elif self._is_only_listed(at):
-                self._operations.remove(at)
-                self._found.wrong.append(at)
+                    self._found.lost.append(Lost(suspect, suspect))
+            elif self._is_only_listed(suspect):
+                self._operations.remove(suspect)
+                self._found.wrong.append(suspect)
             elif not (
-                self._old_primary_returned(at)
-                or self._rolled_back_further(at)
-                or self._rolled_back(at, _terms)
-                or self._dropped_one_write(at)
-                or self._rolled_back(at, _since_restarts)
+                self._old_primary_returned(suspect)
+                or self._rolled_back_further(suspect)
+                or self._rolled_back(suspect, _terms)
+                or self._dropped_one_write(suspect)
+                or self._rolled_back(suspect, _since_restarts)
             ):
-                self._found.wrong.append(at)
+                self._found.wrong.append(suspect)
                 return True
 
-    def _is_only_listed(self, at: Done) -> bool:
+    def _is_only_listed(self, suspect: Done) -> bool:
         """Return whether only a listing is wrong about a key, as the next operations show."""
-        if at.value[0][0] != "EXISTS" or at.pair.value[1][0][0] not in LISTINGS:
+        if suspect.value[0][0] != "EXISTS" or suspect.pair.value[1][0][0] not in LISTINGS:
             return False
         later = sorted(
             op.ret
             for op in self._operations
-            if op.known and op.call > at.ret and not op.keys.isdisjoint(at.keys)
+            if op.known and op.call > suspect.ret and not op.keys.isdisjoint(suspect.keys)
         )
-        others = [op for op in self._operations if op is not at]
+        others = [op for op in self._operations if op is not suspect]
         until = later[min(len(later), OPS_AFTER_LISTING) - 1] if later else 0
         return bool(later) and self._decided(self._state, others, SHORT_BUDGET, until).valid is True
 
@@ -363,39 +374,43 @@ class _Segment:
 
     def _refuted(self) -> Done | None:
         """Return the first operation whose reply no order explains; None if that takes too long."""
-        ended = sorted((op for op in self._operations if op.known), key=lambda op: op.ret)
-        low = bisect_right(ended, self._explained, key=lambda op: op.ret)
-        high, ahead = len(ended) - 1, 1  # the whole segment is refuted
+        completed = sorted((op for op in self._operations if op.known), key=lambda op: op.ret)
+        low = bisect_right(completed, self._explained, key=lambda op: op.ret)
+        # Galloping binary search. The whole segment is known to be invalid, so its last reply is an
+        # upper bound.
+        high, ahead = len(completed) - 1, 1
         while low < high:
             middle = min((low + high) // 2, low + ahead - 1)
-            valid = self._decided(self._state, self._operations, BUDGET, ended[middle].ret).valid
+            valid = self._decided(
+                self._state, self._operations, BUDGET, completed[middle].ret
+            ).valid
             if valid is None:
                 return None
             low, high = (low, middle) if valid is False else (middle + 1, high)
             ahead *= 2
-        self._explained = ended[high].ret - 1
-        return ended[high]
+        self._explained = completed[high].ret - 1
+        return completed[high]
 
     # --- finding lost writes
 
-    def _rolled_back(self, at: Done, since: Suffixes) -> bool:
+    def _rolled_back(self, suspect: Done, since: Suffixes) -> bool:
         """Explain a reply by an earlier state and the operations of the same primary."""
-        ended = [op for op in self._operations if op.known and op.ret <= at.ret]
-        unknown = [op for op in self._operations if not op.known and op.call < at.ret]
-        in_flight = [op for op in self._operations if op.known and op.call < at.ret < op.ret]
-        for new in since(ended, at):
+        completed = [op for op in self._operations if op.known and op.ret <= suspect.ret]
+        unknown = [op for op in self._operations if not op.known and op.call < suspect.ret]
+        in_flight = [op for op in self._operations if op.known and op.call < suspect.ret < op.ret]
+        for new in since(completed, suspect):
             later = set(map(id, new))
-            old = [op for op in ended if id(op) not in later]
+            old = [op for op in completed if id(op) not in later]
             nodes = {op.node for op in new}
             new += [op for op in in_flight if op.node in nodes]
             before = [*old, *unknown, *(op for op in in_flight if op.node not in nodes)]
-            order = self._decided(self._state, before, BUDGET, at.ret)
+            order = self._decided(self._state, before, BUDGET, suspect.ret)
             if order.valid is not True:
                 continue
             by_call = sorted(before, key=lambda op: op.call)
             done = [by_call[i] for i in order.order if not by_call[i].is_read]
             rollback = Rollback(self._model, done, self._state)
-            explained = rollback.explains(new, unknown, at.ret, self._explains(at))
+            explained = rollback.explains(new, unknown, suspect.ret, self._explains(suspect))
             if explained and any(map(_writes, rollback.lost)):
                 begins = min(op.ret for op in new)
                 self._replaced |= {op.node for op in old if op.ret > begins}
@@ -404,46 +419,48 @@ class _Segment:
                 old_nodes = {op.node for op in old}
                 self._loss = _Loss(rollback, left, len(self._found.lost), old_nodes - nodes)
                 self._continue_after_loss(
-                    at if id(at) in later else min(new, key=lambda op: op.ret)
+                    suspect if id(suspect) in later else min(new, key=lambda op: op.ret)
                 )
                 return True
         return False
 
-    def _rolled_back_further(self, at: Done) -> bool:
+    def _rolled_back_further(self, suspect: Done) -> bool:
         """Explain a reply by extending the most recent rollback."""
         if self._loss is None:
             return False
-        new = [op for op in self._operations if op.known and op.call < at.ret]
-        unknown = [op for op in self._loss.left if not op.known and op.call < at.ret]
-        found = self._loss.rollback.explains(new, unknown, at.ret, self._explains(at))
+        new = [op for op in self._operations if op.known and op.call < suspect.ret]
+        unknown = [op for op in self._loss.left if not op.known and op.call < suspect.ret]
+        found = self._loss.rollback.explains(new, unknown, suspect.ret, self._explains(suspect))
         if found:
-            self._continue_after_loss(at)
+            self._continue_after_loss(suspect)
         return found
 
-    def _old_primary_returned(self, at: Done) -> bool:
+    def _old_primary_returned(self, suspect: Done) -> bool:
         """Explain a reply by an old primary that is the primary again with all its data. Then the
         other primary's writes are lost, and not its own."""
-        if self._loss is None or at.node not in self._loss.nodes:
+        if self._loss is None or suspect.node not in self._loss.nodes:
             return False
         rollback, _, known, _ = self._loss
-        new = [op for op in self._operations if op.known and op.node == at.node]
-        if not self._explains(at)(rollback.before, [op for op in new if op.call < at.ret]):
+        new = [op for op in self._operations if op.known and op.node == suspect.node]
+        if not self._explains(suspect)(
+            rollback.before, [op for op in new if op.call < suspect.ret]
+        ):
             return False
-        between = [op for op in self._operations if op.known and op.node != at.node]
-        lost = [Lost(op, at) for op in between if _writes(op)]
+        between = [op for op in self._operations if op.known and op.node != suspect.node]
+        lost = [Lost(op, suspect) for op in between if _writes(op)]
         if not lost:
             return False
         self._found.lost[known:] = lost
         self._state, self._operations, self._loss = rollback.before, new, None
         return True
 
-    def _explains(self, at: Done) -> Explains:
+    def _explains(self, suspect: Done) -> Explains:
         """Return a test of whether operations can follow a state until a reply."""
         return lambda state, subset: (
-            self._decided(state, subset, SHORT_BUDGET, at.ret).valid is True
+            self._decided(state, subset, SHORT_BUDGET, suspect.ret).valid is True
         )
 
-    def _continue_after_loss(self, at: Done) -> None:
+    def _continue_after_loss(self, suspect: Done) -> None:
         """Continue from the state to which the database rolled back, as an operation shows."""
         assert self._loss is not None
         rollback, left, known, _ = self._loss
@@ -451,10 +468,12 @@ class _Segment:
         self._found.lost[known:] = [
             Lost(op, reader, losses)
             for op, all_losses in self._effective(rollback.lost)
-            if (losses := visible(all_losses, reader := revealing_reads.get(op.call, at)))
+            if (losses := visible(all_losses, reader := revealing_reads.get(op.call, suspect)))
         ]
-        if len(self._found.lost) == known:  # only unacknowledged writes were lost, after a read
-            self._found.wrong.append(at)
+        # No acknowledged write was lost, but a read saw a write that then vanished. Report that as
+        # a wrong reply.
+        if len(self._found.lost) == known:
+            self._found.wrong.append(suspect)
         self._state = rollback.state
         retained = set(map(id, rollback.retained))
         self._operations = [op for op in left if id(op) not in retained]
@@ -466,30 +485,35 @@ class _Segment:
         self._model.load(keyspace, self._loss.rollback.state, ())
         return effective(self._model, keyspace, lambda op: executed(keyspace, op), lost)
 
-    def _dropped_one_write(self, at: Done) -> bool:
+    def _dropped_one_write(self, suspect: Done) -> bool:
         """Explain a reply by a single write that was acknowledged but never executed."""
-        ended = [op for op in self._operations if op.known and op.ret <= at.ret and _writes(op)]
-        ended.sort(key=lambda op: -op.ret)
+        completed = [
+            op for op in self._operations if op.known and op.ret <= suspect.ret and _writes(op)
+        ]
+        completed.sort(key=lambda op: -op.ret)
         for op in (
-            ended[: min(MAX_DROPPED_CANDIDATES, 1 + DROPPED_BUDGET_OPS // len(ended))]
-            if ended
+            completed[: min(MAX_DROPPED_CANDIDATES, 1 + DROPPED_BUDGET_OPS // len(completed))]
+            if completed
             else ()
         ):
             others = [each for each in self._operations if each is not op]
             if (
-                op is not at
-                and self._decided(self._state, others, SHORT_BUDGET, at.ret).valid is True
+                op is not suspect
+                and self._decided(self._state, others, SHORT_BUDGET, suspect.ret).valid is True
             ):
-                self._found.lost.append(Lost(op, at))
+                self._found.lost.append(Lost(op, suspect))
                 self._operations = others
                 return True
         return False
 
 
 def _with_unanswered(operations: Sequence[Done]) -> Iterator[list[Done]]:
-    """Yield the operations with each subset of the unanswered ones that only an old primary can
-    have executed: before the new primary's first reply, or never. Leaving them open-ended would
-    multiply the size of the search."""
+    """Yield variants of the history, one for each subset of the unanswered operations sent to an
+    old primary.
+
+    Such an operation took effect before the new primary's first reply, or never. Leaving it
+    open-ended would multiply the size of the search.
+    """
     others: list[Done] = []
     ended: list[Done] = []
     known = [op for op in operations if op.known and not op.whole]
@@ -510,8 +534,11 @@ def _writes(op: Done) -> bool:
 
 
 def _terms(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
-    """Yield the operations that may have followed the loss that an operation shows: those of one
-    node since it took over from another. The operation's own node comes first."""
+    """Yield guesses for the operations that followed a failover.
+
+    Each guess is one node's operations since it took over from another node. The node that served
+    `at` comes first.
+    """
     by_return = sorted(ended, key=lambda op: op.ret)
     begins = [i for i in range(1, len(ended)) if by_return[i].node != by_return[i - 1].node]
     for first in sorted(begins[-MAX_TERMS:], key=lambda i: by_return[i].node != at.node):

@@ -49,9 +49,11 @@ _TIME: Final = itemgetter(0)
 
 
 class _Database:
-    """Attributes:
-    accepted: Whether each key that an accepted operation used was written.
-    rejected: The keys that are left to the full check.
+    """The streaming check's state for one database.
+
+    Attributes:
+        accepted: The keys verified so far, each mapped to whether it was written.
+        rejected: The keys that are left to the full check.
     """
 
     def __init__(self, model: Any) -> None:
@@ -80,11 +82,13 @@ class StreamingVerifier:
         self._databases = _Databases(model)
         self._used_together = Keys()
         self._scratch = Collected(model)
-        # (time, database, exchange, whether a plain command writes or else the operation)
+        # Operations that await execution, as (time, database, exchange, operation). For a fast-path
+        # command, the last item is only a flag that says whether it writes.
         self._waiting: list[tuple[int, _Database, Exchange, bool | Done]] = []
         self._due = BATCH
         self._executed_until = 0
-        self._latest: dict[int, int] = {}  # by connection: its last time after `_executed_until`
+        # The latest execution time of each connection that still has queued operations.
+        self._latest: dict[int, int] = {}
         self._finished = False
 
     # --- classifying operations
@@ -119,7 +123,9 @@ class StreamingVerifier:
     def _classify(
         self, session: Session, exchange: Exchange, sent: Sequence[Sent], *, watched: bool = False
     ) -> str | None:
-        """Accept or reject what the scratch collection has just made of an exchange."""
+        """Queue the operation just parsed from an exchange and return its kind, or return None to
+        leave it to the full check.
+        """
         recorded, keys = self._take_scratch()
         if not recorded:
             return None
@@ -177,14 +183,15 @@ class StreamingVerifier:
     def reject(self, database: int, keys: Collection[bytes]) -> None:
         self._databases[database].rejected.update(keys)
 
-    # --- executing them
+    # --- executing operations
 
     def _wait(
         self, session: Session, database: _Database, exchange: Exchange, operation: bool | Done
     ) -> None:
         if self._finished:
             return
-        # Both bounds are at most the time of the reply, and keep the order of a pipeline.
+        # Never schedule an operation before its connection's previous operation, or before
+        # operations already executed. Neither bound is later than the reply.
         time_ns = self._latest.get(session.number, self._executed_until)
         if self.executed_ns > time_ns:  # max() takes several times as long
             time_ns = self.executed_ns
@@ -257,12 +264,12 @@ class StreamingVerifier:
         for number, (database, key) in enumerate(together.names):
             if together.first(number) in groups:
                 databases[database].rejected.add(key)
-        too_late = False
+        needs_second_pass = False
         for each in databases.values():
             for key in each.rejected & each.accepted.keys():
-                too_late = True
+                needs_second_pass = True
                 del each.accepted[key]
-        return too_late
+        return needs_second_pass
 
     def written(self) -> list[tuple[int, bytes]]:
         return [

@@ -120,12 +120,14 @@ def _link_dumps(databases: Databases, model: ServerModel, transfers: Transfers) 
     return linked
 
 
-def _hashable(word: Any) -> Any:
-    return word if type(word) is str else tuple(word)
+def _hashable(arg: Any) -> Any:
+    return arg if type(arg) is str else tuple(arg)
 
 
 def _origin(op: Done) -> Hashable:
-    """Return what the operations of one request have in common."""
+    """Return an identifier of the request that produced an operation. A request may produce
+    operations in several databases.
+    """
     args = op.value[0]
     shape = [each[:2] for each in args[2]] if args[0] == "EXEC" else [args[:3]]
     return op.connection, op.pair.invoke.time, *shape
@@ -158,7 +160,8 @@ def _converges(
         for _, operations in sorted(databases.items()):
             model.forget_steps()
             replay = Replay(model, model.keyspace())
-            replay.run([replace(op) for op in operations])  # a replay may add keys to them
+            # Pass copies, because a replay may add keys to the operations.
+            replay.run([replace(op) for op in operations])
             explained = explained and not (replay.unexplained or replay.bound or replay.miscounts)
         transfers.recording = False
         model.forget_steps()

@@ -91,13 +91,13 @@ class UnnamedKeys:
 
     def begin(self, op: Done) -> None:
         """Handle an invocation. The operation may take effect before its reply arrives."""
-        calls = op.is_scripted
-        if op.f == "other" or (calls and not op.known):
+        runs_script = op.is_scripted
+        if op.f == "other" or (runs_script and not op.known):
             self._until = max(self._until, op.ret)
             self._keyspace.has_unnamed_keys = True
-            if calls:
+            if runs_script:
                 self._extend(op)
-        elif calls:
+        elif runs_script:
             self._scripts.add(op.call)
 
     def _extend(self, op: Done) -> None:
@@ -107,12 +107,13 @@ class UnnamedKeys:
 
     def end(self, op: Done) -> None:
         """Handle an operation that has completed and was executed."""
-        calls = op.is_scripted
-        if calls:
+        runs_script = op.is_scripted
+        if runs_script:
             self._scripts.discard(op.call)
         if not self._keyspace.has_unnamed_keys:
             return
         if op.whole and op.call > self._until:
             self._keyspace.has_unnamed_keys = False
-        elif calls:  # the keyspace has noted it if this script could not be modelled
+        # This script may be the operation that set the flag, so only a later flush may clear it.
+        elif runs_script:
             self._until = max(self._until, op.ret)

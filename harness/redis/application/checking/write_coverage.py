@@ -97,7 +97,7 @@ class TrackingReplay(Replay):
 
     @property
     def skipped(self) -> set[str]:
-        """The commands of which the model did not compare some reply."""
+        """The commands with at least one reply that the model did not check."""
         return self._keyspace.skipped
 
     def is_partial(self, op: Done) -> bool:
@@ -126,8 +126,11 @@ class TrackingReplay(Replay):
         return bool(self._keyspace.lifetime(key))
 
     def ignore_scripts_after_loss(self, operations: Iterable[Done]) -> None:
-        """Drop the notes on scripts and reads after the first unexplained reply. This replay gave
-        up on their keys because of a loss, but the analysis of the loss followed them."""
+        """Stop counting scripts and reads after the first unexplained reply as unchecked.
+
+        This replay marked their keys as unknown because of a lost write, but the loss analysis did
+        check them.
+        """
         first = min((op.ret for op in self.unexplained), default=OPEN)
         followed = (op for op in operations if op.is_read or (op.is_scripted and op.f != "other"))
         for op in followed:
@@ -278,7 +281,8 @@ class WriteCoverage:
         """Return from when a read shows whether a write survived; None if it was not at risk."""
         done = write.pair.done
         assert done is not None, "it was acknowledged"
-        inherits = carries_data(write)  # the risk of the writes in the other database
+        # Data from another database is at risk whenever the writes that produced it were.
+        inherits = carries_data(write)
         times = [
             window.visible_at
             for window in self._windows

@@ -55,14 +55,15 @@ class Comparison:
         called = [op.value[2] for op in operations]
         self._duration_ms = max(called, default=0) - min(called, default=0)
         self._diverged: set[bytes] = set()  # keys whose replay differs from the recorded run
-        self._expiring: set[bytes] = set()  # keys that may have expired in only one of the two
+        # Keys that may have expired in the recorded run but not in the replay, or vice versa.
+        self._expiring: set[bytes] = set()
 
     def replies(self, counterexamples: Container[int]) -> Iterator[ReplayedReply]:
         """Replay; yield the counterexamples' replies and the model defects. Raises OSError."""
         self._server.begin(self._operations)
         for op in self._operations:
             if op.f == "exec" and op.known and op.value[1] is None:
-                continue  # it was aborted
+                continue  # the transaction was aborted
             if not self._server.can_send(op):
                 self._keyspace.forget(op.keys)
                 self._diverged |= op.keys
@@ -99,8 +100,8 @@ class Comparison:
     def _would_accept(self, replayed: Done, reply: Any) -> bool:
         """Return whether the model would accept another reply, without changing its state."""
         savepoint = Savepoint(self._keyspace, replayed.keys)
-        words, _, *times = replayed.value
-        accepted = tried(self._keyspace, replace(replayed, value=(words, reply, *times)))
+        args, _, *times = replayed.value
+        accepted = tried(self._keyspace, replace(replayed, value=(args, reply, *times)))
         savepoint.undo_last()
         return accepted
 
@@ -115,7 +116,7 @@ class Comparison:
 
     def _track_write(self, op: Done, replayed: Done) -> None:
         """Note which keys can no longer be compared with the recording after a write."""
-        words, reply, called_ms, _ = replayed.value
+        args, reply, called_ms, _ = replayed.value
         differs = op.known and reply != op.value[1]
         if op.whole:
             self._diverged.clear()
@@ -124,9 +125,9 @@ class Comparison:
         elif not self._diverged.isdisjoint(op.keys):
             if self._model.fixed(op.f, replayed.value, op.keys) is None:
                 self._diverged |= op.keys
-            else:  # it overwrote its keys, whatever they held
+            else:  # the write replaced its keys, so they match the recording again
                 self._diverged -= op.keys
-        arguments = {str(word).upper() for each in commands_in(words) for word in each}
+        arguments = {str(arg).upper() for each in commands_in(args) for arg in each}
         horizon_ms = called_ms + self._duration_ms
         if (
             not _HIDDEN_EXPIRY.isdisjoint(arguments)

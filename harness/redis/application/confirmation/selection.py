@@ -35,7 +35,8 @@ def sequences(
     budget = MAX_OPERATIONS
     for database, operations in by_database(recorded.primary_pairs, model).items():
         keys = {key for op in operations if op.call in rejected for key in rejected[op.call].keys}
-        if keys and not database.startswith("-"):  # a negative number holds function libraries
+        # A negative database number is the pseudo-database of the function libraries.
+        if keys and not database.startswith("-"):
             narrow_blocking(operations, model)
             selected = _connected(operations, keys)[:budget]
             budget -= len(selected)

@@ -39,7 +39,7 @@ def _is_call(args: Sequence[Any]) -> bool:
 class _Connection:
     def __init__(self, connection: socket.socket) -> None:
         connection.settimeout(REPLY_TIMEOUT_S)
-        with connection:  # the stream keeps it open
+        with connection:  # the socket stays open until the stream is closed
             self._stream: IO[bytes] = connection.makefile("rwb")  # type: ignore[assignment]
 
     def send(self, *commands: Command) -> list[Any]:
@@ -71,8 +71,10 @@ class FreshServer:
         self._deadline = deadline
         self._open = ExitStack()
         self._main = self._connection()
-        self._watchers: dict[int, _Connection] = {}  # by the index of the EXEC
-        self._exec_of: dict[str, int] = {}  # by the number of the WATCH
+        # The connection that holds each transaction's WATCHes, keyed by the history index of its
+        # EXEC.
+        self._watchers: dict[int, _Connection] = {}
+        self._exec_of: dict[str, int] = {}  # maps a WATCH's number to the history index of its EXEC
         self._runs_scripts = False
         self._library: str | None = None
 
@@ -180,5 +182,6 @@ class FreshServer:
         if command[0].startswith(b"EVALSHA"):
             command[:2] = command[0].replace(b"SHA", b""), _bytes(self._source(args))
         elif command[0].upper() == b"XADD" and type(recorded) is str and b"*" in command[2:]:
-            command[command.index(b"*", 2)] = recorded.encode()  # the id came from the clock
+            # Reuse the recorded entry id, because a generated id depends on the clock.
+            command[command.index(b"*", 2)] = recorded.encode()
         return tuple(command)

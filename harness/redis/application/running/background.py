@@ -43,11 +43,11 @@ async def report_progress(run: RunContext, env: ServesApplications, over: asynci
     """Emit the program's command counts and the active faults at regular intervals."""
     while not over.is_set():
         await wait(PROGRESS_INTERVAL_S, over)
-        heard = await env.heard()
+        counts = await env.heard()
         active = ", ".join(ended.fault for ended in run.nemesis.healing())
         run.emit(
             StatusUpdate(
-                f"{run.now() / 1e9:3.0f} s  {heard.commands} commands, {heard.writes} possible "
+                f"{run.now() / 1e9:3.0f} s  {counts.commands} commands, {counts.writes} possible "
                 f"writes  {active or 'no fault'}"
             )
         )

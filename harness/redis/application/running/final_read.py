@@ -22,7 +22,8 @@ from harness.redis.resp import pack, read_reply
 from harness.running.context import RunContext
 
 TIMEOUT_S: Final = 10.0
-TRIES: Final = 4  # for keys that can't be read yet, as while a server loads its data
+# Reads are retried because a key may be temporarily unreadable, as while a server loads its data.
+TRIES: Final = 4
 RETRY_DELAY_S: Final = 1.0
 
 
@@ -49,41 +50,43 @@ def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> It
 
 
 def _read(
-    run: RunContext, wanted: Sequence[Key], numbers: Iterator[int]
+    run: RunContext, keys_to_read: Sequence[Key], numbers: Iterator[int]
 ) -> Generator[Batch, None, dict[Key, str]]:
     """Read keys once and yield the frames; return the unread keys, each with the reason."""
     credentials = credentials_of(run.target)
-    by_node, unread = _by_node(run, wanted)
+    by_node, unread = _by_node(run, keys_to_read)
     for node, keys in by_node.items():
         try:
             with connected(run.env.control_address(node), credentials) as server:
                 refused = yield from read_all(server, node, keys, next(numbers))
-                unread.update({key: f"{node} replied {why}" for key, why in refused.items()})
+                unread.update({key: f"{node} replied {error}" for key, error in refused.items()})
         except (OSError, EnvironmentFailed) as e:
-            unread.update({(db, key): f"{node}: {e}" for db, its in keys.items() for key in its})
+            unread.update(
+                {(db, key): f"{node}: {e}" for db, names in keys.items() for key in names}
+            )
     return unread
 
 
 def _by_node(
-    run: RunContext, wanted: Sequence[Key]
+    run: RunContext, keys: Sequence[Key]
 ) -> tuple[dict[str, dict[int, list[bytes]]], dict[Key, str]]:
     """Return the keys grouped by primary and database, and the keys that have no primary."""
-    found: dict[str, dict[int, list[bytes]]] = {}
-    without: dict[Key, str] = {}
+    by_primary: dict[str, dict[int, list[bytes]]] = {}
+    unroutable: dict[Key, str] = {}
     topology = run.target.topology()
-    for database, key in wanted:
+    for database, key in keys:
         if key == ANY and not isinstance(run.env, CanStart):
             continue  # an existing server may have millions of unrelated keys
         if key in (ANY, FUNCTIONS):
             for node in topology.primaries:
-                found.setdefault(node, {}).setdefault(database, []).append(key)
+                by_primary.setdefault(node, {}).setdefault(database, []).append(key)
             continue
         shard = topology.of_keys([key.decode("latin-1")])
         if shard is None or shard.primary is None:
-            without[database, key] = "no node reports that it is the primary for these keys"
+            unroutable[database, key] = "no node reports that it is the primary for these keys"
         else:
-            found.setdefault(shard.primary, {}).setdefault(database, []).append(key)
-    return found, without
+            by_primary.setdefault(shard.primary, {}).setdefault(database, []).append(key)
+    return by_primary, unroutable
 
 
 def connected(address: Address, credentials: Credentials) -> socket.socket:
@@ -101,7 +104,7 @@ def connected(address: Address, credentials: Credentials) -> socket.socket:
         login = [password or b""] if username is None else [username, password or b""]
         server.sendall(pack([b"AUTH", *login]))
         with server.makefile("rb") as replies:
-            if (answer := read_reply(replies)) != b"+OK\r\n":
+            if (reply := read_reply(replies)) != b"+OK\r\n":
                 server.close()
-                raise EnvironmentFailed(answer.decode(errors="replace").strip())
+                raise EnvironmentFailed(reply.decode(errors="replace").strip())
     return server

@@ -25,7 +25,7 @@ from harness.running.context import RunContext
 POLL_S: Final = 0.02  # lets output accumulate, so that it takes few system calls
 RECONNECT_S: Final = 0.05
 ATTACH_S: Final = 2.0  # the longest wait for a node at the start and at the end
-MAX_BYTES: Final = 8 << 30  # of one node's output; the rest of the run is not observed
+MAX_BYTES: Final = 8 << 30  # Monitoring of a node stops once its MONITOR output exceeds this size.
 RECEIVE_BYTES: Final = 1 << 20
 # A server flushes its output between commands, and a flush below this size is taken to be complete.
 WHOLE_WRITE_BYTES: Final = 1 << 15

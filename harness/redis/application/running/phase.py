@@ -44,13 +44,13 @@ async def apply(run: RunContext) -> None:
     )
     run.begin("apply", "running the application")
     async with recorded(run, env):
-        use = _ApplicationRun(run, env, program)
+        application = _ApplicationRun(run, env, program)
         try:
-            await use.run()
+            await application.run()
         finally:
-            run.note(use.ended())
-        if not use.heard.writes:
-            run.note(Doubt(what=unheard(use.heard)))
+            run.note(application.ended())
+        if not application.heard.writes:
+            run.note(Doubt(what=unheard(application.heard)))
 
 
 @contextlib.asynccontextmanager
@@ -59,8 +59,8 @@ async def recorded_on_request(run: RunContext) -> AsyncIterator[None]:
     env = environment_of(run)
     async with recorded(run, env):
         yield
-        if not (heard := await env.heard()).writes:
-            run.note(Doubt(what=unheard(heard)))
+        if not (counts := await env.heard()).writes:
+            run.note(Doubt(what=unheard(counts)))
 
 
 def unheard(heard: Heard) -> str:
@@ -87,11 +87,11 @@ class _ApplicationRun:
     async def run(self) -> None:
         """Run the application until it exits or the time limit expires, then stop injecting."""
         limit_s = self._run.spec.time_limit_s
-        others: list[asyncio.Task[None]] = []
+        background_tasks: list[asyncio.Task[None]] = []
         try:
-            async with asyncio.timeout(limit_s) as until:
-                others = [
-                    asyncio.create_task(self._inject_faults(until, limit_s)),
+            async with asyncio.timeout(limit_s) as timeout:
+                background_tasks = [
+                    asyncio.create_task(self._inject_faults(timeout, limit_s)),
                     asyncio.create_task(report_progress(self._run, self._env, self._over)),
                 ]
                 await self._repeat()
@@ -99,13 +99,13 @@ class _ApplicationRun:
             self._stopped = True
         except asyncio.CancelledError:
             self._stopped = True
-            for task in others:
+            for task in background_tasks:
                 task.cancel()
             raise
         finally:
             self._over.set()
-            await asyncio.gather(*others, return_exceptions=True)
-        for task in others:
+            await asyncio.gather(*background_tasks, return_exceptions=True)
+        for task in background_tasks:
             task.result()  # re-raises the task's exception
         self.heard = await self._env.heard()
 
@@ -115,8 +115,8 @@ class _ApplicationRun:
             if not any(self._codes):
                 self._said = self._program.said()
             self._codes.append(code)
-            said_nothing = not (await self._env.heard()).commands
-            if self._run.spec.repeat_s is None or said_nothing:
+            sent_no_commands = not (await self._env.heard()).commands
+            if self._run.spec.repeat_s is None or sent_no_commands:
                 return
 
     async def _inject_faults(self, until: asyncio.Timeout, limit_s: float) -> None:

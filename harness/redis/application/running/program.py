@@ -43,12 +43,12 @@ def words_of(command: str, flag: str = FLAG) -> Sequence[str]:
     Raises `UsageError`, which names the option `flag`, if the command is empty or malformed.
     """
     try:
-        words = shlex.split(command)
+        argv = shlex.split(command)
     except ValueError as e:
         raise UsageError(f"{flag} {command}: {e}") from e
-    if not words:
+    if not argv:
         raise UsageError(f"{flag}: the command is empty")
-    return words
+    return argv
 
 
 def program_of(command: str, flag: str = FLAG) -> str:

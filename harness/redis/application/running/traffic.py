@@ -42,7 +42,8 @@ POLL_S: Final = 0.05  # between two polls of the primaries
 CLOCK_SAMPLES: Final = 5  # TIME commands; the fastest reply has the smallest error
 # After this time, reads at a new primary certainly count as primary reads; see `recording.roles`.
 SETTLE_S: Final = 1.2
-MIN_STREAMED_COMMANDS: Final = 20_000  # a smaller recording is kept whole
+# Smaller recordings skip the streaming check, and keep every operation in the history.
+MIN_STREAMED_COMMANDS: Final = 20_000
 GC_THRESHOLD: Final = 100_000  # allocations between garbage collections while a recording is read
 
 
@@ -101,14 +102,16 @@ async def _clock_ahead_ms(run: RunContext) -> float | None:
 
     async def sample_clock(connection: RedisConnection) -> None:
         nonlocal ahead
-        answers = []
+        samples = []
         for _ in range(CLOCK_SAMPLES):
             sent_ns = time.monotonic_ns()
             reply = await connection.call("TIME")
-            took = time.monotonic_ns() - sent_ns
+            round_trip_ns = time.monotonic_ns() - sent_ns
             seconds, micros = map(int, replies.array("TIME", reply, length=2))
-            answers.append((took, seconds * 1e3 + micros / 1e3 - (sent_ns + took / 2) / 1e6))
-        _, ahead = min(answers)
+            samples.append(
+                (round_trip_ns, seconds * 1e3 + micros / 1e3 - (sent_ns + round_trip_ns / 2) / 1e6)
+            )
+        _, ahead = min(samples)
 
     with contextlib.suppress(EnvironmentFailed):
         await run.probes.ask_primary(run.target.topology().shards[0], sample_clock)
@@ -159,7 +162,8 @@ async def write(
     before = None if found is None else found.before(recording)
     empty = found is None or found.began_empty
     seen = structs.replace(recording.seen, empty=empty, before=before)
-    summary_ops = events.operations(seen, None, 0, run.now())  # a script in it may be long, too
+    # The summary contains script sources, so it may need several history lines.
+    summary_ops = events.operations(seen, None, 0, run.now())
     run.recorder.release(
         chain(_with_keys(run, widened(recording.operations, moved_ms)), summary_ops)
     )
@@ -207,26 +211,26 @@ def _omissions(recording: Recording) -> Iterator[str]:
         )
 
 
-def widened(found: Iterable[Op], moved_ms: int) -> Iterator[Op]:
+def widened(ops: Iterable[Op], moved_ms: int) -> Iterator[Op]:
     """Yield operations with their server-time intervals widened by a clock jump.
 
     `moved_ms` is how far the servers' clock jumped during the run, or advanced while this machine
     was suspended. The time of the jump is unknown and key expiry depends on that clock, so every
     interval is widened.
     """
-    for op in found:
+    for op in ops:
         if moved_ms:
-            group, (words, reply, called, returned) = op.value
+            group, (args, reply, called, returned) = op.value
             called += min(moved_ms, 0)
             if returned is not None:
                 returned += max(moved_ms, 0)
-            op = structs.replace(op, value=[group, [words, reply, called, returned]])
+            op = structs.replace(op, value=[group, [args, reply, called, returned]])
         yield op
 
 
-def _with_keys(run: RunContext, found: Iterable[Op]) -> Iterator[Op]:
+def _with_keys(run: RunContext, ops: Iterable[Op]) -> Iterator[Op]:
     """Yield operations, and register their keys for the queries at the end of the run."""
-    for op in found:
+    for op in ops:
         if op.type == "invoke":
             run.keys_of(op)
         yield op

@@ -51,23 +51,23 @@ def variables(
     nodes = [node for shard in topology.shards for node in shard.nodes]
     first = next(iter(topology.primaries), nodes[0])
     host, port = env.public_address(PRIMARY if has_one_address(target) else first)
-    found = {
+    values = {
         "REDIS_URL": _url((host, port), credentials, tls=env.trusted is not None),
         "REDIS_HOST": host, "REDIS_PORT": str(port),
     }  # fmt: skip
     if credentials.username:
-        found["REDIS_USERNAME"] = credentials.username
+        values["REDIS_USERNAME"] = credentials.username
     if credentials.password:
-        found["REDIS_PASSWORD"] = credentials.password
+        values["REDIS_PASSWORD"] = credentials.password
     if sentinels := target.features.sentinels:
-        found["REDIS_SENTINELS"] = _listed(env, sentinels)
-        found["REDIS_SENTINEL_MASTER"] = getattr(target, "watched_as", "")
+        values["REDIS_SENTINELS"] = _listed(env, sentinels)
+        values["REDIS_SENTINEL_MASTER"] = getattr(target, "watched_as", "")
     elif isinstance(target, MovesSlots):
-        found["REDIS_CLUSTER_NODES"] = _listed(env, nodes)
+        values["REDIS_CLUSTER_NODES"] = _listed(env, nodes)
     if env.trusted is not None:
         ca, bundle = str(env.trusted / CA), str(env.trusted / BUNDLE)
-        found |= {"REDIS_TLS_CA": ca, **dict.fromkeys(TRUSTING, bundle)}
-    return found | {name: _filled(name, text, found) for name, text in (asked or {}).items()}
+        values |= {"REDIS_TLS_CA": ca, **dict.fromkeys(TRUSTING, bundle)}
+    return values | {name: _filled(name, text, values) for name, text in (asked or {}).items()}
 
 
 def credentials_of(target: Database) -> Credentials:
@@ -97,14 +97,14 @@ def _listed(env: ServesApplications, processes: Sequence[str]) -> str:
     return ",".join("{}:{}".format(*env.public_address(process)) for process in processes)
 
 
-def _filled(name: str, text: str, found: Mapping[str, str]) -> str:
+def _filled(name: str, text: str, values: Mapping[str, str]) -> str:
     """Expand the placeholders in a user-defined variable. Raises `UsageError`."""
-    known = {each.removeprefix("REDIS_").lower(): value for each, value in found.items()}
+    placeholders = {each.removeprefix("REDIS_").lower(): value for each, value in values.items()}
     try:
-        return text.format_map(known)
+        return text.format_map(placeholders)
     except (KeyError, ValueError, IndexError, AttributeError) as e:
-        has = ", ".join(f"{{{each}}}" for each in known)
+        available = ", ".join(f"{{{each}}}" for each in placeholders)
         raise UsageError(
             f"--application-variable {name}={text}: invalid placeholder; available placeholders: "
-            f"{has}"
+            f"{available}"
         ) from e
