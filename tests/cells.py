@@ -24,8 +24,8 @@ from harness.redis.binaries import find_server
 from tests.support.dockerd import Engine, docker_engine
 from tests.support.hosts import ssh_hosts
 
-AT_ONCE = 3  # environments
-NODES = 4  # a ring of majorities needs as many
+AT_ONCE = 3
+NODES = 4  # the minimum for a majorities-ring partition
 FAULTS = ("partition-one", "partition-primary", "partition-halves", "partition-minority",
           "partition-ring", "partition-bridge", "partition-one-way", "partition-client", "slow",
           "lossy", "kill", "pause", "restart")  # fmt: skip

@@ -21,7 +21,8 @@ from tests.support.exploration import EXPLORING, SEED, amount
 if TYPE_CHECKING:
     from selenium import webdriver
 
-# Child processes inherit it, which tells them from those of a test run at the same time.
+# Child processes inherit this variable, which distinguishes them from those of a concurrent test
+# session.
 os.environ["HARNESS_TESTS"] = str(os.getpid())
 # A full garbage collection visits thousands of test items, so collect less often.
 gc.set_threshold(50_000, 20, 100)
@@ -69,7 +70,7 @@ def nothing_left_in_the_tree() -> Iterator[None]:
 
 @pytest.fixture(scope="session", autouse=True)
 def no_variable_is_set() -> Iterator[None]:
-    """Fail if a test, or the code under test, changed the environment variables of all others."""
+    """Fail if a test, or the code under test, leaks a change to the environment variables."""
     before = dict(os.environ)
     yield
     after = {name: value for name, value in os.environ.items() if name != "PYTEST_CURRENT_TEST"}
@@ -77,9 +78,8 @@ def no_variable_is_set() -> Iterator[None]:
     assert after == before
 
 
-# Tests run side by side, but not those of one group. Some look at what all of the machine has in
-# common, such as its firewall and its network namespaces, or change it; others share a fixture that
-# takes long to make.
+# Tests run in parallel, except within a group. A group shares either machine-wide state, such as
+# the firewall and network namespaces, or an expensive fixture.
 MACHINE = "machine"
 GROUPS = {
     "namespaces": MACHINE, "running_engine": MACHINE, "ssh": MACHINE, "built": "built",

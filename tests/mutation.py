@@ -49,8 +49,8 @@ sigterm = true
 context = ${{PYTEST_CURRENT_TEST-}}
 """
 ALONE_S = 20
-TEST_S = 120  # after which a test has failed
-HANGS_S = 150  # without a test that ends
+TEST_S = 120  # a test that takes longer counts as failed
+HANGS_S = 150  # pytest counts as hung if no test finishes for this long
 FAILURES = 8  # after which those that are left are looked at
 FIRST = "tests/conftest.py"  # stands for a failure to import it
 

@@ -31,9 +31,9 @@ r.get("k")
     ("answers", "bounds"),
     [
         ([(0, 1)], (0, 1)),
-        ([(0, 1), (-1, 2), (-100, 50)], (-1, 2)),  # a slow answer tells nothing more
+        ([(0, 1), (-1, 2), (-100, 50)], (-1, 2)),  # a slow reply adds no information
         ([(0, 1), (300, 301)], (0, 301)),  # the clock was set forward
-        ([(0, 1), (50, 90), (1, 2)], (0, 90)),  # which a slow answer tells, too
+        ([(0, 1), (50, 90), (1, 2)], (0, 90)),  # even a slow reply reveals a clock jump
         ([(0, 100), (-5, 99)], (-5, 100)),  # a network far away
     ],
 )

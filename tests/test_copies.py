@@ -1,4 +1,6 @@
-"""Comparing what nodes hold: each kind of difference, and what keeps nodes from being compared."""
+"""Comparing the data of nodes: each kind of difference, and the conditions that prevent a
+comparison.
+"""
 
 from __future__ import annotations
 

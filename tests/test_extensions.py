@@ -101,7 +101,7 @@ def test_a_listener_draws_the_rate_of_each_second(tmp_path: Path) -> None:
     assert phases[-1] == "stop"
 
 
-def test_a_listener_that_fails_is_told_and_ends_no_run(tmp_path: Path) -> None:
+def test_listener_error_is_reported_without_stopping_the_run(tmp_path: Path) -> None:
     told: list[str] = []
 
     def fails(event: object) -> None:

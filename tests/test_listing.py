@@ -1,4 +1,4 @@
-"""The list of runs: what a line says of each."""
+"""The summary line of each run in the list of runs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from harness.results.listing import entries
 from harness.spec import Spec
 
 
-def test_a_line_names_faults_apart_only_where_they_did_less_than_their_name_says(
+def test_line_qualifies_a_fault_only_if_its_effect_was_limited(
     tmp_path: Path,
 ) -> None:
     spec = Spec(

@@ -21,8 +21,8 @@ from tests.support.exploration import seeds, soak
 WRITING = ("register", "wait", "set", "counter", "queue", "lock", "ttl", "rw-register",
            "list-append", "bank", "replica-reads")  # fmt: skip
 READING = tuple(w for w in WRITING if w not in ("counter", "lock"))  # what they wrote
-# What each lie breaks: by workload, the claims of which at least one must be invalid; an empty set:
-# the workload touches it, and must not be valid.
+# For each defect and workload, the checks of which at least one must fail. An empty set means only
+# that the run must not be valid.
 LIES: dict[type[lying.LyingNode], dict[str, set[str]]] = {
     lying.StoresNothing: {
         "register": {"linearizable"}, "wait": {"linearizable"}, "set": {"set"},
@@ -55,7 +55,7 @@ LIES: dict[type[lying.LyingNode], dict[str, set[str]]] = {
     lying.CutsLongValues: {w: {"replies"} for w in READING},
     lying.CutsAtNul: {w: {"replies"} for w in ("register", "set", "list-append")},
     lying.ForgetsOldKeys: {"register": {"linearizable"}},
-    # A replica that lacks a list of `queue` ends when it is to rename it.
+    # In `queue`, a replica exits when it has to rename a list that it lacks.
     lying.DivergesAReplica: {w: {"copies"} for w in WRITING if w not in ("ttl", "queue")}
     | {"queue": set()},
     # Registers are overwritten, and queues emptied, so their copies are the same again.

@@ -55,7 +55,7 @@ for i in range(100):
     time.sleep(0.005)
 r.get("short")
 """
-# Programs take turns by files, as on a busy machine nobody knows how long one needs to start.
+# The programs synchronize through files, because startup time varies on a busy machine.
 PATIENT = """
 import os, pathlib, time, redis
 here = pathlib.Path(__file__).parent
@@ -99,8 +99,9 @@ def port(tmp_path: Path, any_server: Path) -> Iterator[int]:
 def run(
     folder: Path, port: int, application: str, kind=OthersSeen, **options
 ) -> tuple[Results, Any]:
-    """Run an application on the server at a port; return what was seen of others, too, or another
-    kind of event."""
+    """Run an application against a port. Also return the events about foreign clients, or events of
+    another kind.
+    """
     (folder / "app.py").write_text(application)
     spec = Spec(addresses=f"127.0.0.1:{port}", time_limit_s=60, seed=1,
                 application=f"{sys.executable} {folder / 'app.py'}", **options)  # fmt: skip
@@ -140,8 +141,9 @@ for database in 0, 1:
 
 @contextlib.contextmanager
 def other(folder: Path, port: int, said: str, then: Callable[[], object] = bool) -> Iterator[None]:
-    """Another program: it says something when `PATIENT` has written, and keeps its connection.
-    `then`: what happens next, before that one goes on."""
+    """A foreign client that sends a command after `PATIENT` has written, and stays connected.
+    `then` runs before `PATIENT` continues.
+    """
     text = OTHER.format(port=port, said=said, written=str(folder / "written"))
     with subprocess.Popen([sys.executable, "-uc", text], stdout=subprocess.PIPE) as program:
 
@@ -203,7 +205,7 @@ def test_foreign_activity_is_unknown_without_permission_to_query_it(
 def test_data_loss_is_reported_if_foreign_clients_only_read(
     tmp_path: Path, any_server: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The server has no persistence, and is restarted: what it counts begins anew, too."""
+    """The server restarts without persistence, which also resets its command statistics."""
     reserved = Ports()
     port = reserved.take()
     processes = [redis_process(any_server, tmp_path / "data", port)]

@@ -36,7 +36,9 @@ class Server:
 
 
 def seen(*, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)) -> OthersSeen:
-    """`scripts`: how many that SET were executed, and recorded."""
+    """Return the observed foreign activity. `scripts` is the number of recorded scripts that called
+    SET.
+    """
     with socket.create_server(("127.0.0.1", 0)) as own:
         server = Server("{}:{}".format(*own.getsockname()), executed, scripts[0])
 
@@ -54,7 +56,9 @@ def seen(*, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)) -
 
 
 def test_commands_without_a_reply_do_not_hide_foreign_writes() -> None:
-    """A program was seen that writes, and more was executed than was answered."""
+    """A foreign writer was observed, and the server executed more commands than have recorded
+    replies.
+    """
     assert seen(executed=9, answered=5, unanswered=8).written == {"n1": {"set": 4}}
     assert seen(executed=5, answered=5, unanswered=8).written == {}
 

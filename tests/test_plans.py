@@ -184,7 +184,7 @@ def test_the_sentinel_that_is_lost_beside_a_cut_leaves_a_majority(tmp_path: Path
     assert [resolve(each, system) for each in drawn] == ["sentinel1", "sentinel2", "sentinel3"]
     system.hold(grudges.split(["sentinel2"], ["sentinel1", "sentinel3"]))
     assert {resolve(each, system) for each in drawn} == {"sentinel2"}
-    system.down.add("sentinel2")  # now any leaves none
+    system.down.add("sentinel2")  # losing another Sentinel would leave no majority
     assert {resolve(each, system) for each in drawn} == {"sentinel1", "sentinel3"}
 
 

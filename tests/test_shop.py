@@ -35,7 +35,7 @@ TESTS = f"{sys.executable} -m pytest -q -p no:cacheprovider --confcutdir={SHOP} 
 def day(
     folder: Path, monkeypatch, seconds: float, *, plan=None, phases=None, **options
 ) -> tuple[Results, Run]:
-    """Run a shop for a day of so many seconds."""
+    """Run the shop application for the given number of seconds."""
     monkeypatch.setenv("SHOP_DAY_S", str(seconds))
     monkeypatch.setenv("COLUMNS", "200")  # else pytest cuts the line that says what was missed
     spec = Spec(**{"application": TESTS, "time_limit_s": 90, **options})
@@ -110,7 +110,7 @@ def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
 
 @pytest.mark.soak
 def test_sentinel_loses_orders_of_a_shop_in_javascript(tmp_path: Path, monkeypatch) -> None:
-    """Its driver sends commands by itself, and others than redis-py's."""
+    """The JavaScript driver sends implicit commands that differ from those of redis-py."""
     found = subprocess.run(["sh", "-c", "cd tests/shop && node -e 'require(\"ioredis\")'"],
                            cwd=SHOP.parents[1], capture_output=True)  # fmt: skip
     require(

@@ -39,7 +39,7 @@ def test_scattered_slots_fit_into_a_line_and_differences_show() -> None:
 
 
 def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
-    """It ends after 40 s, while the nodes are being asked."""
+    """The migration finishes after 40 s, while the nodes are being queried."""
     clock, one = Mock(return_value=0), Scattered()
 
     def moves() -> list[str]:

@@ -142,7 +142,7 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_a_wiped_az_that_votes_at_once_loses_what_the_third_one_has(
+def test_wiped_az_that_votes_immediately_causes_data_loss(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     wipe = PlannedFault(at_s=0.3, fault="wipe-behind", until_s=2,

@@ -1,7 +1,8 @@
-"""Named random streams: without one fault or one client, the others draw the same as with it.
+"""Named random streams: removing a fault or client does not change the random choices of the
+others.
 
-The tests compare histories. A client draws the kind of an operation, the key by its position, and
-the argument; consecutive numbers, and values that depend on earlier replies, are not drawn.
+The tests compare histories. A client randomly chooses the kind of operation, the key index and the
+argument. Sequence numbers and values that depend on earlier replies are not random.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ DRAWN: dict[str, Callable[[Op], Any]] = {
 
 
 def drawn(folder: Path, workload: str, seed: int, *, clients: int, faults: int) -> list[list[Any]]:
-    """Return what each client drew until the faults were healed."""
+    """Return the random choices of each client until the faults were healed."""
     spec = Spec(
         target="memorydb", environment="simulated", workload=workload, seed=seed,
         concurrency=clients, time_limit_s=2.0, rate=250.0,
@@ -99,8 +100,9 @@ def test_client_choices_are_independent_of_other_faults_and_clients(
 def test_each_command_consumes_one_random_number_regardless_of_replies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Which command it is depends on what is there, so histories differ. But with one fault less a
-    client's tenth command is chosen by the same number, and not by what would be another's."""
+    """Commands depend on the stored data, so the histories differ. But a client's nth command uses
+    the same random number even when a fault is removed.
+    """
     chosen = RandomCommands.next
     numbers: dict[int, list[int]] = {}
 

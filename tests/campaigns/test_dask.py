@@ -1,7 +1,7 @@
-"""Runs on workers of Dask: a hunt of which one is killed finds what a hunt without Dask finds.
+"""Campaigns on Dask. A hunt finds the same violations as without Dask, even if a worker is killed.
 
-Scheduler and workers are told which address of this machine to use: without one they look for the
-address by which others reach it.
+The scheduler and workers get an explicit local address, because they would otherwise look up the
+external address.
 """
 
 from __future__ import annotations

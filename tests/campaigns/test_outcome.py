@@ -13,7 +13,7 @@ from harness.spec import Spec
 from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 
 
-def test_what_a_target_breaks_by_design_is_not_found(tmp_path: Path) -> None:
+def test_expected_failures_are_not_reported_as_findings(tmp_path: Path) -> None:
     spec = Spec(
         target="redis-model", environment="simulated", workload="set", time_limit_s=3, rate=100,
         plan=plan_file(tmp_path, *LOSSY_FAILOVER.faults), seed=1,

@@ -1,4 +1,4 @@
-"""Shrinking: what remains of a run still shows its violation, and nothing can be left out."""
+"""A shrunk run still shows its violation, and is minimal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls in processes of their own: what returns, what raises, and what dies."""
+"""Calls in worker processes: results, exceptions and crashes."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ def test_worker_exits_with_its_parent() -> None:
 
 
 def is_zombie(process: int) -> bool:
-    """Return whether a process has ended, and nobody has asked how."""
+    """Return whether a process has exited but has not been reaped."""
     with contextlib.suppress(FileNotFoundError):
         return ") Z " in Path(f"/proc/{process}/stat").read_text()
     return True

@@ -1,4 +1,4 @@
-"""`harness check` of histories of others: kinds of input on which checkers were wrong before."""
+"""Regression tests for `harness check` on histories from other tools."""
 
 from __future__ import annotations
 
@@ -18,8 +18,7 @@ from harness.history import History, Op
 
 
 def jsonl(*operations: tuple) -> str:
-    """Return a history of operations (process, outcome, f, asked[, answered]), one after the
-    other."""
+    """Return a sequential history from tuples (process, outcome, f, request[, reply])."""
     lines: list[str] = []
     for process, outcome, f, asked, *answered in operations:
         for kind, value in (("invoke", asked), (outcome, answered[0] if answered else asked)):
@@ -46,14 +45,14 @@ CASES = {
                                                   txn(1, ["r", "x", 0])], 0, ""),
     "own-model": ("tests.cli.test_check:Token", [(0, "ok", "write", 7), (1, "info", "read", None),
                                                  (2, "ok", "read", None)], 0, ""),
-    # What was returned is told as it was recorded.
+    # Results are reported exactly as they were recorded.
     "set": ("set", [(0, "ok", "add", 1), (0, "ok", "add", 2), (1, "ok", "read", None, [1])], 1,
             "client 1 read [1] at event 4, without 2, although client 0 added 2"),
     "set-twice": ("set", [(0, "ok", "add", 1), (1, "ok", "read", None, [1, 1])], 1,
                   "read [1, 1] at event 2, which has 1 twice"),
     "failed": ("register", [(1, "fail", "write", 638), (2, "ok", "read", None, 638)], 1,
                "although the write of 638, by client 1 at event 0, had failed"),
-    # As Knossos names them.
+    # These are the operation names that Knossos uses.
     "multi-register": ("multi-register", [txn(0, ["write", "x", 1]),
                                           txn(1, ["read", "x", 1], ["read", "y", None])], 0, ""),
     "initial": ("register", [(0, "ok", "read", None, 0)], 1, "pass it as --initial"),
@@ -76,7 +75,7 @@ CASES = {
 
 
 class Token:
-    """A model of the user's, whose reads take what is there."""
+    """A user-defined model in which a read consumes the value."""
 
     recurs = True
 
@@ -92,7 +91,7 @@ class Token:
 
 
 class Silent:
-    """A model that does not say whether a state may come back."""
+    """A model that does not declare whether its states can recur."""
 
     init, step = Token.init, Token.step
 

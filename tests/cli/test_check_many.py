@@ -152,7 +152,7 @@ def test_too_little_memory_does_not_end_the_others(folder: Path) -> None:
          {"serializable": "invalid", "causal": "valid"}),
         (jsonl((0, "ok", "enqueue", 1), (0, "ok", "enqueue", 2), (1, "ok", "dequeue", None, 2)),
          0, ["unordered-queue"], {"fifo-queue": "invalid"}),
-        # Values repeat, so that reads do not tell whose they saw: an order explains them all.
+        # Values repeat, so a read does not identify its write. A valid order exists.
         (jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 1)),
          0, ["register"], {"sequential": "valid"}),
         (jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 2)),

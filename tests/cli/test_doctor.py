@@ -1,4 +1,4 @@
-"""`harness doctor`: what it says of a program that it has asked."""
+"""How `harness doctor` reports the programs that it probes."""
 
 from __future__ import annotations
 

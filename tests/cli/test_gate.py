@@ -1,4 +1,4 @@
-"""What CI gets of each situation: the exit code, JUnit, the summary, JSON."""
+"""The outputs for CI in each situation: exit code, JUnit XML, summary and JSON."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ def passes(test: Path) -> bool:
 
 
 @pytest.mark.real
-def test_what_is_found_is_shrunk_and_gets_a_test_and_the_hunt_goes_on(
+def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command([*HUNT, "--runs", "1", "--at-once", "1"]) == 1
@@ -124,7 +124,7 @@ class Fragile(RedisModel):
 def test_a_run_in_which_a_node_crashed_is_kept(
     folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sys, "path", [*sys.path])  # which gets the folder
+    monkeypatch.setattr(sys, "path", [*sys.path])  # the command adds the folder to the path
     (folder / "falling.py").write_text(FRAGILE)
     given = ["--target", "falling:Fragile", "--env", "simulated", "--workload", "set",
              "--nemesis", "none", "--nodes", "3", "--time-limit", "4", "--rate", "50"]  # fmt: skip

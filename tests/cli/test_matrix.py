@@ -158,7 +158,7 @@ def test_wrong_usage_is_one_line(
     assert err.count("\n") == 1
 
 
-# --- going on
+# --- resuming
 
 
 @pytest.mark.real

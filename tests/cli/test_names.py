@@ -34,7 +34,7 @@ def test_a_misspelt_name_gets_a_guess(
     assert f"(did you mean {meant}?)" in capsys.readouterr().err
 
 
-def test_the_file_of_a_class_is_answered_by_its_module(capsys: pytest.CaptureFixture[str]) -> None:
+def test_class_file_path_suggests_the_module_name(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["run", "--target", "./mine.py:Server"]) == 254
     assert "pass a module, not a file: mine:Server" in capsys.readouterr().err
 

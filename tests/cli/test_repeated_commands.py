@@ -174,7 +174,7 @@ def test_times_of_other_commands_are_read_alike(
     assert said in capfd.readouterr().err
 
 
-def test_other_commands_tell_it_too(capfd: pytest.CaptureFixture[str]) -> None:
+def test_other_commands_report_option_errors_too(capfd: pytest.CaptureFixture[str]) -> None:
     assert run_command(["serve", "--port", "1", "--port", "2", "--results", "/no/where"]) == 254
     told, refused = capfd.readouterr().err.splitlines()
     assert told == "harness: --port was passed 2 times; using the last value"

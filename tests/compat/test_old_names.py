@@ -33,7 +33,7 @@ def test_an_old_name_on_the_command_line_means_one_that_is_registered(old: str) 
 
 
 @pytest.mark.parametrize("old", [*MODULES, *NAMES])
-def test_an_old_import_warns_once_and_names_what_there_is_now(old: str) -> None:
+def test_old_import_warns_once_and_names_its_replacement(old: str) -> None:
     module, _, name = old.partition(":")
     place, _, successor = (MODULES | NAMES)[old].partition(":")
     found = importlib.import_module(place)
@@ -161,7 +161,7 @@ def test_a_number_may_be_the_reply_of_a_script() -> None:
 
 @pytest.mark.filterwarnings(OLD)
 def test_a_workload_and_a_target_of_the_first_release(tmp_path: Path) -> None:
-    """Their files import the old names, and lack what today's protocols have beside."""
+    """The files import the old names, and lack the members that the protocols have gained since."""
     from tests.extensions import first_release
 
     module = first_release.__name__

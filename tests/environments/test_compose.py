@@ -68,7 +68,8 @@ def with_sentinels(engine: Engine, folder: Path) -> None:
         at[service] = networks["watched_default"]["IPAddress"]
     for replica in replicas:
         tell(replica, f"REPLICAOF {at['redis']} 6379\n")
-    tell("redis", "SET ready 1\nWAIT 2 10000\n")  # a Sentinel that misses one looks after 10 s
+    # A Sentinel that misses a replica does not poll again for 10 s.
+    tell("redis", "SET ready 1\nWAIT 2 10000\n")
     for service in sentinels:
         tell(service, WATCH.format(host=at["redis"]), 26379)
 
@@ -93,7 +94,7 @@ def beside(engine: Engine, folder: Path, made: str, *options: str) -> Ran:
 def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     engine: Engine, tmp_path: Path
 ) -> None:
-    """An operator of the harness once did so beside them, which left two primaries."""
+    """If the harness also promoted a replica, there would be two primaries."""
     with_sentinels(engine, tmp_path)
     (tmp_path / "plan.json").write_text(json.dumps(KILL))
     client = engine.client()
@@ -146,7 +147,9 @@ def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
 def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
     engine: Engine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As one in a virtual machine is: outside of its network no container answers."""
+    """As with Docker in a virtual machine, containers are reachable only from the engine's
+    network.
+    """
     require(shutil.which("docker") is not None, "the client of Docker is missing")
     binary = find_server("redis")
     made = image.ensure(engine.client(), server_files(binary))
@@ -172,5 +175,5 @@ def test_suggested_command_matches_the_docs() -> None:
 
 def test_a_network_ends_where_its_gateway_is() -> None:
     assert has_local_gateway(["", "127.0.0.1"])
-    assert has_local_gateway([""])  # an internal one has none
+    assert has_local_gateway([""])  # an internal network has no gateway
     assert not has_local_gateway(["192.0.2.1", "2001:db8::1"])

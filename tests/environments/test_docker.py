@@ -1,4 +1,4 @@
-"""Nodes in containers: the run's own, and those of somebody who has them running."""
+"""Nodes in containers, started either by the run or by the user."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     follows = [*server, "--replicaof", "redis", "6379", "--repl-timeout", "10"]
     engine.compose(image.ensure(client, server_files(binary)), "shop",
                    {"redis": server, "replica-a": follows, "replica-b": follows})  # fmt: skip
-    # What else a project has: one is on another network, and will be removed when it ends.
+    # Unrelated containers of the project. One is on another network and is removed on exit.
     labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": "app"}
     client.networks.create("shop_front", labels=labels)
     client.containers.run(
@@ -130,7 +130,7 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     assert ran.code == 1, ran.out + ran.err
     assert "(shop-redis-1)" in (ran.folder / "test.json").read_text()
     assert differences(before, snapshot(client=client)) == {}
-    # A failover is taken back, too.
+    # Cleanup also reverts a failover.
     container = client.containers.get("shop-redis-1")
     cli = str(binary).replace("redis-server", "redis-cli")
     host = container.attrs["NetworkSettings"]["Networks"]["shop_default"]["IPAddress"]
@@ -210,7 +210,7 @@ def test_the_reference_in_containers_of_somebody_else_is_audited(
 
 
 @pytest.mark.real
-def test_containers_are_told_apart_by_what_answers(tmp_path: Path, redis_server: Path) -> None:
+def test_containers_are_classified_by_their_replies(tmp_path: Path, redis_server: Path) -> None:
     """Also where they want a password, as the data nodes may."""
     reserved = Ports()
     ports = [reserved.take() for _ in range(3)]

@@ -35,7 +35,7 @@ STARTED = {
     "cluster": ("--target", "cluster", *DURABLE),
     "memorydb": ("--target", "memorydb", "--option", "snapshots=200"),
 }
-# Those that need more than three nodes, or shards, or another fault beside them.
+# Options for faults that need more than three nodes, several shards or a second fault.
 SHARDS = ("--nodes", "4", "--option", "shards=2")
 MORE = {"partition-ring": ("--nodes", "5"), "move-slots": SHARDS, "move-and-kill": SHARDS}
 THREE_HOSTS = {"partition-ring": None, **dict.fromkeys(("move-slots", "move-and-kill"), SHARDS[2:])}

@@ -1,4 +1,4 @@
-"""Servers that are the user's: what can be done to them, and that it is taken back."""
+"""Injecting and undoing faults on servers that the user runs."""
 
 from __future__ import annotations
 
@@ -66,9 +66,7 @@ def _stands(client: redis.Redis) -> bool:
     "fault",
     ["partition-client", "reset", "server-failover", "client-pause", "debug-sleep", "config-set"],
 )
-def test_a_fault_has_an_effect_and_is_taken_back(
-    fault: str, servers: Servers, tmp_path: Path
-) -> None:
+def test_fault_has_an_effect_and_is_undone(fault: str, servers: Servers, tmp_path: Path) -> None:
     settings = [client.config_get("*") for client in servers.clients]
     ran = harness(tmp_path, "--nodes", servers.nodes, *in_turn(tmp_path, fault, length_s=1.5))
     assert ran.code == 0, ran.out + ran.err
@@ -120,7 +118,9 @@ def test_a_command_of_the_user_is_a_fault_with_a_measured_effect(
 
 @pytest.mark.real
 def test_second_fault_on_the_same_setting_is_skipped(servers: Servers, tmp_path: Path) -> None:
-    """It would take what the first one has set for what was there before, and leave it."""
+    """The second fault would save the first fault's value as the original, and restore that
+    value.
+    """
     settings = servers.clients[0].config_get("*")
     both = [{"at_s": 1, "until_s": 3}, {"at_s": 2, "until_s": 4}]
     faults = [

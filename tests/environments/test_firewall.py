@@ -59,7 +59,9 @@ class Pair:
         return asyncio.run(self.shells[which].run(script))
 
     def reaches(self, which: int, address: str) -> bool:
-        """Return whether a port where nobody listens refuses: what is cut does not answer."""
+        """Return whether a closed port refuses a connection. A blocked link gives no reply at
+        all.
+        """
         argv = ["ip", "netns", "exec", self.names[which], "timeout", "0.5", "bash", "-c",
                 f"</dev/tcp/{address}/9"]  # fmt: skip
         return subprocess.run(argv, capture_output=True, check=False).returncode == 1
@@ -114,7 +116,7 @@ def test_a_cut_drops_one_direction_counts_it_and_spares_foreign_rules(pair: Pair
     packets, size = firewall.parse_counters(listed)["c0"]
     assert packets >= 1
     assert size >= 60
-    # What counted stays, and nothing is cut, when the rules are replaced by none.
+    # An empty ruleset unblocks all traffic and keeps the counters.
     pair.run(1, f"nft -f - <<'R'\n{firewall.ruleset('harness_t', [], [])}R\n")
     assert pair.reaches(0, "10.9.0.2")
     listed = pair.run(1, "nft -j list counters table inet harness_t")
@@ -149,7 +151,7 @@ def test_delay_class_receives_only_matching_packets(pair: Pair) -> None:
 
 @pytest.mark.real
 def test_a_queue_of_somebody_else_is_left_alone(pair: Pair) -> None:
-    def queue() -> str:  # without the count of packets, to which the kernel's own add
+    def queue() -> str:  # Omit the packet count, which the kernel's own traffic changes.
         return re.sub("direct_packets_stat [0-9]+", "", pair.run(0, "tc qdisc show dev v"))
 
     pair.run(0, "tc qdisc add dev v root handle 5: htb")

@@ -1,4 +1,4 @@
-"""What undoes faults when the harness is killed."""
+"""The guard process, which undoes faults when the harness is killed."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_the_journal_of_a_killed_guard_is_worked_off_by_whoever_finds_it(
     tmp_path: Path, own_journals: Path, process: subprocess.Popen[str]
 ) -> None:
     tell(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
-    assert clean_leftovers() == []  # it is at work: nobody else does its work
+    assert clean_leftovers() == []  # the journal of a live guard is left alone
     assert not (tmp_path / "a").exists()
     assert '"touch"' in guard.live_journal_text()
     process.kill()

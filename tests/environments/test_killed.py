@@ -160,7 +160,7 @@ def test_next_run_cleans_up_after_a_killed_guard(tmp_path: Path) -> None:
     case = Case(["--target", "redis", "--nemesis", "partition"], snapshot)
     before = case.see()
     argv = [sys.executable, "-m", "harness", "run", *case.options, "--results", str(tmp_path)]
-    own = tmp_path / "tmp"  # else a run of another test would take it back
+    own = tmp_path / "tmp"  # otherwise a run of another test would clean it up
     own.mkdir()
     env = {**os.environ, "TMPDIR": str(own), "DOCKER_HOST": f"unix://{own}/none.sock"}
     process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True, env=env)

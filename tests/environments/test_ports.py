@@ -1,4 +1,4 @@
-"""Ports of local servers: nobody else takes them meanwhile."""
+"""The ports of local servers stay reserved during a run."""
 
 from __future__ import annotations
 

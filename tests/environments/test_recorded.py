@@ -1,4 +1,4 @@
-"""What applications say to the servers of a local environment is recorded, and nothing else is."""
+"""A local environment records the traffic of applications, and no other traffic."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def encoded(*words: str) -> bytes:
 
 
 def recorded(folder: Path, spec: Spec, application: Application) -> list[Frame]:
-    """Return what was recorded of an application, which runs while a target does."""
+    """Run an application against a target, and return its recorded traffic."""
     file = folder / "traffic.bin"
 
     async def main() -> None:
@@ -51,7 +51,7 @@ def recorded(folder: Path, spec: Spec, application: Application) -> list[Frame]:
     return list(frames.read(file))
 
 
-def test_commands_replies_and_what_was_heard_are_recorded(tmp_path: Path) -> None:
+def test_commands_replies_and_delivery_are_recorded(tmp_path: Path) -> None:
     folder = tmp_path / os.fsdecode(b"caf\xe9")  # which is no UTF-8
     folder.mkdir()
 
@@ -121,7 +121,7 @@ def test_one_address_leads_to_the_primary_of_the_moment(tmp_path: Path) -> None:
 
 
 def trusting(env: ServesApplications) -> dict[str, Any]:
-    """Return what a client is told of TLS."""
+    """Return the TLS options for a client."""
     if env.trusted is None:
         return {}
     return {"ssl": True, "ssl_ca_certs": str(env.trusted / "ca.pem")}

@@ -272,7 +272,7 @@ def test_next_run_cleans_up_after_a_dead_watchdog(ssh: SshHosts, tmp_path: Path)
     folder = ssh.folder / ssh.names[0] / "tmp" / "harness-run-0000000000"
     folder.mkdir(mode=0o700)
     (folder / "undo.sh").write_text("rm -rf /var/tmp/harness-run-0000000000\n")
-    # One that others may write to was perhaps made by somebody else, for root to run.
+    # A folder that other users can write to could contain commands planted for root to run.
     foreign = folder.with_name("harness-run-1111111111")
     foreign.mkdir()
     foreign.chmod(0o777)

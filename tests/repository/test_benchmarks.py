@@ -15,7 +15,7 @@ from tests.conftest import NO_PUBLIC_HISTORIES, ROOT, SHARED_HISTORIES, require
 from tests.support.exploration import soak
 
 TEST_DATA = SHARED_HISTORIES / "porcupine" / "test_data"
-# What makes each of them brief.
+# The arguments that shorten each benchmark.
 BRIEFLY = {
     "anomalies.py": ["--most", "1000"],
     "bars.py": ["--quick", "--rounds", "1"],

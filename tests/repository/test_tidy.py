@@ -34,8 +34,8 @@ BANNED = {
 # A name bound at import would use the real clock in a simulated run. Only the progress line may.
 NOT_BOUND = ("time", "random", "uuid", "secrets")
 PROGRESS = "harness/cli/output/text.py"
-# The folders of results are named by the real time, also those of simulated runs, and what is told
-# of finished runs has it.
+# Result folders are named by wall-clock time, even for simulated runs, and reports of finished runs
+# show that time.
 MAY_KNOW_THE_TIME = {
     "harness/environments/fault_proxy/certificates.py",
     "harness/results/runs.py",

@@ -52,7 +52,7 @@ def test_the_tour_ends_with_a_violation_on_a_redis_of_ones_own(tmp_path: Path, w
 
 
 def test_the_workflow_of_the_documents(tmp_path: Path, wheel: Path) -> None:
-    """Each step as it stands; of the actions, what they do."""
+    """Run each step verbatim, and emulate the GitHub actions."""
     clean = system(tmp_path / "system", wheel, "sudo")
     text, _ = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/ci.md").read_text(), re.DOTALL)
     env = {"GITHUB_STEP_SUMMARY": "/root/summary.md"}

@@ -20,7 +20,7 @@ AXE = ROOT / "node_modules" / "axe-core" / "axe.min.js"
 HEIGHT = 900
 WIDE, NARROW = 1280, 420
 SEVERE = ("serious", "critical")
-# The page is drawn twice: its parts learn their sizes from the first time.
+# Wait for two frames, because components measure their sizes during the first.
 SETTLED = """
 const [done] = arguments;
 requestAnimationFrame(() => requestAnimationFrame(() => setTimeout(done)));
@@ -117,7 +117,7 @@ class Page:
         return [entry["message"] for entry in self.browser.get_log("browser")]
 
     def requests(self) -> list[str]:
-        """Return the addresses that the page has asked since it was opened, its own included."""
+        """Return the URLs that the page has requested since it was opened, including its own."""
         events = [json.loads(entry["message"]) for entry in self.browser.get_log("performance")]
         urls = [
             event["message"]["params"]["request"]["url"]
@@ -127,7 +127,7 @@ class Page:
         return [url for url in urls if not url.startswith("data:")]
 
     def barriers(self, *rules: str) -> list[Any]:
-        """Return what keeps people from using the page, by axe-core. `rules`: only by these."""
+        """Return the accessibility violations that axe-core finds, optionally only for `rules`."""
         require(AXE.exists(), "no axe-core: make node_modules/installed")
         if not self.run("return Boolean(window.axe)"):
             self.run(AXE.read_text(encoding="utf-8"))

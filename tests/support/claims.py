@@ -30,8 +30,9 @@ class Row(NamedTuple):
 
 
 def one_by_one(*rows: tuple, final: Sequence[tuple] | None = None) -> Recorded:
-    """Return a history of rows (f, type, asked, answered[, error]), one after the other, 1 ms
-    apart, and of final reads (key, value)."""
+    """Return a sequential history from rows (f, type, request, reply[, error]), 1 ms apart,
+    followed by final reads (key, value).
+    """
     made = [Row(*row[:4], 2 * i, 2 * i + 1, *row[4:]) for i, row in enumerate(rows)]
     return overlapping(made, final=final)
 

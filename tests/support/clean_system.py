@@ -26,8 +26,11 @@ def lacking() -> str | None:
 
 
 class CleanSystem:
-    """`home`: the folder `/root` of the system, as a path outside of it. Packages of Python come
-    from `/wheels`, which `provide` fills."""
+    """A fresh Debian system. Python packages come from `/wheels`, which `provide` fills.
+
+    Attributes:
+        home: The host path of the system's `/root`.
+    """
 
     def __init__(self, root: Path, packages: Sequence[str] = ()) -> None:
         self._root = root

@@ -24,8 +24,7 @@ def split(line: str) -> tuple[str, str, bool]:
 
 
 def missing(listed: Iterable[str], now: Mapping[str, str]) -> list[str]:
-    """Return what programs that rely on the listed lines no longer have. `now`: today's lines, by
-    name."""
+    """Return the listed items that are no longer provided. `now` has the current lines by name."""
     wrong = []
     known = {split(each)[0]: each for each in listed}
     for name, each in known.items():
@@ -95,7 +94,7 @@ def _arguments(call: str) -> _Call:
     return _Call(
         by_place=[a.arg for a in places],
         by_name=[a.arg for a in (*given.args, *given.kwonlyargs)],
-        # What has no name for its caller is known by its place.
+        # An argument that callers cannot name is identified by its position.
         required=[str(places.index(a)) if a.arg in hidden else a.arg for a in necessary],
         rest=given.vararg is not None,
         others=given.kwarg is not None,

@@ -23,7 +23,7 @@ import redis
 
 from harness.environments.ports import LOOPBACK
 
-LAST_LINES = 4  # Redis says in the last one that an option is wrong, and above it which one
+LAST_LINES = 4  # Redis names a bad option in the lines above its final error
 
 
 def missing(packages: Mapping[str, str]) -> str | None:
@@ -47,7 +47,7 @@ class Daemon:
     def said(self) -> str:
         """Return the last lines of its output."""
         size = os.fstat(self._output.fileno()).st_size
-        # By `pread`, as the process writes where the position of the file is.
+        # Use `pread`, because seeking would move the offset at which the process writes.
         end = os.pread(self._output.fileno(), 4000, max(0, size - 4000))
         lines = [line.strip() for line in end.decode(errors="replace").splitlines()]
         return "\n".join([line for line in lines if line][-LAST_LINES:]) or "(no output)"
@@ -64,8 +64,9 @@ class Daemon:
             raise AssertionError(f"{self._name} has ended with {code}: {self.said()}")
 
     def until(self, condition: Callable[[], object], what: str, timeout_s: float = 30) -> None:
-        """Wait until a condition holds; an error of a connection counts as no. `what`: says what is
-        missing."""
+        """Wait until a condition holds, treating connection errors as false. `what` describes the
+        failure.
+        """
         deadline = time.monotonic() + timeout_s
         while True:
             self.check()

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 import pytest
 from pytest_timeout import Settings
 
-GRACE = 1.25  # of a time-out: a test that heeds it has the rest to stop what it has started
+GRACE = 1.25  # A multiple of the timeout. The extra time lets a timed-out test stop its processes.
 STDERR = pytest.StashKey[int]()
 
 

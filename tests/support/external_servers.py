@@ -61,7 +61,7 @@ class Servers:
         self._processes: dict[int, Daemon] = {}
 
     def public(self, port: int) -> int:
-        """Return the port at which others reach the server that listens at one."""
+        """Return the port that clients use for a server: its TLS port if TLS is enabled."""
         if self._tls and port not in self._public:
             self._public[port] = self.ports.take()
         return self._public.get(port, port)

@@ -1,4 +1,4 @@
-"""Judges a history that a test has written, as a run of its workload."""
+"""Checks a history that a test has built, as if a run of its workload had recorded it."""
 
 from __future__ import annotations
 

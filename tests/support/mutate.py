@@ -49,8 +49,9 @@ def mutants(source: bytes) -> Iterator[Mutant]:
 
 
 def _run(tree: ast.AST) -> Iterator[ast.AST]:
-    """Yield what has an effect when it runs: no annotations, and nothing for type checkers. Python
-    3.11 does not know where the parts of an f-string are."""
+    """Yield the nodes that matter at run time, skipping annotations and type-checking blocks.
+    F-strings are skipped because Python 3.11 lacks the positions of their parts.
+    """
     if isinstance(tree, ast.JoinedStr):
         return
     for name, field in ast.iter_fields(tree):

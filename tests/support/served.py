@@ -1,5 +1,6 @@
-"""Histories of several clients of one server: an engine that executes random commands, and may lose
-what it acknowledged, or lie."""
+"""Generates multi-client histories from an engine that executes random commands, and can lose
+acknowledged writes or reply incorrectly.
+"""
 
 from __future__ import annotations
 
@@ -69,8 +70,12 @@ class Served:
         draw: Callable[[random.Random, int], Words] | None = None,
         heard: Callable[[int], None] = lambda executed: None,
     ) -> None:
-        """Execute so many operations. `draw`: returns the words of each. `heard`: is told after
-        each how many were executed."""
+        """Execute a number of operations.
+
+        Args:
+            draw: Returns the arguments of each command.
+            heard: Called after each operation with the number executed so far.
+        """
         done = []
         for i in range(count):
             client = min(self._free, key=lambda c: (self._free[c], c))
@@ -92,7 +97,7 @@ class Served:
 
     def recorded(self) -> Recorded:
         """Return the history so far."""
-        # What begins at the moment at which something ends is concurrent with it.
+        # An operation that starts exactly when another ends is concurrent with it.
         order = sorted(self.history, key=lambda op: (op.time, op.type != "invoke"))
         history = History()
         for i, op in enumerate(order):
@@ -101,8 +106,9 @@ class Served:
         return Recorded(history)
 
     def go_back(self, state: State, node: str) -> None:
-        """Go on with the state of an earlier moment, as the next primary has it, when all commands
-        have been answered."""
+        """Once all commands have replies, roll back to an earlier state, as a lossy failover
+        does.
+        """
         self.state, self.node = state, node
         self._free = dict.fromkeys(self._free, self.now_ms + 1)
 

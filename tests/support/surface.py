@@ -81,7 +81,7 @@ class _Some:
 
 
 def shown(texts: Iterable[str]) -> list[str]:
-    """Return what pieces of Python import from the product, and take from imported modules."""
+    """Return the names of the product that Python snippets import or access through modules."""
     found: dict[str, None] = {}
     bound: dict[str, str] = {}
     for text in texts:
@@ -102,7 +102,7 @@ def shown(texts: Iterable[str]) -> list[str]:
 
 
 def _inherited(made: ast.ClassDef, bound: Mapping[str, str]) -> Iterator[str]:
-    """Yield what a user's class replaces, or uses, of a class of ours that it is made from."""
+    """Yield the members of a harness base class that a user's subclass overrides or uses."""
     names = {
         n.name for n in ast.walk(made) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef)
     }
@@ -463,8 +463,7 @@ def by_name(section: str, listed: Iterable[str], now: Iterable[str]) -> dict[str
 
 
 def renewed(listed: Lines, now: Lines) -> Lines:
-    """Return the list with what is new. Lines that today's surface does not fulfil stay, so that
-    the test goes on failing."""
+    """Return the list with new items added. Broken items stay, so that the test keeps failing."""
     made: Lines = {}
     for section in {**now, **listed}:
         if section == GONE:

@@ -26,7 +26,7 @@ def test_a_server_that_ends_fails_at_once_with_its_last_line() -> None:
         made.stop()
 
 
-def test_a_server_that_never_answers_is_told_with_its_last_line() -> None:
+def test_unresponsive_server_is_reported_with_its_last_output_line() -> None:
     made = Daemon(["sh", "-c", "echo waiting for a lock; exec sleep 60"])
     try:
         made.until(lambda: made.said() != "(no output)", "it says nothing")

@@ -110,7 +110,7 @@ def test_hunt_is_independent_of_worker_count_and_completion_order(tmp_path: Path
 
 
 def failing(*signatures: Signature, with_ids: bool = True):
-    """Return what makes the runs fail with these signatures in turn."""
+    """Return a function that fails successive runs with these signatures."""
 
     def answer(spec: Spec) -> Outcome:
         its = signatures[spec.seed // 1000 % len(signatures)]
@@ -165,7 +165,9 @@ def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
 
 
 def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -> dict[int, object]:
-    """Hunt with the real draws, where each fault is a point; return the runs by their numbers."""
+    """Hunt with the real generator, treating each fault as a coverage mark. Return the runs by
+    number.
+    """
 
     def answer(spec: Spec) -> Outcome:
         return Outcome(spec=spec, verdict=True, reached=spec.nemesis.split(",") * reaches)

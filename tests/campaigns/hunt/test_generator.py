@@ -19,7 +19,7 @@ from harness.running.assembly import assemble
 from harness.spec import APPLICATION, Spec
 
 MANY = 400
-FIRST = 110  # draws, among which are all that a hunt begins with
+FIRST = 110  # Enough specifications to include all the scenarios that a hunt tries first.
 WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
@@ -118,7 +118,7 @@ def test_all_leaves_real_servers_time_to_elect() -> None:
     assert drawn("sentinel", 1, environment="local", nemesis="all")[0].interval_s is None
 
 
-def test_a_seed_always_draws_the_same() -> None:
+def test_same_seed_generates_the_same_specs() -> None:
     assert drawn("memorydb", 60) == many("memorydb")[:60]
     other = SpecGenerator("memorydb", 2)
     others = [other.next().nemesis for _ in range(FIRST + 10)]
@@ -172,7 +172,7 @@ def test_a_database_is_hunted_with_the_workloads_that_it_has_clients_for() -> No
         drawn(f"{__name__}:WithoutClients", 1, environment="local")
 
 
-def test_a_target_says_which_claims_prove_nothing() -> None:
+def test_target_declares_its_expected_failures() -> None:
     synced = {"appendonly": "yes", "appendfsync": "always"}
     breaks = hunting_of("redis-model").breaks
     assert breaks("linearizable", ["reset", "failover"], synced)

@@ -26,7 +26,7 @@ class Nothing(random.Random):
 class Bench:
     def __init__(self, folder: Path) -> None:
         self.data = folder
-        self.bypassed: tuple[str, ...] = ()  # the reasons that the last cut gave
+        self.bypassed: tuple[str, ...] = ()  # bypasses reported at the last power loss
         folder.mkdir()
         self.machine = Machine(shell=LocalShell(), library=str(control.library()), data=str(folder))
         self.env = {**os.environ, **self.machine.variables(), "LD_PRELOAD": self.machine.library}

@@ -1,4 +1,6 @@
-"""What the library does to disks and clocks, with glibc and musl, and who is refused."""
+"""The disk and clock faults of the preloaded library under glibc and musl, and the rejection of
+servers that do not load it.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +68,7 @@ def test_one_library_serves_glibc_and_musl(bench: Bench, program: str) -> None:
     assert bench.order().failed_reads == 1
 
 
-def test_a_full_disk_takes_what_needs_no_room(bench: Bench) -> None:
+def test_full_disk_accepts_writes_that_need_no_space(bench: Bench) -> None:
     (bench.data / "f").write_bytes(b"abc")
     bench.order("write", 1)
     code = """
@@ -110,7 +112,7 @@ def test_the_wall_clock_jumps_alone_and_both_drift(bench: Bench) -> None:
     assert told.wall_ns == told.monotonic_ns - HOUR_NS
     assert ahead(bench) == pytest.approx((told.wall_ns / 1e9, told.monotonic_ns / 1e9), abs=30)
     assert bench.order("calm")[-2:] == (0, told.monotonic_ns)
-    # Each would take for ever if its deadline were taken for true time.
+    # These waits would hang if their deadlines were interpreted on the real clock.
     bench.python("import threading\ntime.sleep(0.01)\nthreading.Event().wait(0.01)")
 
 

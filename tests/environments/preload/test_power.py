@@ -36,8 +36,12 @@ class File:
 
 
 class Model:
-    """Writes a program, and knows what it has synced. `names`: after each change of them since the
-    last one that is on the disk. `changed`: the file that each of these gave a name."""
+    """Generates a program, and tracks the data that the program has synced.
+
+    Attributes:
+        names: The directory entries after each change since the last durable change.
+        changed: The file that each of those changes named.
+    """
 
     def __init__(self) -> None:
         self.names: list[dict[str, File]] = [{}]
@@ -195,7 +199,7 @@ def test_a_file_comes_back_with_its_folder(bench: Bench) -> None:
     assert bench.cut() == {"old/a": b"a"}
 
 
-def test_what_others_wrote_before_a_run_begins_stays(bench: Bench) -> None:
+def test_data_written_before_the_run_survives_power_loss(bench: Bench) -> None:
     (bench.data / "f").write_bytes(b"old")
     bench.python("")
     (bench.data / "f").write_bytes(b"from a backup")
