@@ -73,17 +73,17 @@ def replay(run: Run) -> Replay:
         )
     first = msgspec.structs.replace(run.read_hashes(), history=history_hash(run.history))
     with tempfile.TemporaryDirectory(prefix="harness-replay-") as folder:
-        again = Run(Path(folder) / "again")
+        replayed = Run(Path(folder) / "again")
         notes = []
         try:
-            _repeat(record, again)
+            _repeat(record, replayed)
         except EnvironmentFailed as e:  # the original may have failed in the same way
             notes.append(f"the replay failed: {e}")
-        second = again.read_hashes()
-        found = [first_difference("history", run.history, again.history)]
+        second = replayed.read_hashes()
+        found = [first_difference("history", run.history, replayed.history)]
         if second.trace != first.trace:
-            found.append(_in_trace(run, again, Path(folder)))
-        changed = list(_other_versions(record, again))
+            found.append(_in_trace(run, replayed, Path(folder)))
+        changed = list(_other_versions(record, replayed))
         notes += changed
         if first != second and changed:
             notes.append(
@@ -107,15 +107,15 @@ def _repeat(record: RunRecord, into: Run) -> None:
     execute(record.spec, into, plan=record.whole_plan, trace=True)
 
 
-def _in_trace(run: Run, again: Run, folder: Path) -> Difference | None:
+def _in_trace(run: Run, replayed: Run, folder: Path) -> Difference | None:
     if run.trace.exists():
-        return first_difference("trace", run.trace, again.trace)
+        return first_difference("trace", run.trace, replayed.trace)
     third = Run(folder / "third")
     command = python_command("harness.campaigns.replay", str(run.path), str(third.path))
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise EnvironmentFailed(f"the run could not be replayed: {done.stderr.strip()[-300:]}")
-    return first_difference("trace of two replays", again.trace, third.trace)
+    process = subprocess.run(command, capture_output=True, text=True, check=False)
+    if process.returncode != 0:
+        raise EnvironmentFailed(f"the run could not be replayed: {process.stderr.strip()[-300:]}")
+    return first_difference("trace of two replays", replayed.trace, third.trace)
 
 
 def first_difference(what: str, one: Path, other: Path) -> Difference | None:
@@ -134,13 +134,13 @@ def _lines(path: Path) -> Iterator[str]:
             yield line.rstrip("\n")
 
 
-def _other_versions(record: RunRecord, again: Run) -> Iterator[str]:
+def _other_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
     """Yield the software versions that have changed. A seed reproduces a run only with the same
     code."""
-    now = again.read_record().versions
+    replay_versions = replayed.read_record().versions
     for name, version in record.versions.items():
-        if now.get(name) != version:
-            yield f"{name} was {version} in the original run, but is {now.get(name)} in this replay"
+        if replay_versions.get(name) != version:
+            yield f"{name} was {version} in the original run, but is {replay_versions.get(name)} in this replay"
 
 
 def _main(run: str, into: str) -> None:

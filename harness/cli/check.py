@@ -184,7 +184,7 @@ def command(
     differed: str,
     form: str | None,
     merge: bool,
-    **given: Any,
+    **params: Any,
 ) -> int:
     """Check recorded histories, including those of other tools.
 
@@ -192,30 +192,30 @@ def command(
     can come from another tool, such as Jepsen or Porcupine; see --format. The exit code is that of
     the worst verdict: 0 valid, 1 invalid, 2 unknown.
     """
-    how, options = None, field_options(given)
-    found = _found(files, given["format_name"])
+    reading, options = None, field_options(params)
+    paths = _found(files, params["format_name"])
     if model is None and (options or merge):
         raise UsageError("--field, --operation, --outcome and --merge require --model")
     if model is not None:
         value = None if initial is None else _value(initial)
-        how = Reading(model=model, initial=value, observe_differed=differed == "observe",
-                      options=options, **given)  # fmt: skip
+        reading = Reading(model=model, initial=value, observe_differed=differed == "observe",
+                      options=options, **params)  # fmt: skip
         if merge:
-            first, *others = _parts(found)
-            found, how = [first], dataclasses.replace(how, merge=others)
-    if report is not None and how is None and len(found) > 1:
+            first, *others = _parts(paths)
+            paths, reading = [first], dataclasses.replace(reading, merge=others)
+    if report is not None and reading is None and len(paths) > 1:
         raise UsageError(
             "without --model, --report accepts only one run, because each run has its own report; "
             "check the runs one at a time, or remove --report"
         )
     if form == "csv":
         print_csv(None)
-    judging = _Judging(how, report, explain=explain, several=len(found) > 1)
-    alone, written = len(found) == 1 and form is None, None
+    judging = _Judging(reading, report, explain=explain, several=len(paths) > 1)
+    alone, report_path = len(paths) == 1 and form is None, None
     # All files share one progress line, because a memory limit may leave no room for more threads.
     with LiveLine() as live:
-        for number, path in enumerate(found, 1):
-            live(f"checking {number} of {len(found)}: {path}" if found[1:] else f"checking {path}")
+        for number, path in enumerate(paths, 1):
+            live(f"checking {number} of {len(paths)}: {path}" if paths[1:] else f"checking {path}")
             try:
                 row = judging.row(path, live, alone=alone)
             except KeyboardInterrupt:
@@ -231,11 +231,11 @@ def command(
                 "each was checked alone: pass --merge to check them together\n"
             )
         try:
-            written = judging.write_report(live)
+            report_path = judging.write_report(live)
         finally:  # a page that cannot be written must not hide the verdicts
             live("")
             if form is None:
-                print_rows(judging.rows, written)
+                print_rows(judging.rows, report_path)
     if junit is not None:
         from harness.report.junit import Suite, write_junit
 
@@ -265,7 +265,7 @@ def _parts(found: Sequence[Path]) -> list[Path]:
 def _are_parts(processes: Sequence[frozenset[str]]) -> bool:
     """Return whether files with these processes look like the logs of different clients."""
     are_disjoint = sum(map(len, processes)) == len(frozenset().union(*processes))
-    return len(processes) > 1 and (are_disjoint or all(len(its) == 1 for its in processes))
+    return len(processes) > 1 and (are_disjoint or all(len(clients) == 1 for clients in processes))
 
 
 class _Judging:

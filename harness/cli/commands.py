@@ -71,12 +71,12 @@ class Commands(GroupedHelp, click.Group):
         if cmd_name not in COMMANDS:
             return None
         # Imports create many objects and no garbage, so collections would only delay the start.
-        collects = gc.isenabled()
+        gc_was_enabled = gc.isenabled()
         gc.disable()
         try:
             command: click.Command = _imported(cmd_name)
         finally:
-            if collects:
+            if gc_was_enabled:
                 gc.enable()
         return command
 
@@ -132,8 +132,8 @@ def cli() -> None:
 
 def run_command(args: list[str]) -> int:
     """Run a command line and return its exit code."""
-    printed = sys.stdout
-    sys.stdout = Lasting(printed)
+    original_stdout = sys.stdout
+    sys.stdout = Lasting(original_stdout)
     try:
         code = cli.main(args=args, prog_name="harness", standalone_mode=False)
         return code if isinstance(code, int) else 0
@@ -155,13 +155,13 @@ def run_command(args: list[str]) -> int:
             return e.code
         return _failed(CRASH, "cannot write the output: broken pipe")
     except Exception as e:
-        if (theirs := users_code.place(e)) is not None:
-            return _failed(USAGE, theirs)
+        if (user_code_error := users_code.place(e)) is not None:
+            return _failed(USAGE, user_code_error)
         traceback.print_exc()
         what = users_code.said(e)
         return _failed(CRASH, f"this is a bug in the harness itself; please report it: {what}")
     finally:
-        sys.stdout = printed
+        sys.stdout = original_stdout
 
 
 def _failed(code: int, message: str) -> int:

@@ -38,7 +38,7 @@ OWN = frozenset(
      "summary", "baseline", "allow_unknown"}
 )  # fmt: skip
 RESUMING = frozenset({"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"})
-# Defaults for the help, of the options of `harness run` that a hunt never chooses at random.
+# Defaults to show in --help for the `harness run` options that a hunt does not randomize.
 DEFAULTS = {
     "target": "redis",
     "environment": "simulated if possible, otherwise as in `harness run`",
@@ -104,7 +104,7 @@ def command(
     scheduler: str | None,
     resume: str | None,
     results_dir: Path,
-    **given: Any,
+    **params: Any,
 ) -> int:
     """Fuzz a target with random workloads, faults and settings.
 
@@ -124,10 +124,10 @@ def command(
         state.asked = msgspec.structs.replace(state.asked, **budget)
     else:
         folder = plan_run(results_dir, "hunt").path
-        asked = _hunt_options(**given)
+        hunt_options = _hunt_options(**params)
         state = HuntState(
             asked=msgspec.structs.replace(
-                asked, until_invalid=until_invalid, shrinks=not no_shrink,
+                hunt_options, until_invalid=until_invalid, shrinks=not no_shrink,
                 **budget or {"for_s": DEFAULT_BUDGET_S},
             )
         )  # fmt: skip
@@ -157,17 +157,17 @@ def _hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
         raise STATE.interrupted(folder) from e
 
 
-def _hunt_options(*, seed: int | None, concurrency: str, **given: Any) -> HuntOptions:
+def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntOptions:
     """Return the options of a hunt that come from `harness run`. Raises `UsageError`."""
-    given["repeat_s"] = None
-    password = read_login(given)
+    params["repeat_s"] = None
+    password = read_login(params)
     if password is not None:
         os.environ[PASSWORD] = password  # for the processes of the runs
-    read_faults(given)
-    read_application(given)
-    spec = given_spec(secrets.randbelow(2**31) if seed is None else seed, **given)
+    read_faults(params)
+    read_application(params)
+    spec = given_spec(secrets.randbelow(2**31) if seed is None else seed, **params)
     changes: dict[str, Any] = {"concurrency": parse_concurrency(concurrency, spec.node_count)}
-    if given["environment"] is None and spec.environment == "local" and can_simulate(spec):
+    if params["environment"] is None and spec.environment == "local" and can_simulate(spec):
         changes["environment"] = SIMULATED
     spec = msgspec.structs.replace(spec, **changes)
     simulated: bool = load("harness.environments", spec.environment).simulated

@@ -125,10 +125,10 @@ class RunEntry(msgspec.Struct, frozen=True):
 
 class Listener(Protocol):
     def on_progress(self, state: HuntState, shrinking: int) -> None:
-        """Is called after each job. `shrinking` is the number of groups being minimized."""
+        """Report progress after each job. `shrinking` is the number of groups being minimized."""
 
     def on_group(self, group: Group, report: Path) -> None:
-        """Is called for a new group, and again when the group has been minimized."""
+        """Report a new group of failures. Called again when the group has been minimized."""
 
 
 class Hunt:
@@ -142,9 +142,9 @@ class Hunt:
         self._generator, self._listener = generator, listener
         self._state = HuntState(asked=state.asked)
         self._groups = Groups(folder)
-        self._specs: dict[int, Spec] = {}  # of the runs in flight
+        self._specs: dict[int, Spec] = {}  # specs of the runs in flight, by run number
         self._shrink_queue: list[Signature] = []
-        self._shrinking = 0  # queued or in flight
+        self._shrinking = 0  # number of minimizations that are queued or in flight
         entries = read_entries(folder / LOG, RunEntry)
         for entry in entries:
             self._count(entry)

@@ -36,11 +36,11 @@ from harness.streams import stream
 
 SIMULATED = "simulated"
 
-# A hunt gains from the number of faults and workloads, so runs have few operations, and few old
-# keys, which every snapshot would copy. They have many clients, because a client that waits for a
-# partitioned primary does nothing else.
+# A hunt finds more by trying many faults and workloads, so each run is kept cheap: a low rate, and
+# few preloaded keys, which every snapshot would copy. Concurrency is high because a client that
+# waits for a partitioned primary sends nothing else.
 DEFAULTS: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30}
-OLD_KEYS = 50  # for the workload `register`
+OLD_KEYS = 50  # keys preloaded for the `register` workload
 
 # Many short runs find more than a few long ones, but real servers take seconds to start and to
 # elect a primary. So runs are short only in a simulation of a target that declares a `Pace`.
@@ -106,9 +106,9 @@ class SpecGenerator:
         self._hunting = hunting_of(target, fixed.get("program"))
         self._fixed = {"target": target, "environment": SIMULATED, **fixed}
         self._rng = stream(seed, "draws")
-        self._seed = seed  # of the next spec
+        self._seed = seed  # seed of the next spec
         self._workloads = self._find_workloads()
-        # A `Client` has abstract operations only; a protocol's binding also offers old keys.
+        # Preloading keys needs a protocol binding; a plain `Client` has only abstract operations.
         self._has_old_keys = bool(protocols_of(target, ["register"]).get("register"))
         self._faults = {fault.name: fault for fault in catalogue.every()}
         self._pace = _pace_for(self._hunting, self._fixed)
@@ -118,7 +118,7 @@ class SpecGenerator:
         self._trials = self._usable_trials()
         self._opening = self._opening_runs()
         self._counts: Counter[str] = Counter()  # how often each choice was made
-        self._number = 0  # of the next spec
+        self._number = 0  # run number of the next spec
         is_guided = self._fixed["environment"] == SIMULATED
         self._corpus = Corpus(self._workloads) if is_guided else None
 
@@ -134,7 +134,7 @@ class SpecGenerator:
     def next(self) -> Spec:
         """Return the next spec. Raises `UsageError` if none fits the fixed fields."""
         error = UsageError("could not generate a valid test configuration from these options")
-        corpus = None if self._opening else self._corpus  # `is_ready` has not waited for it
+        corpus = None if self._opening else self._corpus  # opening runs do not wait for coverage
         for _ in range(MAX_ATTEMPTS):
             try:
                 spec = self._spec(self._next_fields(corpus))

@@ -27,7 +27,7 @@ from harness.violations.table import slug
 
 FOUND, SHRUNK, COMMANDS = "found", "shrunk", "again.txt"
 PROGRESS = "minimizing.txt"  # the latest progress line, while the group is being minimized
-CRASHED = "crashed"  # a folder beside those of the groups
+CRASHED = "crashed"  # the folder for runs with a crash but no violation
 
 
 class Group(msgspec.Struct, kw_only=True):
@@ -212,20 +212,20 @@ def _regression_test(name: str, headline: str, markers: Sequence[str]) -> str:
 def _marker(command: str, *, shrunk: bool = False) -> str:
     """Return the pytest marker that repeats a command. Once the bug is fixed, a minimized run may
     be too short to be valid, so it may also be unknown. Its plan is stored next to the test."""
-    given: dict[str, list[object]] = {}
-    for word in shlex.split(command)[2:]:
-        if word.startswith("--"):
-            values = given.setdefault(word.removeprefix("--").replace("-", "_"), [])
+    values_by_option: dict[str, list[object]] = {}
+    for arg in shlex.split(command)[2:]:
+        if arg.startswith("--"):
+            values = values_by_option.setdefault(arg.removeprefix("--").replace("-", "_"), [])
             values.append(True)
         else:  # an option may take two arguments
-            values[-1] = word if values[-1] is True else (values[-1], word)
-    options = {option: _value(values) for option, values in given.items()}
-    why = "the original failing run must now be valid"
+            values[-1] = arg if values[-1] is True else (values[-1], arg)
+    options = {option: _value(values) for option, values in values_by_option.items()}
+    comment = "the original failing run must now be valid"
     if shrunk:
         options |= {"allow_unknown": "True", "plan": 'Path(__file__).with_suffix(".json")'}
-        why = "the minimized run must not be invalid; it may be too short to be valid"
+        comment = "the minimized run must not be invalid; it may be too short to be valid"
     lines = [f"    {option}={value}," for option, value in options.items()]
-    return "\n".join([f"@pytest.mark.harness(  # {why}", *lines, ")"])
+    return "\n".join([f"@pytest.mark.harness(  # {comment}", *lines, ")"])
 
 
 def _value(values: Sequence[object]) -> str:

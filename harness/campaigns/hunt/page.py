@@ -80,24 +80,24 @@ def command(asked: HuntOptions) -> str:
     was chosen at random, has no password, and is the same after `--resume`.
     """
     spec = asked.spec
-    words = ["harness", "hunt", *shlex.split(spec.command())[2:]]
+    args = ["harness", "hunt", *shlex.split(spec.command())[2:]]
     for name, flag in {"workload": "workload", "nemesis": "nemesis", **FLAGS}.items():
         value, option = getattr(spec, name), f"--{flag}"
-        if name not in asked.fixed and option in words:
-            at = words.index(option)
-            del words[at : at + 2]
-        elif name in asked.fixed and option not in words and value is not None:
+        if name not in asked.fixed and option in args:
+            index = args.index(option)
+            del args[index : index + 2]
+        elif name in asked.fixed and option not in args and value is not None:
             # A run omits default values, but a hunt randomizes every option that is omitted.
-            words += [option, str(value).removesuffix(".0")]
+            args += [option, str(value).removesuffix(".0")]
     if asked.runs is not None:
-        words += ["--runs", str(asked.runs)]
+        args += ["--runs", str(asked.runs)]
     if asked.for_s is not None:
-        words += ["--for", f"{asked.for_s:g}s"]
+        args += ["--for", f"{asked.for_s:g}s"]
     if asked.until_invalid:
-        words.append("--until-invalid")
+        args.append("--until-invalid")
     if not asked.shrinks:
-        words.append("--no-shrink")
-    return command_line(words)
+        args.append("--no-shrink")
+    return command_line(args)
 
 
 def _longer(state: HuntState) -> str:

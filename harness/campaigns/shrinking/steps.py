@@ -86,9 +86,9 @@ def ddmin(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[
     while True:
         start, removed = 0, False
         while start < len(items):
-            left = [*items[:start], *items[start + size :]]
-            if left and fails(left):
-                items, removed = left, True
+            remaining = [*items[:start], *items[start + size :]]
+            if remaining and fails(remaining):
+                items, removed = remaining, True
             else:
                 start += size
         if size == 1 and not removed:
@@ -132,8 +132,11 @@ def _end_times(candidate: Candidate) -> list[float]:
 
 
 def _with_fewer_operations(trials: Trials, candidate: Candidate) -> Candidate:
-    """Rank again after each success, since a candidate's violation may need fewer operations than
-    the previous one. Then remove the least relevant half or quarter."""
+    """Remove the operations that are least relevant to the violation.
+
+    Operations are ranked again after each reduction, because the new violation may need fewer of
+    them. Finally, the least relevant half or quarter is removed.
+    """
     ranking = trials.rank(candidate)
     while candidate.operations and ranking is not None and ranking.end_s is not None:
         count = len(candidate.operations)
@@ -143,8 +146,8 @@ def _with_fewer_operations(trials: Trials, candidate: Candidate) -> Candidate:
         candidate, ranking = smaller, trials.rank(smaller)
     for share in (2, 4, 4):
         if candidate.operations and ranking is not None:
-            kept = ranking.operations[: -max(1, len(candidate.operations) // share)]
-            smaller = _with_operations(candidate, kept)
+            most_relevant = ranking.operations[: -max(1, len(candidate.operations) // share)]
+            smaller = _with_operations(candidate, most_relevant)
             if trials.fails(smaller):
                 candidate, ranking = smaller, trials.rank(smaller)
     return candidate
@@ -156,11 +159,13 @@ def _with_operations(candidate: Candidate, operations: Sequence[PlannedOperation
 
 
 def _with_needed_faults(trials: Trials, candidate: Candidate) -> Candidate:
-    def keeping(faults: Sequence[PlannedFault]) -> Candidate:
+    def candidate_with(faults: Sequence[PlannedFault]) -> Candidate:
         changed = replace(candidate, faults=tuple(faults))
         return changed if candidate.operations is None else _truncated(changed)
 
-    return keeping(ddmin(candidate.faults, lambda left: trials.fails(keeping(left))))
+    return candidate_with(
+        ddmin(candidate.faults, lambda remaining: trials.fails(candidate_with(remaining)))
+    )
 
 
 def _with_needed_operations(trials: Trials, candidate: Candidate) -> Candidate:
@@ -168,13 +173,15 @@ def _with_needed_operations(trials: Trials, candidate: Candidate) -> Candidate:
     if ranking is None:
         return candidate
 
-    def keeping(operations: Sequence[PlannedOperation]) -> Candidate:
+    def candidate_with(operations: Sequence[PlannedOperation]) -> Candidate:
         return _with_operations(candidate, operations)
 
     least_relevant_first = ranking.operations[::-1]
-    if not trials.fails(keeping(least_relevant_first)):
+    if not trials.fails(candidate_with(least_relevant_first)):
         least_relevant_first = candidate.operations or ()
-    return keeping(ddmin(least_relevant_first, lambda left: trials.fails(keeping(left))))
+    return candidate_with(
+        ddmin(least_relevant_first, lambda remaining: trials.fails(candidate_with(remaining)))
+    )
 
 
 # --- time
@@ -208,16 +215,18 @@ def _gaps(candidate: Candidate) -> list[tuple[float, float]]:
 def _squeezed(candidate: Candidate, begin: float, end: float, gap: float) -> Candidate:
     """Return a candidate in which consecutive events between `begin` and `end` are at most `gap`
     apart. Later events move forward accordingly."""
-    now, moved = 0.0, {0.0: 0.0}
+    now, new_times = 0.0, {0.0: 0.0}
     for before, time in itertools.pairwise(sorted({0.0, *_events(candidate)})):
         wait = time - before
         now += min(wait, gap) if begin <= before and time <= end else wait
-        moved[time] = round(now, 6)
-    faults = [replace(f, at_s=moved[f.at_s], until_s=moved[f.until_s]) for f in candidate.faults]
+        new_times[time] = round(now, 6)
+    faults = [
+        replace(f, at_s=new_times[f.at_s], until_s=new_times[f.until_s]) for f in candidate.faults
+    ]
     changed = replace(candidate, faults=tuple(faults))
     if candidate.operations is not None:
         return _with_operations(
-            changed, [replace(o, at_s=moved[o.at_s]) for o in candidate.operations]
+            changed, [replace(o, at_s=new_times[o.at_s]) for o in candidate.operations]
         )
     limit = candidate.spec.time_limit_s - _end(candidate) + _end(changed)
     return replace(changed, spec=replace(candidate.spec, time_limit_s=round(limit, 3)))
@@ -362,14 +371,16 @@ def _with_defaults(trials: Trials, candidate: Candidate) -> Candidate:
     """Reset the settings that do not matter to their defaults."""
     if candidate.operations is not None:
         candidate = replace(candidate, spec=_default(candidate.spec, GENERATOR_FIELDS))
-    given = list(_non_default(candidate.spec))
+    non_default = list(_non_default(candidate.spec))
 
-    def keeping(left: Sequence[str]) -> Candidate:
-        removed = [name for name in given if name not in left]
+    def candidate_with(remaining: Sequence[str]) -> Candidate:
+        removed = [name for name in non_default if name not in remaining]
         options = {n: text for n, text in candidate.spec.options.items() if f"--{n}" not in removed}
         return replace(candidate, spec=_default(replace(candidate.spec, options=options), removed))
 
-    return keeping(ddmin(given, lambda left: trials.fails(keeping(left))))
+    return candidate_with(
+        ddmin(non_default, lambda remaining: trials.fails(candidate_with(remaining)))
+    )
 
 
 def _non_default(spec: Spec) -> Iterator[str]:

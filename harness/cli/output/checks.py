@@ -64,7 +64,7 @@ class Row:
         for name, claim in self.results.claims.items():
             models = claim.evidence.get("models")
             found |= {name: (claim.valid, claim.why)} if models is None else {
-                model: (its["valid"], its["why"]) for model, its in models.items()
+                model: (result["valid"], result["why"]) for model, result in models.items()
             }  # fmt: skip
         return found
 
@@ -151,11 +151,14 @@ def print_table(rows: Sequence[Row]) -> None:
         (r.verdict, as_shown(r.file), _number(r.operations), ", ".join(r.holds), _number(r.witness))
         for r in rows
     ]
-    shown = [i for i in range(1, 5) if i < 3 or any(row[i] for row in cells[1:])]
+    visible_columns = [i for i in range(1, 5) if i < 3 or any(row[i] for row in cells[1:])]
     width = [min(WIDE, max(len(row[i]) for row in cells)) for i in range(5)]
     for n, row in enumerate(cells):
         verdict = row[0].ljust(width[0])
-        others = [row[i].rjust(width[i]) if i in NUMBERS else row[i].ljust(width[i]) for i in shown]
+        others = [
+            row[i].rjust(width[i]) if i in NUMBERS else row[i].ljust(width[i])
+            for i in visible_columns
+        ]
         colour = COLOUR.get(row[0], "red") if n else None
         echo(Styled(verdict, colour), "  ", "  ".join(others).rstrip())
     for r in rows:
@@ -189,12 +192,12 @@ def print_json(row: Row) -> None:
         "witnesses": [
             {
                 "claim": name,
-                "id": its.diagnosis and its.diagnosis.id,
-                "sentence": its.sentence or claim.why,
-                "operations": its.operations,
+                "id": counterexample.diagnosis and counterexample.diagnosis.id,
+                "sentence": counterexample.sentence or claim.why,
+                "operations": counterexample.operations,
             }
             for name, claim in row.results.claims.items()
-            for its in witnesses(claim.evidence)
+            for counterexample in witnesses(claim.evidence)
         ],
         "violations": msgspec.to_builtins(row.results.violations),
         "claims": {
