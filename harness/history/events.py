@@ -1,9 +1,8 @@
 """Events: everything in a history that is not a client's operation, as typed structs.
 
-In the file an event is an invocation and a completion of the process `nemesis`, as in Jepsen:
-`start-kill`, `stop-kill` for faults, and one name for each kind of event of the run itself. Only
-this module knows those names: `invoked` and `completed` encode an event, `read` decodes all events
-of a history.
+As in Jepsen, an event is stored as an invocation and a completion of the process `nemesis`, with a
+name such as `start-kill` or `stop-kill`. Only this module knows those names: `encode_invocation`
+and `encode_completion` encode an event, and `read` decodes all events of a history.
 """
 
 from __future__ import annotations
@@ -174,16 +173,22 @@ class DifferentKey(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Digests(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of an audit of the log of a shard.
+    """The result of auditing a shard's transaction log.
 
-    `nodes`: the digest of each node's data; `replay`: that of a replay of the log. `copies`: the
-    number of entries read from each copy of the log; `compared`: of entries read from more than
-    one; `differing`: descriptions of differences between copies. `entries`: the number of the last
-    entry; `trimmed`: of the last one trimmed from all copies. `snapshots`: the digest of each, and
-    that of a replay up to its position. `moved_wrong`: descriptions of moves to this shard that
-    changed writes, some at least. `unlike`: how many keys differ from the replay, by node or
-    snapshot, if they were compared, and `keys` some of them; `hidden`: why a node did not show its
-    own. `error`: why the log could not be read.
+    Attributes:
+        nodes: The digest of each node's data.
+        replay: The digest of a replay of the log.
+        copies: The number of entries read from each log replica.
+        compared: The number of entries read from more than one log replica.
+        differing: Descriptions of differences between log replicas.
+        entries: The number of the last entry.
+        trimmed: The number of the last entry trimmed from all log replicas.
+        snapshots: The digest of each snapshot, and that of a replay up to its position.
+        moved_wrong: Examples of slot migrations to this shard that altered writes.
+        unlike: The number of keys that differ from the replay, by compared node or snapshot.
+        keys: Examples of those keys.
+        hidden: By node, why its keys could not be read.
+        error: Why the log could not be read.
     """
 
     NAME: ClassVar[str] = "digests"
@@ -375,9 +380,12 @@ class RolesSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LagSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """By how much replicas were `behind` their primaries at some `times`, in ns: a number for each
-    time, in bytes or in another `unit`; None where it was not known. Times without a change are
-    left out."""
+    """Samples of replication lag. Samples without a change are omitted.
+
+    Attributes:
+        times: The time of each sample, in ns.
+        behind: Each replica's lag at those times, in `unit`; None where it is unknown.
+    """
 
     NAME: ClassVar[str] = "lag"
     unit: str = "bytes"
@@ -386,15 +394,16 @@ class LagSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClocksSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """By how much the wall clocks of nodes were ahead of the run's own time, at least and at most
-    while clients used them, in ns."""
+    """The minimum and maximum offset in ns of each node's wall clock from the run's time, while
+    clients were active.
+    """
 
     NAME: ClassVar[str] = "clocks"
     ahead: dict[str, tuple[int, int]]
 
 
 class Doubt(msgspec.Struct, frozen=True, kw_only=True):
-    """A reason, in words, why the run can't be valid."""
+    """A reason to report the run as unknown instead of valid."""
 
     NAME: ClassVar[str] = "doubt"
     what: str

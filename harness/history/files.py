@@ -1,8 +1,8 @@
-"""The history file: appended to during a run, and read back.
+"""Writes and reads history files.
 
-It is JSON Lines, one operation per line of at most `LINE_BYTES_MAX` bytes, unless an application of
-the user's has sent it, who may send anything. Whole lines are flushed many times a second: a killed
-run leaves a prefix, at worst with a torn last line, which the reader drops with a warning.
+The format is JSON Lines, with one operation per line. Lines are limited to `LINE_BYTES_MAX` bytes,
+except for traffic from a user's application. Lines are flushed many times a second, so a killed run
+leaves a prefix. A torn last line is dropped with a warning.
 """
 
 from __future__ import annotations
@@ -94,10 +94,10 @@ def uncollected() -> Iterator[None]:
 def read_history(
     path: Path, decode: Callable[[bytes], Op] = _decoder.decode
 ) -> tuple[History, list[str]]:
-    """Read a history; return it with warnings, such as that of a torn last line. Events that an
-    earlier release wrote are as today's. `decode`: returns the operation in a line.
+    """Read a history and return it with any warnings. `decode` parses one line.
 
-    Raises `HistoryError`, with file and line, where a line is not an operation.
+    Events of earlier releases are upgraded to the current format. Raises `HistoryError`, with the
+    file and line number, for a malformed line.
     """
     history, warnings = History(), []
     try:

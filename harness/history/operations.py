@@ -16,16 +16,20 @@ NO_REPLY: Final = "the connection ended before the reply"  # an error of recorde
 
 
 class Op(msgspec.Struct, omit_defaults=True, gc=False):
-    """One line of a history.
+    """One line of a history: the invocation or the completion of an operation.
 
-    `index`: position in the history. `time`: nanoseconds since the start of the run.
-    `type`: `invoke`; `ok`: it happened; `fail`: it did not; `info`: indeterminate, concurrent with
-    everything after it. `process`: an int for clients, `"nemesis"` for the nemesis. `value` is
-    `[key, value]` where a workload has independent keys. `node`: in an invocation the node that it
-    is meant for, if any, in a completion the node that replied. `role`: the role that the node
-    reported with its reply (`primary`, `replica`), if it was asked. `everywhere`: whether WAIT said
-    that every replica has the write. `redirected`: the redirection that the client has followed.
-    `how`: which of several ways to do it the workload has drawn, such as the command.
+    Attributes:
+        index: The position in the history.
+        time: Nanoseconds since the start of the run.
+        type: `invoke`, `ok` (it happened), `fail` (it did not), or `info` (indeterminate, and
+            concurrent with everything after it).
+        process: A client's number, or `"nemesis"`.
+        value: The argument or result; `[key, value]` if the workload has independent keys.
+        node: In an invocation, the intended node, if any. In a completion, the node that replied.
+        role: `primary` or `replica`, if the node's role was queried with the operation.
+        everywhere: WAIT confirmed that every replica has the write.
+        redirected: The redirection that the client followed.
+        how: The variant of the operation that the workload chose, such as the command.
     """
 
     index: int
@@ -64,12 +68,12 @@ _WRONG_REPLY = "wrong reply: "
 
 
 def wrong_reply(error: str) -> str:
-    """Return the recorded form of a reply that no right server gives; these are violations."""
+    """Mark an error as a reply that no correct server sends, which is a violation."""
     return _WRONG_REPLY + error
 
 
 def unclassified(error: str) -> str:
-    """Return the recorded form of an error that is in no table; these are counted."""
+    """Mark an error as unrecognized, so that it is counted."""
     return _UNCLASSIFIED + error
 
 

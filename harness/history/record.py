@@ -41,9 +41,13 @@ class PlannedOperation(
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """What happens in a run. `faults`: in order of time. `no_room`: requested kinds that did not
-    fit into the time limit. `operations`: those of the clients until the time limit; None: the
-    workload draws them."""
+    """The schedule of a run.
+
+    Attributes:
+        faults: The faults, in order of time.
+        no_room: Requested kinds of fault that did not fit into the time limit.
+        operations: The client operations until the time limit; None if the workload generates them.
+    """
 
     faults: tuple[PlannedFault, ...] = ()
     no_room: tuple[str, ...] = ()
@@ -86,15 +90,20 @@ class Promise(msgspec.Struct, frozen=True):
 
 
 class Asked(msgspec.Struct, frozen=True, kw_only=True):
-    """What the names in a spec meant when the run began, so that its verdict does not depend on
-    what classes say later. `classes`: those of the target, the environment and the workload, as
-    `module:Class`. `promises`: what the target promised, see `Features`. `minimum`: how many
-    operations of each kind had to succeed. `harms`: what each kind of fault may harm: `disks`,
-    `memory` (of processes) or `slots`. `claims`: those of the workload.
-    `invariants`: whether processes checked rules about themselves. `under`: what the target
-    promised under each kind of fault, as far as it says. `protocol`: the plug-in that supplied the
-    workload's binding; empty if the target's own `Client` performed the operations. In runs of
-    earlier releases None, or a fault without harms, is what the classes say now."""
+    """The definitions that a run used, stored so that later code changes cannot alter its verdict.
+
+    In runs of earlier releases, None or a missing entry in `harms` means the current definition.
+
+    Attributes:
+        classes: The target, environment and workload, as `module:Class`.
+        promises: The target's guarantees; see `Features`.
+        minimum: The required number of successful operations, by kind.
+        harms: What each kind of fault may damage: `disks`, `memory` or `slots`.
+        claims: The workload's checks.
+        invariants: Whether processes checked internal invariants.
+        under: The target's declared guarantee under each kind of fault.
+        protocol: The plug-in that supplied the workload's binding; empty for the target's `Client`.
+    """
 
     classes: dict[str, str] = {}
     promises: list[str] | None = None
@@ -119,20 +128,28 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of test.json: what a reader, `harness check` and `harness replay` need to know
-    about a run. What was asked: `spec`; `command`, which repeats it; `plan`, with the kinds of its
-    `faults`, those that had `no_room`, and its `operations`, if it has any; and what the names in
-    it meant, `asked`. What was found:
-    `target`, `environment`, the `nodes` (empty for n1, n2, … as many as the spec has), `versions`
-    of everything that affects the run (Python, libraries, the code), and what the servers told,
-    `found`, which is None until they have started. `started`: ISO 8601. So is `clients_began`, when
-    the time of the history begins, in the zone of the machine and on the clock of the logs: that of
-    a simulation begins in 1970. `volatile`: why the target
-    loses its data when its processes end, if faults end them. `compares`: whether the run compares
-    what its nodes hold, at the end. `prefix`: of every key. `remedies`: options of the target that
-    would prevent what the faults may do to it, in sentences. `sooner`: those with which it would
-    replace a primary sooner. `suggested_options`: for each of these sentences and for `volatile`,
-    the values of `--option` that it suggests; None in runs of earlier releases."""
+    """The content of test.json: everything needed to check or replay a run.
+
+    Attributes:
+        command: The command line that repeats the run.
+        faults: The kinds of fault in `plan`.
+        no_room: Requested kinds of fault that did not fit into the time limit.
+        operations: The planned client operations, if any.
+        started: The start time, in ISO 8601.
+        versions: The versions of Python, the libraries and the code.
+        volatile: Why the target loses data when its processes exit, if faults kill them.
+        compares: Whether the nodes' data is compared at the end.
+        prefix: The prefix of every key.
+        nodes: The node names; empty for the default n1, n2, and so on.
+        remedies: Advice on target options that would prevent the damage from the faults.
+        asked: The definitions that the names in `spec` resolved to.
+        found: The servers' topology and settings; None until they have started.
+        clients_began: Time zero of the history, in ISO 8601, in the machine's time zone and on the
+            clock of the logs. A simulated clock starts in 1970.
+        sooner: Advice on options that would speed up failover.
+        suggested_options: The `--option` values for each piece of advice and for `volatile`; None
+            in earlier releases.
+    """
 
     format: int = FORMAT
     spec: Spec
@@ -232,11 +249,13 @@ class Change(msgspec.Struct, kw_only=True):
 
 
 class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What a run really tested. None: its history does not tell.
+    """The coverage that a run achieved. A field is None if the history lacks the information.
 
-    `operations`: those that succeeded, by kind; `effects`: how often each command, or kind of
-    action, that the workload promises had an effect. `links`: how many held back what was sent on
-    them, by kind: `nodes`, `clients`, `bus`."""
+    Attributes:
+        operations: The number of successful operations, by kind.
+        effects: How often each command or action that the workload declares had an effect.
+        links: The number of links that blocked traffic, by kind: `nodes`, `clients` or `bus`.
+    """
 
     operations: dict[str, int]
     effects: dict[str, int] | None = None
@@ -271,12 +290,17 @@ class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Results(msgspec.Struct, kw_only=True):
-    """The content of results.json. `valid`: the worst of the judged claims. `expect`: the verdict
-    that the spec expects. `bug_hits`: how often the deliberate bug of the run had an effect in the
-    target's code, at least; None without a bug, or if that is not known. `by_settings`: the
-    violation may be that the target's settings let killed processes lose data. `tested`: None if no
-    run was judged, or by an earlier release. `headline`: the result in a short sentence; None from
-    earlier releases. `violations`: the most severe first; a check lists only some of many."""
+    """The content of results.json.
+
+    Attributes:
+        valid: The worst verdict of all checks, excluding measurements.
+        expect: The verdict that the spec expects.
+        bug_hits: A lower bound on the triggers of the deliberate bug; None if absent or unknown.
+        by_settings: The target's persistence settings may explain the violation.
+        tested: The run's coverage; None if no run was checked, and in earlier releases.
+        headline: The result in a short sentence; None in earlier releases.
+        violations: The violations, most severe first. A check may list only a sample.
+    """
 
     valid: Valid
     why: str

@@ -105,7 +105,7 @@ def test_the_cause_does_not_depend_on_pids_times_addresses_or_folders(
         assert all(any(each.quote in " ".join(line.split()) for line in log) for each in found)
 
 
-def test_the_first_start_has_no_data_of_its_own() -> None:
+def test_load_failure_on_first_start_is_not_a_crash() -> None:
     assert not find_crashes("n1", [TRUNCATED], code=1, exited=True)
 
 

@@ -1,4 +1,4 @@
-"""Operations, pairing, and the file of a history, also a torn one."""
+"""Tests writing, reading and pairing operations, including truncated history files."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_a_torn_last_line_is_dropped_with_a_warning(tmp_path: Path) -> None:
     assert ":2: the last line is incomplete" in warnings[0]
 
 
-def test_a_bad_line_in_the_middle_is_an_error_with_its_place(tmp_path: Path) -> None:
+def test_malformed_line_error_has_file_and_line_number(tmp_path: Path) -> None:
     path = tmp_path / "history.jsonl"
     path.write_bytes(encode(Op(0, 1, "invoke", 0, "read")) + b"\n{nonsense}\n")
     with pytest.raises(HistoryError, match=r"history\.jsonl:2: not an operation"):

@@ -1,4 +1,4 @@
-"""Runs of format 1, field by field; tests/stored has whole ones."""
+"""Tests the upgrade of each field of format 1. Complete stored runs are in tests/stored."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from harness.history.record import Plan
 from harness.results import Run, write_json
 from harness.running.assembly import assemble
 
-# What each fault said that it did, and the arguments with which it does the same today.
+# For each fault: its details in format 1, and the equivalent current arguments.
 DID = {
     "slow": ({"node": "n2", "delay_ms": 93}, {"victim": "n2", "delay_ms": 93}),
     "lossy": ({"node": "n4", "percent": 4}, {"victim": "n4", "percent": 4}),
@@ -63,27 +63,27 @@ def faults() -> History:
     return history
 
 
-def test_the_faults_of_the_first_release_are_todays(tmp_path: Path) -> None:
+def test_format_1_faults_are_upgraded_to_a_plan(tmp_path: Path) -> None:
     history = faults()
     upgrade_events(history)
     record = {"spec": SPEC, "environment": {"environment": "simulated"}, "faults": list(DID),
               "target": {"target": "memorydb", "version": "0.1"}}  # fmt: skip
-    given = upgraded(record, tmp_path, lambda: history)
-    assert {each["fault"]: each["arguments"] for each in given["plan"]} == {
+    upgraded_data = upgraded(record, tmp_path, lambda: history)
+    assert {each["fault"]: each["arguments"] for each in upgraded_data["plan"]} == {
         name: arguments for name, (_, arguments) in DID.items()
     }
     run = Run(tmp_path)
-    write_json(run.test, given)
-    made = run.read_record()
-    plan = Plan(faults=tuple(made.plan))
-    assert assemble(made.spec, tmp_path, plan=plan).plan.kinds == list(DID)
-    assert (made.spec.target, made.spec.workload) == ("memorydb", "rw-register")
-    world = made.spec.world
+    write_json(run.test, upgraded_data)
+    run_record = run.read_record()
+    plan = Plan(faults=tuple(run_record.plan))
+    assert assemble(run_record.spec, tmp_path, plan=plan).plan.kinds == list(DID)
+    assert (run_record.spec.target, run_record.spec.workload) == ("memorydb", "rw-register")
+    world = run_record.spec.world
     assert world is not None
     assert (world.reads_percent, world.client_hosts, world.low_ns, world.high_ns) == (61, 4, 1, 2)
 
 
-def test_events_of_faults_have_numbers_and_levels() -> None:
+def test_upgrade_numbers_fault_events_and_nests_their_details() -> None:
     history = faults()
     upgrade_events(history)
     events = read(history.nemesis_pairs())
@@ -96,7 +96,7 @@ def test_events_of_faults_have_numbers_and_levels() -> None:
     assert [(op.f, op.value) for op in history] == once
 
 
-def test_keys_in_the_log_have_the_names_of_today() -> None:
+def test_upgrade_renames_keys_in_log_entries() -> None:
     effects = [["RPUSH", "h:q7", "1"], ["RPUSH", "h:l0", "5"], ["SET", "h:t{1}2", "h:q7"],
                ["SET", "h:r3", "1"]]  # fmt: skip
     history = History()
@@ -108,11 +108,11 @@ def test_keys_in_the_log_have_the_names_of_today() -> None:
                      ["SET", "h:w{1}2", "h:q7"], ["SET", "h:r3", "1"]]  # fmt: skip
 
 
-def test_ports_are_addresses(tmp_path: Path) -> None:
+def test_upgrade_converts_ports_to_addresses(tmp_path: Path) -> None:
     spec = {"target": "redis", "workload": "set", "time_limit_s": 1.0}
     place = {"environment": "local", "ports": {"n1": 35953}}
-    given = upgraded({"spec": spec, "environment": place}, tmp_path, History)
-    assert given["environment"] == {
+    upgraded_data = upgraded({"spec": spec, "environment": place}, tmp_path, History)
+    assert upgraded_data["environment"] == {
         "environment": "local", "simulated": False, "addresses": {"n1": "127.0.0.1:35953"},
     }  # fmt: skip
-    assert given["command"].startswith("harness run --target redis --workload set")
+    assert upgraded_data["command"].startswith("harness run --target redis --workload set")

@@ -1,4 +1,4 @@
-"""What faults did and what happened in a run, in sentences."""
+"""Tests the descriptions of faults and run events."""
 
 from __future__ import annotations
 
@@ -31,22 +31,24 @@ OFFSETS = {"old": "n1", "new": "n2", "old_offset": 21688, "new_offset": 13009}
          "maxmemory of n1 was set to 1, from 0"),
         ("primary-killed", {"command": "docker kill db", "said": "db"},
          "the command “docker kill db” ran, and printed db"),
-        # Of a user's own fault, be it called like one of ours.
+        # A user-defined fault that has the name of a built-in fault.
         ("kill", {"pod": "db-0", "grace_s": 3}, "the fault kill began, pod db-0, grace s 3"),
     ],
 )  # fmt: skip
-def test_faults_say_what_they_did(fault: str, details: dict, sentence: str) -> None:
+def test_fault_details_are_formatted_as_a_sentence(
+    fault: str, details: dict, sentence: str
+) -> None:
     assert str(did(fault, details)) == sentence
 
 
-def test_measurements_are_sentences_and_unknown_ones_are_kept() -> None:
+def test_fault_effect_description_includes_unknown_fields() -> None:
     by_link = {"n1>n2": 8700}
     assert measured({"bytes_held": 8700, "by_link": by_link}) == "it blocked 8.7 kB of traffic"
     assert measured({"bytes_held": 0, "by_link": {}}) == "it blocked no traffic"
     assert measured({"node": "n1", "pods_gone": 2}) == "pods gone 2"
 
 
-def test_counts_are_in_the_singular_where_there_is_one() -> None:
+def test_formatting_of_counts_lists_and_sizes() -> None:
     assert (counted(1, "key"), counted(2, "key")) == ("1 key", "2 keys")
     assert listed(["n1"]) == "n1"
     assert listed(["n1", "n2", "n3", "n4", "n5"], 4) == "n1, n2, n3 and 2 others"
@@ -66,6 +68,8 @@ def test_counts_are_in_the_singular_where_there_is_one() -> None:
          "replica n2 matches n1 on 1 key"),
     ],
 )  # fmt: skip
-def test_events_are_sentences(what: Noted, error: str | None, sentence: str) -> None:
+def test_run_events_are_formatted_as_sentences(
+    what: Noted, error: str | None, sentence: str
+) -> None:
     event: Event[Any] = Event(index=0, time=0, ended=0, what=what, error=error)
     assert told(event) == sentence

@@ -1,4 +1,4 @@
-"""Events in words."""
+"""Tests the formatting of event details."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from harness.history.wording import described
         ({"n1": ["n2"], "n2": ["n1"], "n3": []}, "cut n1 | n2"),  # n3 reaches both
     ],
 )  # fmt: skip
-def test_cut_links_are_told_by_the_sides_that_they_part(
+def test_grudge_is_formatted_as_the_sides_of_the_partition(
     grudge: dict[str, list[str]], told: str
 ) -> None:
     assert described({"kind": "primary", "grudge": grudge}) == f"kind primary, {told}"

@@ -56,8 +56,13 @@ def _summary_holds(history, heading, summary):
 
 
 class History:
-    """`shown`: the operations of the counterexample. `ops`: all operations on their keys. `part`:
-    the key within transactions that a statement is about."""
+    """Queries on the operations of one violation.
+
+    Attributes:
+        shown: The operations of the counterexample.
+        ops: All operations on the same keys.
+        part: The key within a transaction to which a statement refers.
+    """
 
     def __init__(self, violation, recorded):
         self.recorded, self.violation, self.part = recorded, violation, ""

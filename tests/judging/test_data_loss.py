@@ -49,7 +49,7 @@ def test_an_expected_loss_names_the_options_that_accept_it(lossy: Results) -> No
     assert "--expect invalid" in warning
 
 
-def test_a_tolerated_loss_is_not_called_no_loss(tmp_path: Path) -> None:
+def test_tolerated_loss_is_still_reported(tmp_path: Path) -> None:
     results = failed_over(tmp_path, max_loss_s=5)
     assert results.valid is True
     assert lines(results.tested, results)[-1].endswith("at risk of loss")

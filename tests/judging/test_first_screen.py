@@ -51,7 +51,9 @@ def history(rows: list[Row], *events: tuple[int, Any]) -> Recorded:
 
 
 def found(claim: str, type: ViolationType, recorded: Recorded, first=0, wrong=1, **fields):
-    """Return the results of a finding that is made of all operations. `first`, `wrong`: which."""
+    """Return results with one finding that spans all operations. `first` and `wrong` select its
+    first operation and its incorrect reply.
+    """
     findings, pairs = Findings(recorded), recorded.pairs
     findings.report(
         type, [(p, p.invoke.f) for p in pairs], key=0, first=pairs[first], wrong=pairs[wrong],
@@ -169,7 +171,7 @@ def test_a_state_without_a_description_is_not_shown() -> None:
     assert (first.what, first.then) == ("write 1", "")
 
 
-def test_the_times_of_a_command_are_no_values_that_it_read() -> None:
+def test_command_times_are_not_treated_as_read_values() -> None:
     assert not [*accesses("read", [["GET", "a"], "1", 1000, 1001])]
 
 

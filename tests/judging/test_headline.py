@@ -42,7 +42,7 @@ def with_events(recorded: Recorded, *events: tuple[int, Any]) -> Recorded:
     return Recorded(type(recorded.history)(ops), recorded.record)
 
 
-# Nodes are meant for any primary here: invocations that name one are not judged.
+# The invocations name no node, because only operations routed to the primary are checked.
 def two() -> Recorded:
     recorded = overlapping([WRITTEN, READ])
     for op in recorded.history:
@@ -79,7 +79,7 @@ def test_a_promotion_after_the_reply_is_not_named() -> None:
 
 
 def test_the_write_that_every_replica_had_is_named() -> None:
-    """And not that of the older value, which was read."""
+    """The headline must not name the older write, whose value the read returned."""
     rows = [("write", "ok", [0, value], [0, value]) for value in (200, 309)]
     recorded = one_by_one(*rows, ("read", "ok", [0, None], [0, 200]))
     recorded.history[3].everywhere = True
@@ -157,7 +157,7 @@ def test_a_value_that_was_written_again_is_not_older() -> None:
     assert told in (judged(recorded, claims).headline or "")
 
 
-def test_a_headline_names_what_the_first_proof_names() -> None:
+def test_headline_names_the_value_of_the_first_counterexample() -> None:
     """Two values of a transaction are gone, and the proof is about the second."""
     wrote = [["append", 0, 1], ["append", 2, 5]]
     seen = [["r", 0, []], ["r", 2, []]]

@@ -23,7 +23,9 @@ from tests.support.claims import record
 
 
 def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
-    """Judge a run of the model that loses writes, after another fault."""
+    """Check a run of the Redis model in which a power failure loses writes, with one other
+    fault.
+    """
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=4,
                 nodes=1, options={"appendonly": "yes", "appendfsync": "no"})  # fmt: skip
     faults = (PlannedFault(at_s=at_s, fault=other, arguments={}, until_s=at_s + 0.5),

@@ -38,7 +38,7 @@ def test_data_loss_ranks_before_a_stale_read_of_fewer_operations() -> None:
     assert done == [[1, 1], [1, 2], [1, 1]]
 
 
-def test_both_kinds_of_evidence_are_in_one_order() -> None:
+def test_violations_of_different_checkers_are_ranked_together() -> None:
     rows = [("add", "ok", [i % 2, i], [i % 2, [i, True]]) for i in range(4)]
     twice = "read", "ok", [1, None], [1, [1, 3, 3]]
     recorded = one_by_one(*rows, twice, final=[(0, [0]), (1, [1, 3])])

@@ -168,7 +168,7 @@ CONTENTS = [
 
 
 @pytest.mark.parametrize(("model", "state", "f", "value", "known", "after"), STEPS + CONTENTS)
-def test_step(model, state, f, value, known, after) -> None:
+def test_model_step_returns_the_expected_state(model, state, f, value, known, after) -> None:
     assert model.step(state, f, value, known) == after
 
 

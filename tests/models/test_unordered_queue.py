@@ -1,4 +1,4 @@
-"""An unordered queue by its definition: a removal takes any element that is inside."""
+"""Compares the unordered queue model with a brute-force search."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def steps(e: Entry, inside: tuple[int, ...]) -> list[tuple[int, ...]]:
 
 
 def drawn(rng: random.Random) -> list[Entry]:
-    """Draw operations of which many find the queue empty."""
+    """Generate operations, many of which find the queue empty."""
     entries, values = [], rng.choice([3, 100])
     for i in range(rng.randint(3, 8)):
         call = rng.randrange(12)
@@ -57,7 +57,7 @@ def drawn(rng: random.Random) -> list[Entry]:
     return entries
 
 
-def test_verdicts_are_those_of_the_definition() -> None:
+def test_verdicts_match_brute_force_search() -> None:
     rng = random.Random(5)
     verdicts = {True: 0, False: 0}
     for _ in range(4000):
