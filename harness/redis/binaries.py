@@ -39,7 +39,9 @@ def find_server(kind: str, option: str | None = None) -> Path:
 def _executable(name: str, source: str) -> Path:
     found = shutil.which(name)
     if found is not None:
-        return Path(found).absolute()  # not resolved: some binaries depend on their name
+        # Do not resolve symlinks: some binaries choose their mode by the name that they are run
+        # under.
+        return Path(found).absolute()
     for wheel in dict.fromkeys(wheel for wheels in _WHEELS.values() for wheel in wheels):
         for candidate in wheel_binaries(wheel):
             if candidate.name == name:

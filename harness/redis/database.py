@@ -153,9 +153,9 @@ class RedisProbes(Probes):
         """Return the current state of a shard once it has a primary, or after a timeout."""
         deadline = self.run.env.now() + int(ASK_TIMEOUT_S * 1e9)
         while True:
-            now = self._database.topology().shard_named(shard.name) or shard
-            if now.primary is not None or self.run.env.now() > deadline:
-                return now
+            current = self._database.topology().shard_named(shard.name) or shard
+            if current.primary is not None or self.run.env.now() > deadline:
+                return current
             await asyncio.sleep(0.1)
 
     # --- while clients run
@@ -206,9 +206,9 @@ class RedisProbes(Probes):
     async def _departed_of(self, primaries: Sequence[str | None]) -> list[str]:
         """Return the former primaries that were replaced and are unreachable.
 
-        Users test their own failover by stopping a primary for good, so the verdict leaves such
-        nodes out. An unreachable node that was not replaced may have crashed, which a valid run
-        must not hide. Neither is a node excused that the harness can restart.
+        Users test their own failover by stopping a primary permanently, so such nodes are excluded
+        from the verdict. An unreachable node that was not replaced is not excluded, because it may
+        have crashed. The list is empty if the harness can restart the nodes.
         """
         if isinstance(self.run.env, CanStart | CanRevive):
             return []
@@ -240,8 +240,8 @@ class RedisProbes(Probes):
                 run.note(compared)
 
     async def record_takeovers(self) -> None:
-        if self._rivals is not None and (rivals := await self._rivals.stop()):
-            self.run.note(rivals)
+        if self._rivals is not None and (stale_reads := await self._rivals.stop()):
+            self.run.note(stale_reads)
 
     async def record_doubts(self) -> None:
         for evicted in await self._database.evicted():

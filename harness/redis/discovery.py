@@ -52,7 +52,8 @@ _ANNOUNCE_QUERIES = (
 
 def find(containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
     """Return the roles of running containers. Raises `UsageError` if none is a node."""
-    with ThreadPoolExecutor() as pool:  # an unreachable container takes seconds
+    # Probe in parallel, because an unreachable container takes seconds to time out.
+    with ThreadPoolExecutor() as pool:
         kinds = list(pool.map(lambda c: _identify_container(c, port, credentials), containers))
     refusing = [c for c, (kind, _) in zip(containers, kinds, strict=True) if kind == "refusing"]
     others = [c for c, (kind, _) in zip(containers, kinds, strict=True) if kind is None]
@@ -72,8 +73,8 @@ def find(containers: Sequence[Any], port: int | None, credentials: Credentials) 
         )
         if not has_local_gateway(s["Gateway"] for c in containers for s in networks_of(c).values()):
             raise remote_engine_error(problem)
-        usual = f"{PORT} or an exposed port"
-        raise UsageError(f"{problem} on port {port or usual}; set the port with --port")
+        default_ports = f"{PORT} or an exposed port"
+        raise UsageError(f"{problem} on port {port or default_ports}; set the port with --port")
     monitored = _monitored_nodes(nodes, sentinels, credentials)
     if not monitored and any(_is_monitored(node, credentials) for node in nodes):
         echo(

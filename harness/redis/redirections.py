@@ -26,7 +26,8 @@ HOST_PORT_FIELDS: Final = ((b"ip", b"port"), (b"ip", b"tls-port"), (b"master-hos
 HOST_FIELDS: Final = (b"ip", b"endpoint", b"hostname")
 SENTINEL_CHANNEL: Final = re.compile(rb"[+-][a-z-]+")
 REDIRECTIONS: Final = (b"-MOVED ", b"-ASK ", b"-REDIRECT ")
-HOST_NAME: Final = rb"(?:(@\d+,)[^\s,]+)?"  # after the port in CLUSTER NODES
+# Matches the optional `@busport,hostname` that follows the port in CLUSTER NODES.
+HOST_NAME: Final = rb"(?:(@\d+,)[^\s,]+)?"
 MESSAGES: Final = (b"message", b"pmessage")
 
 

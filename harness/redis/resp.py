@@ -454,7 +454,7 @@ class RequestParser:
         self._arguments: list[bytes] = []  # The arguments parsed so far for an incomplete command.
         self._argument_bytes = 0  # their total size
         self._argument_count = 0  # from the command's header; 0 between commands
-        self._length = -1  # of the argument being read; -1 if its header comes next
+        self._length = -1  # length of the current argument; -1 until its header is read
 
     @property
     def begun(self) -> bool:
@@ -530,8 +530,8 @@ class RequestParser:
             ):
                 raise _NotResp("unauthenticated multibulk length")
             self._argument_count = _length(line, ARGUMENTS_MAX, "multibulk")
-        elif words := split_line(line.removesuffix(b"\r")):
-            commands.append(words)
+        elif args := split_line(line.removesuffix(b"\r")):
+            commands.append(args)
 
 
 def _length(line: bytes, limit: int, what: str) -> int:

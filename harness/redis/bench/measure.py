@@ -146,14 +146,14 @@ def run_load(port: int, *, clients: int, seconds: float, percent: int, size: int
              rate: float = 0.0, host: str = "127.0.0.1") -> tuple[Any, ...]:  # fmt: skip
     """Call `_core.load`. Raises `EnvironmentFailed` if a server fails or replies with errors."""
     try:
-        done = _core.load(host, port, clients, seconds, percent, size, keys, rate, 1)
+        result = _core.load(host, port, clients, seconds, percent, size, keys, rate, 1)
     except RuntimeError as e:
         raise EnvironmentFailed(f"the load generator for port {port} failed: {e}") from e
-    if done[4]:
+    if result[4]:
         raise EnvironmentFailed(
-            f"the server on port {port} replied to {done[4]} requests with errors: {done[5]}"
+            f"the server on port {port} replied to {result[4]} requests with errors: {result[5]}"
         )
-    return done
+    return result
 
 
 def fill(server: Server, keys: int, size: int, name: str = "key:%012d") -> None:
@@ -161,9 +161,9 @@ def fill(server: Server, keys: int, size: int, name: str = "key:%012d") -> None:
     value = b"x" * size
     with socket.create_connection(("127.0.0.1", server.port)) as connection:
         replies = connection.makefile("rb")
-        at_once = max(1, min(FILL_BATCH_KEYS, FILL_BATCH_BYTES // max(1, size)))
-        for first in range(0, keys, at_once):
-            names = [(name % i).encode() for i in range(first, min(first + at_once, keys))]
+        batch_size = max(1, min(FILL_BATCH_KEYS, FILL_BATCH_BYTES // max(1, size)))
+        for first in range(0, keys, batch_size):
+            names = [(name % i).encode() for i in range(first, min(first + batch_size, keys))]
             connection.sendall(b"".join(pack((b"SET", key, value)) for key in names))
             for _ in names:
                 if (reply := replies.readline()) != b"+OK\r\n":
@@ -185,7 +185,8 @@ def measure(plan: Plan, progress: Progress) -> Iterator[Results]:
 
 def _measure(plan: Plan, progress: Progress) -> Iterator[Results]:
     results = Results(plan=plan, machine=_machine())
-    if REFERENCE in plan.servers:  # first: later parts keep the disk busy
+    # Measure the log latency first, because the later benchmarks leave the disk busy.
+    if REFERENCE in plan.servers:
         results.away = asyncio.run(_measure_remote_log(progress))
     with (
         tempfile.TemporaryDirectory(prefix="harness-bench-") as directory,
@@ -249,14 +250,14 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Spike:
         while not stop.is_set():
             began_s = time.monotonic() - started
             try:
-                done = run_load(
+                result = run_load(
                     server.port, clients=SPIKE_CLIENTS, seconds=1.0, percent=MIXES["80:20"],
                     size=size, keys=plan.keys_of(size), rate=SPIKE_RATE,
                 )  # fmt: skip
             except EnvironmentFailed as e:
                 failed.append(e)
                 return
-            longest.extend((began_s + i * SLICE_S, ms) for i, (_, ms) in enumerate(done[3]))
+            longest.extend((began_s + i * SLICE_S, ms) for i, (_, ms) in enumerate(result[3]))
 
     load_thread = threading.Thread(target=run_fixed_rate_load, daemon=True)
     memory = server.memory_bytes()

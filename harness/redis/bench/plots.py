@@ -41,8 +41,8 @@ def _y_axis(lines: Mapping[str, Points], logarithmic: bool) -> tuple[float, floa
     values = [y for points in lines.values() for _, y in points if y > 0] or [1.0]
     if not logarithmic:
         step = nice_step(max(values), 4)
-        most = step * math.ceil(max(values) / step)
-        return 0.0, most, [step * i for i in range(round(most / step) + 1)]
+        y_max = step * math.ceil(max(values) / step)
+        return 0.0, y_max, [step * i for i in range(round(y_max / step) + 1)]
     low, high = math.floor(math.log10(min(values))), math.ceil(math.log10(max(values)))
     high = max(high, low + 1)
     return 10.0**low, 10.0**high, [10.0**e for e in range(low, high + 1)]
@@ -68,19 +68,19 @@ def plot(
     """
     width, height = size
     bottom, right = height - BOTTOM, width - RIGHT
-    least, most, ticks = _y_axis(lines, logarithmic)
-    y = (_logarithmic if logarithmic else _linear)(least, most, bottom, TOP)
-    every_x = [x for points in lines.values() for x, _ in points] or [0.0, 1.0]
+    y_min, y_max, ticks = _y_axis(lines, logarithmic)
+    y = (_logarithmic if logarithmic else _linear)(y_min, y_max, bottom, TOP)
+    x_values = [x for points in lines.values() for x, _ in points] or [0.0, 1.0]
     if x_ticks:
         positions = {value: float(i) for i, value in enumerate(x_ticks)}
         inner = _linear(0, max(1, len(positions) - 1), LEFT + 8, right - 8)
         x: Scale = lambda value: inner(positions[value])  # noqa: E731
         marks = list(x_ticks)
     else:
-        x = _linear(min(every_x), max(every_x), LEFT, right)
-        step = nice_step(max(every_x) - min(every_x), 10)
-        first = math.ceil(min(every_x) / step)
-        marks = [step * i for i in range(first, math.floor(max(every_x) / step) + 1)]
+        x = _linear(min(x_values), max(x_values), LEFT, right)
+        step = nice_step(max(x_values) - min(x_values), 10)
+        first = math.ceil(min(x_values) / step)
+        marks = [step * i for i in range(first, math.floor(max(x_values) / step) + 1)]
     parts = [f'<svg viewBox="0 0 {width} {height}" role="img" aria-label="{escape(title)}">']
     if band is not None:
         parts.append(

@@ -158,7 +158,7 @@ def _memorydb(folder: Path, options: Sequence[str]) -> Server:
     port, *ports = free_ports(4)
     names = [f"az{i + 1}" for i in range(3)]
     addresses = [f"{name}=127.0.0.1:{p}" for name, p in zip(names, ports, strict=True)]
-    azs = [word for address in addresses for word in ("--az", address)]
+    azs = [arg for address in addresses for arg in ("--az", address)]
     commands = {
         name: [*_command_line("az", name, p, azs), "--create"]
         for name, p in zip(names, ports, strict=True)
@@ -166,7 +166,7 @@ def _memorydb(folder: Path, options: Sequence[str]) -> Server:
     options = [*(f"{name}={ms}" for name, ms in LEASE.items()), *options]
     node = _command_line("node", "n1", port, azs)
     commands["n1"] = [*node, "--node", f"n1=127.0.0.1:{port}"]
-    commands["n1"] += [word for option in options for word in ("--option", option)]
+    commands["n1"] += [arg for option in options for arg in ("--option", option)]
     version = load("harness.targets", REFERENCE).version
     return Server(REFERENCE, version, port, folder, commands, azs)
 

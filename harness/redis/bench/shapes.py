@@ -12,7 +12,8 @@ from typing import NamedTuple
 from harness.redis.bench.measure import REMOTE_LOG_CLIENTS, Latency, Point, RemoteLogPoint, Results
 from harness.redis.bench.servers import REFERENCE
 
-MIN_READ_RATIO = 0.75  # of the reference's throughput to the other server's
+# The reference MemoryDB must reach at least this fraction of the other server's read throughput.
+MIN_READ_RATIO = 0.75
 WRITE_RATIO_RANGE = (0.35, 0.85)  # the paper reports "about half" and "62 %"
 TOLERANCE_PERCENT = 25  # for values that should be equal
 # Bounds on the maximum latency during a snapshot: off-box, relative to the maximum outside the
@@ -62,24 +63,31 @@ def _comparison_shapes(points: Sequence[Point], other: str) -> Iterator[Shape]:
             f"{ours:,.0f} and {theirs:,.0f}: {ratio:.2f}",
             low <= ratio <= high,
         )
-    few = min({p.clients for p in points} - {1} or {1})
+    client_count = min({p.clients for p in points} - {1} or {1})
     size = min(p.size for p in points)
     least_loaded = {
-        (p.server, p.mix): p for p in points if (p.clients, p.size) == (few, size)
+        (p.server, p.mix): p for p in points if (p.clients, p.size) == (client_count, size)
     }  # the paper's latencies are for servers that are not saturated
-    ours_l, theirs_l = least_loaded[REFERENCE, "GET"].reads, least_loaded[other, "GET"].reads
-    yield Shape(
-        f"Read latency with {few} clients, memorydb compared with {other}",
-        "both: p50 under 1 ms, p99 under 2 ms",
-        _latencies(ours_l, theirs_l),
-        max(ours_l.p50, theirs_l.p50) < 1 and max(ours_l.p99, theirs_l.p99) < 2,
+    reference_latency, other_latency = (
+        least_loaded[REFERENCE, "GET"].reads,
+        least_loaded[other, "GET"].reads,
     )
-    ours_l, theirs_l = least_loaded[REFERENCE, "SET"].writes, least_loaded[other, "SET"].writes
     yield Shape(
-        f"Write latency with {few} clients, memorydb compared with {other}",
+        f"Read latency with {client_count} clients, memorydb compared with {other}",
+        "both: p50 under 1 ms, p99 under 2 ms",
+        _latencies(reference_latency, other_latency),
+        max(reference_latency.p50, other_latency.p50) < 1
+        and max(reference_latency.p99, other_latency.p99) < 2,
+    )
+    reference_latency, other_latency = (
+        least_loaded[REFERENCE, "SET"].writes,
+        least_loaded[other, "SET"].writes,
+    )
+    yield Shape(
+        f"Write latency with {client_count} clients, memorydb compared with {other}",
         "MemoryDB: p50 3 ms, p99 up to 6 ms; Redis: p50 under 1 ms, p99 up to 3 ms",
-        _latencies(ours_l, theirs_l),
-        ours_l.p50 > theirs_l.p50 and ours_l.p99 > theirs_l.p99,
+        _latencies(reference_latency, other_latency),
+        reference_latency.p50 > other_latency.p50 and reference_latency.p99 > other_latency.p99,
     )
 
 

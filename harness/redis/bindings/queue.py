@@ -39,7 +39,7 @@ from harness.workloads.keyed import element_of
 from harness.workloads.queue import POPS_PERCENT, PushesAndPops, Queue, linearizable
 
 POP_TIMEOUT_S = 0.2
-MOVED = "the list of BLMOVE"  # the holder of moved elements
+MOVED = "the list of BLMOVE"  # how messages name the destination list of BLMOVE
 POLL_PERCENT = 8  # share of the operations that poll for blocked clients
 ABORTED = "EXECABORT"  # a push in a transaction that an invalid command aborts
 # The variants of pushes, used in turn. Each must wake blocked clients.
@@ -47,7 +47,9 @@ PUSHES = ("RPUSH", "EXEC", "RPUSH", "EVAL", "RPUSH", "LMOVE",
           "RPUSH", "EXEC", "LMOVE", "EVAL", ABORTED)  # fmt: skip
 FIRST_PUSH = "RENAMENX"  # the variant for the first element, because the key must not exist yet
 VIA_TEMPORARY_LIST = frozenset({"LMOVE", FIRST_PUSH})  # variants that use a temporary list
-LEAVES_EVERY = 8  # one in this many blocking pops is abandoned, if the server keeps the element
+# The client abandons one in this many blocking pops, but only in variants where the server retains
+# the popped element.
+LEAVES_EVERY = 8
 ABANDON_AFTER_S = 0.1
 WRONG_TYPE_EVERY = 4  # one in this many BLMOVEs has a target of the wrong type
 
@@ -143,7 +145,7 @@ class RedisQueue(Queue):
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
-        name, taken = self.keys_of(op)
+        name, destination = self.keys_of(op)
         if op.f == "waiting":
             return op.completed("ok", value=[key, await self._blocked_operations(connection)])
         if op.f == "push":
@@ -153,9 +155,9 @@ class RedisQueue(Queue):
             length = replies.integer("RPUSH", reply, least=1)
             return op.completed("ok", value=[key, [value, length]])
         if op.f == "pop":
-            popped = await self._pop(connection, op, name, taken)
+            popped = await self._pop(connection, op, name, destination)
             return op.completed("ok", value=[key, popped])
-        source = taken if op.f == "kept" else name
+        source = destination if op.f == "kept" else name
         reply, role = await with_role(connection, "LRANGE", source, 0, -1)
         seen: list[Any] = self._values.numbers("LRANGE", reply)
         if op.f == "kept":
@@ -186,21 +188,23 @@ class RedisQueue(Queue):
             else (FIRST_PUSH, temporary, name)
         )
         self._other_keys[temporary] = None
-        found = await connection.calls(("RPUSH", temporary, self._values.stored(value)), move)
-        if isinstance(found[1], rx.AskError) and not isinstance(found[0], Exception):
-            # A client that followed the redirection would have the element twice in its list.
+        results = await connection.calls(("RPUSH", temporary, self._values.stored(value)), move)
+        if isinstance(results[1], rx.AskError) and not isinstance(results[0], Exception):
+            # Following the ASK redirection would repeat the RPUSH and duplicate the element.
             raise rx.TryAgainError(
                 "RPUSH succeeded, but the next command was redirected because the key's slot is "
-                f"migrating: {found[1]}"
+                f"migrating: {results[1]}"
             )
-        for reply in found:
+        for reply in results:
             if isinstance(reply, Exception):
                 raise reply
         if op.how == "LMOVE":
-            if self._values.number("LMOVE", found[1]) != value:
-                raise WrongReply("LMOVE", found[1], f"{value}, the only element of the source list")
+            if self._values.number("LMOVE", results[1]) != value:
+                raise WrongReply(
+                    "LMOVE", results[1], f"{value}, the only element of the source list"
+                )
             return op.completed("ok", value=[key, value])
-        if not replies.integer(FIRST_PUSH, found[1], least=0, most=1):
+        if not replies.integer(FIRST_PUSH, results[1], least=0, most=1):
             return op.completed("fail", error="another element was there first")
         return op.completed("ok", value=[key, [value, 1]])
 
@@ -234,7 +238,9 @@ class RedisQueue(Queue):
             raise WrongReply("CLIENT LIST", reply, "a string")
         return sorted(map(int, self._waiting.findall(reply)))
 
-    async def _pop(self, connection: RedisConnection, op: Op, name: str, taken: str) -> int | None:
+    async def _pop(
+        self, connection: RedisConnection, op: Op, name: str, destination: str
+    ) -> int | None:
         """Pop the first element, or return None on a timeout.
 
         Some pops also name a list that never exists, and some BLMOVEs have a target of the wrong
@@ -243,10 +249,10 @@ class RedisQueue(Queue):
         command = op.how or self._pops[0]
         if command == "BLMOVE":
             if op.index % WRONG_TYPE_EVERY == 1:
-                taken = f"{name}text"
-                self._other_keys[taken] = None
-                replies.ok("SET", await connection.call("SET", taken, "no list"))
-            move = command, name, taken, "LEFT", "RIGHT", POP_TIMEOUT_S
+                destination = f"{name}text"
+                self._other_keys[destination] = None
+                replies.ok("SET", await connection.call("SET", destination, "no list"))
+            move = command, name, destination, "LEFT", "RIGHT", POP_TIMEOUT_S
             return self._values.number(command, await self._wait(connection, op, *move))
         if command == "LPOP":
             return self._values.number(command, await connection.call(command, name))
@@ -286,8 +292,8 @@ class RedisQueue(Queue):
 
 def keys_to_block_on(op: Op, name: str) -> list[str]:
     """Return the keys for a blocking pop: the queue, alone or before or after a missing key."""
-    never = f"{name}never"
-    return [[name], [never, name], [name, never]][op.index % 3]
+    missing_key = f"{name}never"
+    return [[name], [missing_key, name], [name, missing_key]][op.index % 3]
 
 
 async def has_command(connection: RedisConnection, command: str) -> bool:

@@ -83,7 +83,8 @@ class RedisRegister(Register):
                 connection, "EVAL", _CAS, 1, name, *map(values.stored, value)
             )
             seen = values.number("EVAL", reply)
-            if seen == value[0]:  # it wrote, so the node was a primary then
+            # The swap succeeded, so the node was a primary at that time, whatever ROLE reported.
+            if seen == value[0]:
                 role = None
             return op.completed("ok", value=[key, [*value, seen]], role=role)
         return await self._cas_by_watch(connection, op, name)

@@ -101,7 +101,7 @@ async def send_watched(
         result, _ = await transaction(connection, *writes)
         return None if result is None else [*seen, *result]
     except rx.RedisError:
-        await connection.close()  # it may still watch keys, or queue commands
+        await connection.close()  # the connection may still be inside WATCH or MULTI
         raise
 
 
@@ -112,20 +112,20 @@ async def _in_one_write(
     writes: Sequence[Sequence[Any]],
 ) -> list[Any] | None:
     watches = [("WATCH", key) for key in keys]
-    found = await connection.calls(*watches, *reads, ("MULTI",), *writes, ("EXEC",))
-    done, begin = found.pop(), len(keys) + len(reads)
-    if isinstance(done, Exception):
-        raise error_of_exec(found[begin], found[begin + 1 :], done)
-    if done is None:
+    responses = await connection.calls(*watches, *reads, ("MULTI",), *writes, ("EXEC",))
+    exec_reply, begin = responses.pop(), len(keys) + len(reads)
+    if isinstance(exec_reply, Exception):
+        raise error_of_exec(responses[begin], responses[begin + 1 :], exec_reply)
+    if exec_reply is None:
         return None
-    replied = [*found, *replies.array("EXEC", done, length=len(writes))]
-    error = next((reply for reply in replied if isinstance(reply, Exception)), None)
+    all_replies = [*responses, *replies.array("EXEC", exec_reply, length=len(writes))]
+    error = next((reply for reply in all_replies if isinstance(reply, Exception)), None)
     if error is not None:  # the other commands have taken effect, so the outcome is indeterminate
         raise rx.ConnectionError(f"in a transaction: {error}") from error
     expected = ["OK"] * len(keys), ["OK"] + ["QUEUED"] * len(writes)
-    if (found[: len(keys)], found[begin:]) != expected:
-        raise WrongReply("a pipeline of WATCH, MULTI and EXEC", found, "OK and QUEUED")
-    return replied[len(keys) : begin] + replied[len(found) :]
+    if (responses[: len(keys)], responses[begin:]) != expected:
+        raise WrongReply("a pipeline of WATCH, MULTI and EXEC", responses, "OK and QUEUED")
+    return all_replies[len(keys) : begin] + all_replies[len(responses) :]
 
 
 async def abandon_transaction(connection: RedisConnection, write: Sequence[Any], how: str) -> None:
@@ -181,12 +181,13 @@ async def in_pipeline(
         ("PING",): "PONG",
     }
     first, last = len(before), len(before) + len(commands) + 1
-    found = await connection.calls(*before, ("MULTI",), *commands, ("EXEC",), *after)
-    done = found[last]
-    if isinstance(done, Exception):
-        raise error_of_exec(found[first], found[first + 1 : last], done)
-    others = found[:first] + found[last + 1 :]
-    # The node lost its role or the slot.
+    responses = await connection.calls(*before, ("MULTI",), *commands, ("EXEC",), *after)
+    exec_reply = responses[last]
+    if isinstance(exec_reply, Exception):
+        raise error_of_exec(responses[first], responses[first + 1 : last], exec_reply)
+    others = responses[:first] + responses[last + 1 :]
+    # An error means that the node lost its role or the slot in the middle of the pipeline, so the
+    # other replies are not predictable.
     refused = any(isinstance(each, Exception) for each in others)
     expected = [*before.values(), *after.values()]
     is_correct = (
@@ -194,9 +195,9 @@ async def in_pipeline(
     )
     if not refused and not is_correct:
         raise WrongReply("a pipeline", others, f"{expected}")
-    if found[first:last] != ["OK", *["QUEUED"] * len(commands)]:
-        raise WrongReply("a pipeline of MULTI and EXEC", found[first:last], "OK and QUEUED")
-    results = list(replies.array("EXEC", done, length=len(commands)))
+    if responses[first:last] != ["OK", *["QUEUED"] * len(commands)]:
+        raise WrongReply("a pipeline of MULTI and EXEC", responses[first:last], "OK and QUEUED")
+    results = list(replies.array("EXEC", exec_reply, length=len(commands)))
     for each in results:
         if isinstance(each, Exception):
             raise each

@@ -46,8 +46,8 @@ from harness.workloads.transactions import (
     TransactionWorkload,
 )
 
-SCRIPTS_PERCENT = 30  # of the write transactions
-WATCHED_PERCENT = 15  # of the write transactions
+SCRIPTS_PERCENT = 30  # share of write transactions sent as Lua scripts
+WATCHED_PERCENT = 15  # share of write transactions that use WATCH
 # Variants of MULTI/EXEC. With WITH_ERROR, one command fails and the others take effect.
 WITH_ERROR = "with an error"
 EXEC_VARIANTS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
@@ -104,9 +104,9 @@ class RedisTransactions(TransactionWorkload):
         self._values = options.values
         self._scripts = transaction_scripts.ScriptRunner()
         self._writes = WriteCommands(options.values, appends=self.writes == "append")
-        # If a command is missing or forbidden, a script would stop halfway. If MULTI is, the write
-        # of an abandoned transaction would be executed. So unless the server is known to have all
-        # commands, those variants wait until their commands have succeeded in a transaction.
+        # A script would stop halfway at a missing or forbidden command. If MULTI is forbidden, the
+        # write of an abandoned transaction would be executed. So on an unknown server, those
+        # variants are used only after their commands have succeeded in a plain transaction.
         self._supports_all = options.owned and not BEFORE_COPY.match(options.server)
         self._executed: set[str] = set()
         self._other_keys: dict[str, None] = {}
@@ -114,11 +114,11 @@ class RedisTransactions(TransactionWorkload):
     def _on_group(self, group: int) -> Generator:
         # A function stays on the server, so use functions only on servers that the harness started.
         owned = self.options.owned
-        ways = (
+        script_variants = (
             transaction_scripts.VARIANTS_WITH_FUNCTIONS if owned else transaction_scripts.VARIANTS
         )
         reads = self.options.reads_or(READS_PERCENT)
-        return RedisReadsAndWrites(group, reads, self.writes, scripts=ways)
+        return RedisReadsAndWrites(group, reads, self.writes, scripts=script_variants)
 
     def claims(self) -> dict[str, Checker]:
         aborts = JustifiedAborts(ABORTED)
@@ -186,8 +186,10 @@ class RedisTransactions(TransactionWorkload):
                 *commands[first_step_length:],
             ]
         elif op.how is not None and self._supports(["MULTI"]):
-            (never,) = self._writes.commands(name, FORBIDDEN_VALUES + steps[-1][2] % VALUE_RANGE)
-            await abandon_transaction(connection, never, op.how)
+            (forbidden_write,) = self._writes.commands(
+                name, FORBIDDEN_VALUES + steps[-1][2] % VALUE_RANGE
+            )
+            await abandon_transaction(connection, forbidden_write, op.how)
         result, role = await unwatched_transaction(
             connection, *commands, pause_s=pause_s, wrong=wrong
         )

@@ -32,7 +32,7 @@ FORMS: Final[Mapping[str, Form]] = {
     EXEC: "exec", EXEC_WITH_ERROR: "exec", SCRIPT: "plain-script", FAILING_SCRIPT: "plain-script",
 }  # fmt: skip
 BLOCK_TIMEOUT_S: Final = 0.2
-PUSH_DELAY_S: Final = 0.002  # so that the client is blocked by then
+PUSH_DELAY_S: Final = 0.002  # gives BLMOVE time to block before the push wakes it
 
 
 async def send_write(connection: RedisConnection, how: str | None, *command: Any) -> Any:

@@ -52,10 +52,10 @@ def blocked_samples(recorded: Recorded) -> list[BlockedSample]:
     """
     # Redis and Valkey also pause all writes during a planned failover or a slot migration.
     tags: list[Tag] = ["holds-writes"] if recorded.fenced else ["holds-writes", "hands-over"]
-    held = [(began.time, recorded.ended_at if healed is None else healed.ended or healed.time)
-            for began, healed in recorded.events.faults()
-            if any(has_tag(began.what.fault, tag) for tag in tags)
-            if began.what.skipped is None]  # fmt: skip
+    pauses = [(began.time, recorded.ended_at if healed is None else healed.ended or healed.time)
+              for began, healed in recorded.events.faults()
+              if any(has_tag(began.what.fault, tag) for tag in tags)
+              if began.what.skipped is None]  # fmt: skip
     answered = {p.invoke.index: p.done.index for p in recorded.pairs
                 if p.done is not None and p.type != "info"}  # fmt: skip
     return [
@@ -63,7 +63,7 @@ def blocked_samples(recorded: Recorded) -> list[BlockedSample]:
              frozenset(pop for pop in p.value[1] if answered.get(pop, OPEN) > p.invoke.index))
         for p in recorded.primary_pairs
         if p.invoke.f == "waiting" and p.type == "ok" and p.done is not None
-        and not any(p.invoke.time <= end and p.done.time >= begin for begin, end in held)
+        and not any(p.invoke.time <= end and p.done.time >= begin for begin, end in pauses)
     ]  # fmt: skip
 
 
@@ -72,25 +72,27 @@ def pop_end_indices(recorded: Recorded) -> dict[int, int]:
 
     A pop has ended once a node that listed it no longer does, even if its client got no reply.
     """
-    over: dict[int, int] = {}
+    end_indices: dict[int, int] = {}
     # By node: each listed pop, and when it was last listed.
-    waited: dict[str | None, dict[int, int]] = {}
+    listed_by_node: dict[str | None, dict[int, int]] = {}
     for sample in blocked_samples(recorded):
-        named = waited.setdefault(sample.node, {})
+        last_listed = listed_by_node.setdefault(sample.node, {})
         for pop in [
-            pop for pop, ret in named.items() if ret < sample.call and pop not in sample.blocked
+            pop
+            for pop, ret in last_listed.items()
+            if ret < sample.call and pop not in sample.blocked
         ]:
-            over[pop] = sample.ret
-            del named[pop]
-        named.update({pop: sample.ret for pop in sample.blocked if pop not in over})
-    return over
+            end_indices[pop] = sample.ret
+            del last_listed[pop]
+        last_listed.update({pop: sample.ret for pop in sample.blocked if pop not in end_indices})
+    return end_indices
 
 
 def exceeds_pops(entered: Sequence[int], ends: Sequence[int]) -> bool:
-    """Return whether some elements cannot all be matched to pops, one each.
+    """Return whether there are too few pops to account for the given elements.
 
-    A pop can have taken an element only if it ended after the element entered. `entered` and `ends`
-    are the history indices of those events.
+    Each pop takes at most one element, and only if it ended after the element was pushed. `entered`
+    has the history indices of the pushes, and `ends` those at which the pops ended.
     """
     ends = sorted(ends, reverse=True)
     latest = sorted(entered, reverse=True)
@@ -231,7 +233,7 @@ class _Queue:
                 if p.value[1] is not None
                 and p.invoke.index < last
                 and p.invoke.index not in sample.blocked
-                # It was invoked later, or the node listed it only in a later reply.
+                # The pop was invoked after this sample, or first listed in a later one.
                 and max(p.invoke.index, named.get((sample.node, p.invoke.index), 0)) > sample.ret
             ]
             yield from product(first, behind)
@@ -298,13 +300,13 @@ class _Queue:
             seen = [self._pushes[v] for v in read.value[1] if v in self._pushes]
             for push in seen:
                 assert push.done is not None
-                here = fenced or push.done.node == read.done.node
-                if here and push.done.index < read.invoke.index:
+                is_comparable = fenced or push.done.node == read.done.node
+                if is_comparable and push.done.index < read.invoke.index:
                     self._report(OLD, read, f"read {read.value[1]}", push)
             since = min((sample.ret for sample in samples if sample.node == read.done.node
                          and read.invoke.index in sample.blocked), default=OPEN)  # fmt: skip
             ends = min(self._earliest_timeout(read), read.done.time)
-            came = next(
+            first_push = next(
                 (
                     p
                     for p in pushes
@@ -315,11 +317,11 @@ class _Queue:
                 ),
                 None,
             )
-            if came is None or came.done is None:
+            if first_push is None or first_push.done is None:
                 continue
             compared += 1
-            if not read.value[1] or (seen and seen[0].invoke.index > came.done.index):
-                self._report(MISSED, read, f"read {read.value[1]}", came)
+            if not read.value[1] or (seen and seen[0].invoke.index > first_push.done.index):
+                self._report(MISSED, read, f"read {read.value[1]}", first_push)
         return compared
 
     def _report(self, type: ViolationType, waiter: Pair, description: str, push: Pair) -> None:

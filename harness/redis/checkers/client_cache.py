@@ -31,7 +31,8 @@ from harness.violations import TYPES
 
 STALE: Final = TYPES["cache-stale-value"]
 UNREAD: Final = TYPES["cache-value-never-read"]
-FLUSH_GRACE_NS: Final = 1_000_000_000  # for a client to flush its cache after a connection fails
+# The time that a client is allowed for flushing its cache after its connection fails.
+FLUSH_GRACE_NS: Final = 1_000_000_000
 REDIRECT_ERRORS: Final = ("MOVED", "CLUSTERDOWN", "READONLY")
 NEVER: Final = 1 << 62
 MIN_SAMPLES: Final = 20  # cache hits, and overwritten cached values, needed for a verdict
@@ -95,7 +96,9 @@ class _Traffic:
         return next((write for write in writes[at:] if _sent(write) > after), None)
 
     def barrier(self, read: Pair, write: Pair) -> tuple[int, Pair | None]:
-        """Return when a read's connection had certainly invalidated its value, and the barrier."""
+        """Return the time by which the invalidation caused by `write` had certainly reached the
+        connection of `read`, and the command that proves it.
+        """
         answered = self._answered[connection_of(read)]
         failed = self._failed.get(connection_of(read), [])
         barriers: list[tuple[int, Pair | None]] = [(NEVER, None)]
@@ -108,9 +111,10 @@ class _Traffic:
 
 
 class _DriverProgress:
-    """Bounds when the driver's process has certainly read the data that arrived by some time.
+    """Computes by when the driver must have processed data that arrived at a given time.
 
-    It has done so once it completes a later call, which may take long on a busy machine.
+    A busy machine can delay the driver arbitrarily, so the only proof is that it has completed a
+    call which began later.
     """
 
     def __init__(self, calls: Sequence[DriverCall]) -> None:

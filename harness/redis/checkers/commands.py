@@ -50,7 +50,9 @@ class ServerModel(Model, Protocol):
         ...
 
     def could_answer(self, args: Sequence[str], reply_value: Any) -> bool:
-        """Return whether a command may have a reply of this kind in some state."""
+        """Return whether the command could return a reply of this type for any contents of its
+        keys.
+        """
         ...
 
 
@@ -250,9 +252,11 @@ def _count_changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair
 
 
 def unexplained_replies(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]:
-    """Return the operations with a reply of a kind that its command returns in no state."""
-    found = []
-    known: dict[Any, bool] = {}
+    """Return the operations whose reply has a type that, according to the model, their command can
+    never return.
+    """
+    unexplained = []
+    is_possible: dict[Any, bool] = {}
     for p in pairs:
         if p.type != "ok":
             continue
@@ -261,12 +265,12 @@ def unexplained_replies(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]
                 freeze(args),
                 freeze(reply_value) if isinstance(reply_value, list | tuple) else type(reply_value),
             )
-            if key not in known:
-                known[key] = model.could_answer(args, freeze(reply_value))
-            if not known[key]:
-                found.append(p)
+            if key not in is_possible:
+                is_possible[key] = model.could_answer(args, freeze(reply_value))
+            if not is_possible[key]:
+                unexplained.append(p)
                 break
-    return found
+    return unexplained
 
 
 def _commands_in(f: str, args: Any, reply_value: Any) -> list[tuple[Any, Any]]:

@@ -29,12 +29,11 @@ from harness.redis.checkers.dialogue_actions import FLUSHES, UNKNOWN, Action
 
 MAX_STATES: Final = 20_000
 FOREVER: Final = 1 << 60
-MIN_TIMEOUT_SHARE: Final = (
-    0.7  # the share of its timeout that a command blocks at least, by any clock
-)
-DISCONNECT_NOTICE_US: Final = (
-    25_000  # until a responsive server notices that a client has disconnected
-)
+# A blocking command that times out is assumed to have waited at least this fraction of its timeout,
+# which allows for clock error.
+MIN_TIMEOUT_SHARE: Final = 0.7
+# The time within which a responsive server notices that a client has disconnected.
+DISCONNECT_NOTICE_US: Final = 25_000
 CLEAN, MAYBE, TOUCHED = range(3)  # whether a watched key was changed
 # Redis does not count these commands as modifications of a watched key.
 _IGNORED_BY_WATCH: Final = ("XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM", "XGROUP", "XSETID")
@@ -140,17 +139,23 @@ class Search:
             reached[state] = moment
             if len(reached) > MAX_STATES:
                 raise SearchTooLarge
-            ahead = [
+            next_actions = [
                 (line, actions[done])
                 for line, (actions, done) in enumerate(zip(self._lines, state.done, strict=True))
                 if done < len(actions)
             ]
-            due = [a.answered for line, a in ahead if line < self._own and a.answered is not None]
-            if not due:
+            reply_times = [
+                a.answered
+                for line, a in next_actions
+                if line < self._own and a.answered is not None
+            ]
+            if not reply_times:
                 return True
             # The action with the earliest reply is tried first, so it is pushed last.
-            for line, action in sorted(ahead, key=lambda each: -(each[1].answered or FOREVER)):
-                latest = min(*due, FOREVER if action.answered is None else action.answered)
+            for line, action in sorted(
+                next_actions, key=lambda each: -(each[1].answered or FOREVER)
+            ):
+                latest = min(*reply_times, FOREVER if action.answered is None else action.answered)
                 if action.sent <= latest or action.is_late:
                     steps = self._successors(state, moment, line, action)
                     stack += [(after, at) for after, at in steps if at <= latest]
@@ -168,28 +173,30 @@ class Search:
         if action.kind == "do" and action.flushes and self._conditions.several:
             yield state, moment
         for before, at in self._expiries(state, moment, line, action):
-            guard = before.guards[line]
+            watch_state = before.guards[line]
             if action.kind == "watch":
-                keys = guard.keys | {key.encode() for key in action.commands}
+                keys = watch_state.keys | {key.encode() for key in action.commands}
                 # Before Redis 7.0, the deletion of an already expired key counts as a modification.
                 unswept = before.data != state.data and not self._model.is_engine
                 unsure = unswept or not before.tainted.isdisjoint(keys)
                 yield (
                     _with_watch_state(
-                        before, line, WatchState(keys, max(guard.state, MAYBE * unsure))
+                        before, line, WatchState(keys, max(watch_state.state, MAYBE * unsure))
                     ),
                     at,
                 )
             elif action.kind in ("unwatch", "doubt"):
                 yield _with_watch_state(before, line, WatchState(state=action.kind == "doubt")), at
             elif action.kind == "nil":
-                if guard.state != CLEAN or (guard.keys and not self._conditions.is_calm):
+                if watch_state.state != CLEAN or (
+                    watch_state.keys and not self._conditions.is_calm
+                ):
                     yield _with_watch_state(before, line, WatchState()), at
                 else:
                     self._expect(action, "the replies of its commands")
             elif action.kind == "do":
                 yield from self._execute(before, at, action)
-            elif guard.state != TOUCHED or action.answered is None:
+            elif watch_state.state != TOUCHED or action.answered is None:
                 yield from self._execute(_with_watch_state(before, line, WatchState()), at, action)
             else:
                 self._expect(action, "nil, because a watched key was modified")
@@ -346,7 +353,9 @@ class Search:
         return _with_data(state, state.data, keys, MAYBE)._replace(tainted=state.tainted | keys)
 
     def _is_unexplained(self, action: Action, args: Any, reply: Any) -> bool:
-        """Return whether a reply is of a kind that its command returns in no state."""
+        """Return whether the model says that the command can never return a reply of this type, and
+        record the step if so.
+        """
         if (args, reply) not in self._is_possible:
             self._is_possible[args, reply] = self._model.could_answer(args, reply)
         if not self._is_possible[args, reply]:
@@ -367,15 +376,17 @@ class Search:
         return _with_data(state, data, set() if args[0] in _IGNORED_BY_WATCH else changed)
 
 
-def _with_watch_state(state: SearchState, line: int, guard: WatchState) -> SearchState:
-    return state._replace(guards=(*state.guards[:line], guard, *state.guards[line + 1 :]))
+def _with_watch_state(state: SearchState, line: int, watch_state: WatchState) -> SearchState:
+    return state._replace(guards=(*state.guards[:line], watch_state, *state.guards[line + 1 :]))
 
 
 def _with_data(state: SearchState, data: Any, keys: set[bytes], mark: int = TOUCHED) -> SearchState:
     """Return a state with new data, in which the watchers of `keys` are marked."""
     guards = tuple(
-        guard._replace(state=mark) if guard.state < mark and guard.keys & keys else guard
-        for guard in state.guards
+        watch_state._replace(state=mark)
+        if watch_state.state < mark and watch_state.keys & keys
+        else watch_state
+        for watch_state in state.guards
     )
     return SearchState(state.done, data, guards, state.tainted)
 

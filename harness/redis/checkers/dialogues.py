@@ -147,7 +147,7 @@ def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
     first: dict[str, str] = {}
     for _, shard, node in terms_of_primaries(recorded):
         if node is not None and first.setdefault(shard, node) != node and not times:
-            return 0  # its cause may have begun at any time
+            return 0  # the cause of this unplanned failover may have begun at any time
     return min(times, default=recorded.ended_at)
 
 
@@ -255,20 +255,25 @@ class _Scenario:
     def _explain(self, findings: Findings) -> None:
         """Report the earliest reply at which the search fails, found by bisection."""
         count = len(self.answered)
-        enough = bisect_left(range(count), True, key=lambda n: not self._search(n).succeeds())
-        at, at_any_time = self.answered[enough - 1], self._search(enough, timed=False)
-        if at_any_time.succeeds():
+        failing_count = bisect_left(
+            range(count), True, key=lambda n: not self._search(n).succeeds()
+        )
+        at, untimed_search = (
+            self.answered[failing_count - 1],
+            self._search(failing_count, timed=False),
+        )
+        if untimed_search.succeeds():
             self._report_early(findings, at)
             return
-        expected = list(at_any_time.expected.get(at, ()))[-2:]
+        expected = list(untimed_search.expected.get(at, ()))[-2:]
         descriptions = [e if isinstance(e, str) else self._expected(at, *e) for e in expected]
         self._report(findings, WRONG, at, required=None, expected=descriptions)
 
     def _search(self, replies: int, *, timed: bool = True) -> Search:
         """Return a search that sees only the first `replies` replies. Raises `ImpossibleReply`."""
-        heard, transcript = list(self._transcript.heard), self._transcript
+        exchanges, transcript = list(self._transcript.heard), self._transcript
         for at in self.answered[replies:]:
-            heard[at] = Heard(self._exchanges[at].sent)
+            exchanges[at] = Heard(self._exchanges[at].sent)
         circumstances = Circumstances(
             transcript.began_ms,
             self._durable if timed else int,
@@ -277,7 +282,7 @@ class _Scenario:
             self._spare_ms,
             self._lag_us,
         )
-        lines = list(actions_of(self._steps, heard).values())
+        lines = list(actions_of(self._steps, exchanges).values())
         return Search(self._model, lines, self._flushes, circumstances, self._tainting)
 
     def _durable(self, sent: int) -> int:

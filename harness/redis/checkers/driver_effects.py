@@ -52,15 +52,15 @@ def _name_of(args: Sequence[str]) -> str:
 
 
 class _LockOwners:
-    """Infers the owners of a lock from the rejections of other clients.
+    """Infers who held a lock from failed acquire attempts, whose replies name the current owner.
 
     An acquisition that blocks no other client counts as having no effect.
     """
 
     def __init__(self) -> None:
-        # By owner: from which history index it knew it had the lock.
+        # The history indices between which each owner knew that it held the lock.
         self._since: dict[str, int] = {}
-        self._until: dict[str, int] = {}  # by owner: until which index
+        self._until: dict[str, int] = {}
         # (owner in a rejection, call index, return index).
         self._named: list[tuple[str, int, int]] = []
 
@@ -76,7 +76,9 @@ class _LockOwners:
             self._since.setdefault(command_of(pair)[-2], began)
 
     def unknown_to(self, owner: str) -> bool:
-        """Return whether a rejection named `owner` while it did not know that it had the lock."""
+        """Return whether `owner` held the lock without knowing it, as another client's failed
+        acquire shows.
+        """
         since, until = self._since.get(owner, OPEN), self._until.get(owner, OPEN)
         return any(
             each == owner and (ended < since or began > until) for each, began, ended in self._named

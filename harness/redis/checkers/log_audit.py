@@ -150,8 +150,8 @@ class LogAudit:
                     _report(findings, TWICE, p)
                     examples.append(_example(TWICE, op, effect))
             if p.type == "ok" and (p.invoke.node is not None or recorded.on_primary(p)):
-                shown = self._workload.shown(op)
-                for effect in () if committed.issuperset(shown) else shown:
+                observed = self._workload.shown(op)
+                for effect in () if committed.issuperset(observed) else observed:
                     if effect not in committed:
                         _report(findings, UNCOMMITTED, p)
                         examples.append(_example(UNCOMMITTED, op, effect))

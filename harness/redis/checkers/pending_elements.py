@@ -117,28 +117,32 @@ def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> li
     Elements are held in the order in which they were popped. If any of a holder's pops can have
     taken them, the earliest invoked pops can, one each. The remaining pops took nothing.
     """
-    of_queue = [p for p in pairs if p.invoke.f in ("push", "pop", "read")]
+    queue_ops = [p for p in pairs if p.invoke.f in ("push", "pop", "read")]
     read = next((p for p in reversed(pairs) if p.invoke.f == "kept" and p.type == "ok"), None)
     if read is None or read.done is None:
-        return of_queue
-    ends = (p.done.index for p in of_queue if p.done is not None and p.type == "ok")
-    if max([*ends, *(p.invoke.index for p in of_queue)], default=0) > read.invoke.index:
-        return of_queue  # the read may not reflect these operations
-    taken = {p.value[1] for p in of_queue if p.invoke.f == "pop" and p.type == "ok"}
+        return queue_ops
+    ends = (p.done.index for p in queue_ops if p.done is not None and p.type == "ok")
+    if max([*ends, *(p.invoke.index for p in queue_ops)], default=0) > read.invoke.index:
+        return queue_ops  # the read may not reflect these operations
+    taken = {p.value[1] for p in queue_ops if p.invoke.f == "pop" and p.type == "ok"}
     handled = {p.invoke.value[1] for p in pairs if p.invoke.f == "ack"} | _claimed(pairs)
     if not handled <= taken:
-        return of_queue  # an indeterminate pop took an acknowledged or claimed element
-    kept = {who: [v for v in elements if v not in taken] for who, elements in read.value[1]}
-    found, end = [], read.done.index
-    for p in of_queue:
-        who = holder(p.invoke.how or "") if p.invoke.f == "pop" and p.type == "info" else None
-        if who is None:
-            found.append(p)
-        elif kept.get(who):
-            end += 1  # an upper bound, at an index that this queue does not use
-            value = [p.invoke.value[0], kept[who].pop(0)]
-            found.append(Pair(p.invoke, replace(p.invoke, type="ok", value=value, index=end)))
-    return found
+        return queue_ops  # an indeterminate pop took an acknowledged or claimed element
+    unaccounted = {
+        owner: [v for v in elements if v not in taken] for owner, elements in read.value[1]
+    }
+    resolved, end = [], read.done.index
+    for p in queue_ops:
+        owner = holder(p.invoke.how or "") if p.invoke.f == "pop" and p.type == "info" else None
+        if owner is None:
+            resolved.append(p)
+        elif unaccounted.get(owner):
+            # Give the pop a synthetic completion after the final read, at an index that no other
+            # operation on this queue has.
+            end += 1
+            value = [p.invoke.value[0], unaccounted[owner].pop(0)]
+            resolved.append(Pair(p.invoke, replace(p.invoke, type="ok", value=value, index=end)))
+    return resolved
 
 
 def _claimed(pairs: Iterable[Pair]) -> set[Any]:
@@ -168,7 +172,7 @@ class _Queue:
         pop_ends: Mapping[int, int],
     ) -> None:
         self._key, self._read, self._findings = key, read, findings
-        self.kept = [(element, who) for who, elements in read.value[1] for element in elements]
+        self.kept = [(element, owner) for owner, elements in read.value[1] for element in elements]
         self._pushes = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "push"}
         self._taken: dict[Any, list[tuple[Pair, str | None]]] = {}
         # The end indices of the indeterminate pops, by the holder of their elements.
@@ -178,14 +182,14 @@ class _Queue:
         acks: dict[Any, Pair] = {}
         for p in pairs:
             if p.invoke.f == "pop" and p.type != "fail":
-                who = holder(p.invoke.how or "")
+                owner = holder(p.invoke.how or "")
                 if p.type == "info":
                     until = (
                         OPEN if p.done and p.done.redirected else pop_ends.get(p.invoke.index, OPEN)
                     )
-                    self._open.setdefault(who, []).append(until)
+                    self._open.setdefault(owner, []).append(until)
                 elif p.value[1] is not None:
-                    self._taken.setdefault(p.value[1], []).append((p, who))
+                    self._taken.setdefault(p.value[1], []).append((p, owner))
             elif p.invoke.f == "ack" and p.type != "fail":
                 acks[p.invoke.value[1]] = p
             elif p.invoke.f == "read" and p.type == "ok":
@@ -211,34 +215,36 @@ class _Queue:
         for element, pops in self._taken.items():
             if len(pops) > 1 or element in self._claimed:
                 continue  # other checks cover these
-            ((pop, who),) = pops
+            ((pop, owner),) = pops
             rows = [(pop, f"pop {element}")]
             ack = self.acknowledged.get(element)
-            has = holders.get(element)
-            if has is None:
-                if who is not None and ack is None and element not in self._maybe_acked:
+            actual_owner = holders.get(element)
+            if actual_owner is None:
+                if owner is not None and ack is None and element not in self._maybe_acked:
                     self._report(
-                        MISSING, *rows, value=element, first=pop, holder=_format_holder(who)
+                        MISSING, *rows, value=element, first=pop, holder=_format_holder(owner)
                     )
             elif ack is not None:
                 rows.append((ack, f"acknowledge {element}"))
                 self._report(ELSEWHERE, *rows, value=element, first=ack)
-            elif has != who:
-                self._report(ELSEWHERE, *rows, value=element, first=pop, holder=_format_holder(has))
+            elif actual_owner != owner:
+                self._report(
+                    ELSEWHERE, *rows, value=element, first=pop, holder=_format_holder(actual_owner)
+                )
 
     def _check_untaken(self) -> None:
         """Report held or vanished elements that outnumber the indeterminate pops."""
         by_holder: dict[str, list[Any]] = {}
-        for element, who in self.kept:
+        for element, owner in self.kept:
             if element not in self._taken and element not in self._claimed:
-                by_holder.setdefault(who, []).append(element)
-        for who, elements in by_holder.items():
-            opened = self._open.get(who, [])
+                by_holder.setdefault(owner, []).append(element)
+        for owner, elements in by_holder.items():
+            opened = self._open.get(owner, [])
             if exceeds_pops([self._pushed_from(v) for v in elements], opened):
                 self._report(
                     NEVER_TAKEN,
                     value=elements[0],
-                    holder=who,
+                    holder=owner,
                     held=len(elements),
                     open_pops=len(opened),
                 )
@@ -260,18 +266,18 @@ class _Queue:
     def _check_order(self) -> None:
         """Report held elements that are in a different order than their pops."""
         last: dict[str, tuple[Any, Pair]] = {}  # by holder: the element with the latest pop
-        for element, who in self.kept:
+        for element, owner in self.kept:
             pops = self._taken.get(element, [])
             if len(pops) != 1:
                 continue
             pop = pops[0][0]
-            before = last.get(who)
+            before = last.get(owner)
             assert pop.done is not None
             if before is not None and pop.done.index < before[1].invoke.index:
                 rows = (pop, f"pop {element}"), (before[1], f"pop {before[0]}")
                 self._report(ORDER, *rows, value=element, before=before[0])
             elif before is None or pop.invoke.index > before[1].invoke.index:
-                last[who] = element, pop
+                last[owner] = element, pop
 
     def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
         rows = [*involved, (self._read, f"read {counted(len(self.kept), 'in-progress element')}")]

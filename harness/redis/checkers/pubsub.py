@@ -188,7 +188,8 @@ class MessageDelivery:
     ) -> None:
         """Check the messages of one subscription in isolation."""
         seen: set[int] = set()
-        last: dict[Any, _Message] = {}  # by ordering domain: the message published last
+        # The latest message of each group whose delivery order is guaranteed.
+        last: dict[Any, _Message] = {}
         for number in subscription.what.heard:
             message = messages.get(number)
             if message is None or not subscription.matches(message):
@@ -221,10 +222,10 @@ def _subscriptions(recorded: Recorded) -> Iterator[_Subscription]:
         if p.invoke.f != "listen" or p.type != "ok" or p.done is None or p.done.node is None:
             continue
         for name, stored in p.done.value[1].items():
-            what = msgspec.convert(stored, SubscriptionResult)
-            since = p.done.time - what.since * 1000
-            until = since if what.until is None else p.invoke.time + what.until * 1000
-            yield _Subscription(p, name, p.done.node, since, max(since, until), what)
+            result = msgspec.convert(stored, SubscriptionResult)
+            since = p.done.time - result.since * 1000
+            until = since if result.until is None else p.invoke.time + result.until * 1000
+            yield _Subscription(p, name, p.done.node, since, max(since, until), result)
 
 
 def _precedes(a: Pair, b: Pair) -> bool:
@@ -268,7 +269,9 @@ class _ShardMap:
         )
 
     def order_of(self, message: _Message, node: str, *, logged: bool) -> Any:
-        """Return the domain within which a message is ordered at a node; None if unordered."""
+        """Return a key such that `node` must deliver messages with equal keys in publication order;
+        None if no order is guaranteed.
+        """
         if logged:
             return self.of(node) if self.reaches(message, node) else None
         invoke = message.pair.invoke
@@ -376,7 +379,9 @@ class _DeliveryTimes:
         if begin > end:
             self._findings.report(AGAIN, rows, subscribed=begin, **fields)
         elif late is not None:
-            missed, who = late
-            who.report(self._findings, MISSED, missed, window=(who.since, who.until))
+            missed, subscription = late
+            subscription.report(
+                self._findings, MISSED, missed, window=(subscription.since, subscription.until)
+            )
         else:
             self._findings.report(ORDER, rows, subscriber=None, **fields)

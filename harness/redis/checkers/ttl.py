@@ -79,14 +79,14 @@ class ExpiryTimes:
                 if p.invoke.f == "left":
                     ttl_queries.append(p)
         present = expired = read_before = read_after = 0
-        for key, of_key in reads.items():
-            present += sum(_value(p) is not None for p in of_key)
+        for key, key_reads in reads.items():
+            present += sum(_value(p) is not None for p in key_reads)
             written = sets.get(key)
-            for read in of_key:
+            for read in key_reads:
                 self._check_value(key, written, read, findings)
             if written is not None and written.type != "fail":
-                first = _first_presence(written, of_key)
-                timed = [(p, _deadline_for(p, written, clocks, first)) for p in of_key]
+                first = _first_presence(written, key_reads)
+                timed = [(p, _deadline_for(p, written, clocks, first)) for p in key_reads]
                 expired += self._check_times(written, timed, findings)
                 read_before += any(
                     _value(p) is not None and _end_time(p) < deadline.earliest
@@ -100,8 +100,8 @@ class ExpiryTimes:
             written = sets.get(p.invoke.value[0])
             if self._check_remaining_ttl(p, written, clocks, findings):
                 consistent.setdefault(p.invoke.value[0], []).append(p)
-        for key, of_key in consistent.items():
-            self._check_ttls_agree(sets[key], of_key, clocks, findings)
+        for key, key_reads in consistent.items():
+            self._check_ttls_agree(sets[key], key_reads, clocks, findings)
         evidence: dict[str, Any] = {"keys": len(sets), "seen_present": present,
                                     "seen_absent": expired, "read_before_deadline": read_before,
                                     "read_after_deadline": read_after}  # fmt: skip
@@ -143,7 +143,7 @@ class ExpiryTimes:
         assert query.done is not None
         key, left_ms = query.done.value
         if left_ms is None or written is None or written.type == "fail":
-            return False  # it was checked as a read
+            return False  # the checks of ordinary reads already cover these cases
         deadline = _deadline_for(query, written, clocks, query)
         earliest, latest = _implied_expiry(query)
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):

@@ -230,7 +230,8 @@ class RedisConnection:
         if _pack is None:
             encoded = [[w.encode() if isinstance(w, str) else w for w in c] for c in commands]
             packed = b"".join(connection.pack_commands(encoded))
-        else:  # redis-py's own packing, in Python, costs a tenth of an operation
+        # Prefer hiredis: redis-py's pure-Python packing takes a tenth of an operation's time.
+        else:
             packed = b"".join([_pack(tuple(c)) for c in commands])
         await connection.send_packed_command(packed, check_health=False)
 
@@ -302,11 +303,11 @@ async def with_roles(
     executed them.
     """
     if not connection.fenced:
-        *replied, after = await connection.calls(*commands, ("ROLE",))
-        return replied, _role_of(after)
-    before, *replied, after = await connection.calls(("ROLE",), *commands, ("ROLE",))
+        *results, after = await connection.calls(*commands, ("ROLE",))
+        return results, _role_of(after)
+    before, *results, after = await connection.calls(("ROLE",), *commands, ("ROLE",))
     roles = _role_of(before), _role_of(after)
-    return replied, "primary" if "primary" in roles else roles[1]
+    return results, "primary" if "primary" in roles else roles[1]
 
 
 def _role_of(reply: Any) -> str | None:
@@ -378,13 +379,13 @@ async def transaction(
             raise WrongReply(f"{command[0]} in MULTI", reply, "QUEUED")
     if result is None:
         return None, role
-    replied = list(replies.array("EXEC", result, length=len(commands)))
-    error = None if wrong is None else replied.pop(wrong)
-    for each in replied:
+    results = list(replies.array("EXEC", result, length=len(commands)))
+    error = None if wrong is None else results.pop(wrong)
+    for each in results:
         if isinstance(each, Exception):
             raise each
     if wrong is not None and not isinstance(error, Exception):
         raise WrongReply(f"{commands[wrong][0]} in EXEC", error, "an error")
     if pause_s:
-        role = replies.role(replied.pop())
-    return replied, role
+        role = replies.role(results.pop())
+    return results, role

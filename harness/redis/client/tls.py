@@ -45,7 +45,8 @@ def _try_handshake(address: Address) -> None:
     """Perform a TLS handshake. Raises OSError if the server does not speak TLS."""
     context = ssl.create_default_context()
     context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE  # no data is sent
+    # Skipping verification is safe, because this probe sends no data.
+    context.verify_mode = ssl.CERT_NONE
     with (
         socket.create_connection(address, PROBE_TIMEOUT_S) as connection,
         context.wrap_socket(connection),

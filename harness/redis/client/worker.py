@@ -92,7 +92,9 @@ class RedisWorker(Worker):
     def _is_open(self, client: Any) -> bool:
         return client.connection.is_open  # type: ignore[no-any-return]
 
-    def _route(self, op: Op) -> Coroutine[Any, Any, str]:  # not async, to save a frame
+    # Returns the coroutine instead of awaiting it, which saves a coroutine frame on every
+    # operation.
+    def _route(self, op: Op) -> Coroutine[Any, Any, str]:
         if self._discovery is not None and op.node is None:
             return self._discovery.primary_for(self._options.keys_of(op))
         return Worker._route(self, op)

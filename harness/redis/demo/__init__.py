@@ -41,8 +41,8 @@ def run(
     """
     outcomes = []
     for side in SIDES:
-        with progress() as say:
-            outcomes.append(_outcome(side, results_dir, binary, say))
+        with progress() as notify:
+            outcomes.append(_outcome(side, results_dir, binary, notify))
         print_run(outcomes[-1])
     write_page(results_dir / PAGE, outcomes)
     print_summary(outcomes, results_dir / PAGE)
@@ -52,11 +52,11 @@ def run(
     return PASSED if all(panel.as_expected for panel in panels_of(outcomes)) else FAILED
 
 
-def _outcome(side: Side, results_dir: Path, binary: str | None, say: Notify) -> Outcome:
+def _outcome(side: Side, results_dir: Path, binary: str | None, notify: Notify) -> Outcome:
     folder = plan_run(results_dir, side.name)
     if side.target == "redis" and binary is None:  # a wrong --binary ends the demo at once
         try:
             find_server("redis")
         except UsageError as e:
             return Outcome(side, folder, Transcript(), error=e)
-    return play(side, side.spec(binary), folder, say)
+    return play(side, side.spec(binary), folder, notify)

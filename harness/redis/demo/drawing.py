@@ -47,8 +47,8 @@ class Box:
 
     @property
     def reply(self) -> str:
-        reply, room = self.command.reply, int(INSIDE / MONO) - len(self.before_reply)
-        return reply if len(reply) <= room else f"{reply[: room - 1]}…"
+        reply, max_width = self.command.reply, int(INSIDE / MONO) - len(self.before_reply)
+        return reply if len(reply) <= max_width else f"{reply[: max_width - 1]}…"
 
     @property
     def remark_fits(self) -> bool:
@@ -80,13 +80,13 @@ class Layout:
 
     @property
     def conclusion(self) -> list[str]:
-        room = (WIDTH - 2 * PADDING) * text_metrics.FONT_SIZE_PX / CONCLUSION_SIZE / BOLD
+        max_width = (WIDTH - 2 * PADDING) * text_metrics.FONT_SIZE_PX / CONCLUSION_SIZE / BOLD
         lines: list[str] = []
         for word in self.panel.conclusion.split():
-            if lines and text_metrics.width(f"{lines[-1]} {word}") <= room:
+            if lines and text_metrics.width(f"{lines[-1]} {word}") <= max_width:
                 lines[-1] += f" {word}"
             else:
-                lines.append(text_metrics.shortened(word, room))
+                lines.append(text_metrics.shortened(word, max_width))
         return lines
 
 

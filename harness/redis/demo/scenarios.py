@@ -30,7 +30,7 @@ from harness.workloads.base import ScriptContext
 # killed, a replica that never received the write is promoted, and the value that B read is lost.
 
 WAIT_MS = 500
-FOREVER = 0  # as the timeout of WAIT
+FOREVER = 0  # a WAIT timeout of 0 blocks indefinitely
 ISOLATE_PRIMARY = {"n2": frozenset({"n1"}), "n3": frozenset({"n1"})}
 
 

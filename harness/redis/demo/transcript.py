@@ -16,7 +16,7 @@ from harness.errors import HistoryError
 from harness.results.runs import write_json
 
 FILE: Final = "transcript.json"
-CLOSED: Final = "disconnected"  # in place of a reply
+CLOSED: Final = "disconnected"  # shown instead of a reply if the connection closed
 STALE: Final = "stale"  # a remark that the drawing highlights
 
 

@@ -16,7 +16,9 @@ CALLS_PER_KEY: Final = 2000  # across all callers, to keep sets and lists short
 LEASE_MS: Final = 500
 CACHE: Final = "cache"
 CACHED_KEYS: Final = 16  # per writer
-REPEATABLE: Final = frozenset({"SADD", RELEASE})  # each element and each owner is unique
+# Calls that a driver may safely retry. They are idempotent because every set element and lock owner
+# is unique.
+REPEATABLE: Final = frozenset({"SADD", RELEASE})
 
 
 class CallContext(NamedTuple):
@@ -65,6 +67,7 @@ def _write_or_read(context: CallContext) -> list[str]:
 
     One read in eight is a STRLEN, which the cache does not serve.
     """
+    # Knuth's multiplicative hash spreads consecutive call numbers over the keys.
     writer, mixed = context.caller // 4, context.number * 2654435761 >> 16
     if context.caller % 4:
         name = "GET" if mixed // CACHED_KEYS % 8 else "STRLEN"

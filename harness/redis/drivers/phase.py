@@ -62,16 +62,16 @@ class _Callers:
         """Make calls one at a time, at the run's rate, until `over` is set."""
         run, spec = self._run, self._run.spec
         pause_s = spec.concurrency / spec.rate if spec.rate else 0.0
-        before: DriverCall | None = None
+        previous_call: DriverCall | None = None
         while not self.over.is_set():
             number, called = next(self._numbers), run.now()
-            command = self._command(CallContext(self._prefix, caller, number, before))
+            command = self._command(CallContext(self._prefix, caller, number, previous_call))
             self.calls[number] = DriverCall(caller, called, command)
-            answer = await self._driver.call(number, command)
-            before = self.calls[number] = replace(
-                self.calls[number], returned=run.now(), value=answer.value, error=answer.error
+            reply = await self._driver.call(number, command)
+            previous_call = self.calls[number] = replace(
+                self.calls[number], returned=run.now(), value=reply.value, error=reply.error
             )
-            if answer.error is None:
+            if reply.error is None:
                 self.answered.set()
                 if self._healed_at is not None and called > self._healed_at:
                     self._recovered.add(caller)

@@ -14,7 +14,7 @@ from harness.redis.drivers.calls import is_cached, key_of
 from harness.running.redaction import Redactor
 
 ENDED: Final = "the driver program exited"
-MAX_SHOWN_CHARS: Final = 80  # of an invalid line
+MAX_SHOWN_CHARS: Final = 80  # how much of an invalid line an error message quotes
 # Ordinary replies, which cannot contain a password.
 SAFE_VALUE: Final = re.compile(r'null|"OK"|"?-?\d+"?')
 

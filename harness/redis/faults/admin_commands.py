@@ -87,8 +87,8 @@ class ServerFailover(Definition):
     effective_if = "clients have another primary"
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
-        how, old, new = did["how"], did.get("old"), did.get("asked_for")
+    def describe(cls, details: Mapping[str, Any]) -> Told:
+        how, old, new = details["how"], details.get("old"), details.get("asked_for")
         return Told(
             f"a planned failover{f' from {old}' if old else ''} was requested",
             f"to {new} ({how})" if new else how,
@@ -102,29 +102,31 @@ class ServerFailover(Definition):
         shard = topology.of_node(arguments["to"]) or victims.shard_of(arguments["to"], system)
         if shard.primary is None:
             raise NoPrimary
-        able = [node for node in shard.replicas if node in system.up]
-        if not able:
+        candidates = [node for node in shard.replicas if node in system.up]
+        if not candidates:
             raise Skipped("no replica is available for promotion")
-        new = victims.choose(arguments["to"], able)
+        new = victims.choose(arguments["to"], candidates)
         if isinstance(system.env, CanStart):
             return await self._handed_over(system, new)
         began = system.env.now()
         how = await self._ask(system, shard.primary, new)
-        found = await _another_primary(system, shard)
+        new_primary = await _another_primary(system, shard)
         took_ms = system.ms_since(began)
-        did = {"how": how, "old": shard.primary, "asked_for": new}
-        return Done(did, Effect(found is not None, {"new": found, "took_ms": took_ms}))
+        details = {"how": how, "old": shard.primary, "asked_for": new}
+        return Done(
+            details, Effect(new_primary is not None, {"new": new_primary, "took_ms": took_ms})
+        )
 
     @staticmethod
     async def _handed_over(system: System[Environment, Any], new: str) -> Done:
         """Fail over a server that the harness started. A new replication ID proves success."""
         began = system.env.now()
         try:
-            did = await system.target.hand_over(new)
+            details = await system.target.hand_over(new)
         except EnvironmentFailed as e:
             raise _refusal(e) from e
         took_ms = system.ms_since(began)
-        return Done({"how": "FAILOVER", **did}, Effect(True, {"new": new, "took_ms": took_ms}))
+        return Done({"how": "FAILOVER", **details}, Effect(True, {"new": new, "took_ms": took_ms}))
 
     @staticmethod
     async def _ask(system: System[Environment, TakesCommands], old: str, new: str) -> str:
@@ -132,19 +134,19 @@ class ServerFailover(Definition):
 
         Raises `Skipped` if the command is rejected.
         """
-        ask = system.target.ask
+        send = system.target.ask
         try:
-            if "cluster_enabled:1" in str(await ask(old, "INFO", "cluster")):
-                await ask(new, "CLUSTER", "FAILOVER")
+            if "cluster_enabled:1" in str(await send(old, "INFO", "cluster")):
+                await send(new, "CLUSTER", "FAILOVER")
                 return "CLUSTER FAILOVER"
-            watcher = await _sentinel(system, old)
-            if watcher is not None:
-                host, port, name = watcher
+            sentinel = await _sentinel(system, old)
+            if sentinel is not None:
+                host, port, name = sentinel
                 await _ask_sentinel(system, (host, port), name)
                 return f"SENTINEL FAILOVER {name}"
             host, port = await _as_its_primary_sees(system, old, new)
             ms = round(FAILOVER_S * 1000)
-            await ask(old, "FAILOVER", "TO", host, port, "TIMEOUT", ms)
+            await send(old, "FAILOVER", "TO", host, port, "TIMEOUT", ms)
             return f"FAILOVER TO {host} {port}"
         except (rx.ResponseError, ConnectFailed) as e:
             raise Skipped(f"the servers rejected the failover: {e}"[:300]) from e
@@ -320,16 +322,16 @@ class ConfigSet(Definition):
         guard = env.guard if isinstance(env, Guarded) and not isinstance(env, CanStart) else None
 
         async def heal() -> Effect:
-            _, now = await system.target.ask(node, "CONFIG", "GET", setting)
-            if str(now) != before:
+            _, current = await system.target.ask(node, "CONFIG", "GET", setting)
+            if str(current) != before:
                 await system.target.ask(node, "CONFIG", "SET", setting, before)
             if guard is not None:
                 await guard.withdraw(key)
             system.borrowed.discard(key)
-            return Effect(str(now) != before, {"node": node, "was": str(now)})
+            return Effect(str(current) != before, {"node": node, "was": str(current)})
 
-        did = {"node": node, "setting": setting, "to": SETTINGS[setting], "from": before}
-        configured = Injection(did, heal)
+        details = {"node": node, "setting": setting, "to": SETTINGS[setting], "from": before}
+        configured = Injection(details, heal)
         async with rolled_back_on_failure(configured):
             if guard is not None:
                 await guard.register(key, _restore_command(system, node, setting, before))

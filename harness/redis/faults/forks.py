@@ -82,7 +82,8 @@ class Resync(Definition):
             deadline, count, forked = system.env.now() + BEGINS_NS, before, False
             while not (count > before and forked) and system.env.now() < deadline:
                 await asyncio.sleep(0.02)
-                await _slow_down(system, node, arguments["ms"])  # it has more keys by now
+                # Recompute the delay per key, because clients keep adding keys.
+                await _slow_down(system, node, arguments["ms"])
                 count, forked = await _full_syncs(system, node)
         measured = {"node": node, "full_syncs": count - before}
         return Done({"node": node, "ms": arguments["ms"]}, Effect(count > before, measured))

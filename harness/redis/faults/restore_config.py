@@ -15,9 +15,9 @@ from harness.environments.guard import PASSWORD
 
 
 def main() -> None:
-    what = json.loads(sys.argv[1])
-    setting, value = what.pop("setting"), what.pop("value")
-    client = redis.Redis(password=os.environ.get(PASSWORD), socket_timeout=5, **what)
+    request = json.loads(sys.argv[1])
+    setting, value = request.pop("setting"), request.pop("value")
+    client = redis.Redis(password=os.environ.get(PASSWORD), socket_timeout=5, **request)
     client.config_set(setting, value)
 
 

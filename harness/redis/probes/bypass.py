@@ -193,7 +193,9 @@ class BypassProbe:
         writers = [m for m in self._foreign.values() if not writing.isdisjoint(m.sent)]
         readers = [m for m in self._foreign.values() if m not in writers and m.polls > 1]
         recorded = Counter(executed)
-        if not writers:  # with a foreign writer, the surplus may be its commands instead
+        # Attribute surplus writes to the application's unanswered commands only if no foreign
+        # writer could have sent them.
+        if not writers:
             recorded += Counter(unanswered)
             surplus = {node: self._surplus(node, recorded) for node in self._periods}
         may_be_from_script = _script_may_call({*executed, *unanswered}, scripts)

@@ -23,7 +23,7 @@ TIMEOUT_S: Final = 2.0
 JITTER_NS: Final = 5_000_000  # samples within this margin of the fastest round trip count as fast
 
 Open = Callable[[str], RedisConnection]
-Bounds = tuple[int, int]  # on a clock's offset from the harness's clock, in ns
+Bounds = tuple[int, int]  # lower and upper bound of a clock's offset, in ns
 
 
 class ClockProbe:
@@ -81,11 +81,15 @@ class ClockProbe:
 
 
 def offset_bounds(samples: Sequence[Bounds]) -> Bounds:
-    """Return bounds for the whole run: those of the fast samples, widened by any that disagree."""
+    """Combine a node's samples into bounds on its clock offset for the whole run.
+
+    Samples with a fast round trip give the tightest bounds. A slow sample widens them only if it
+    lies entirely outside, which shows that the offset changed.
+    """
     max_fast_width = min(high - low for low, high in samples) + JITTER_NS
-    least = min(low for low, high in samples if high - low <= max_fast_width)
-    most = max(high for low, high in samples if high - low <= max_fast_width)
+    lower = min(low for low, high in samples if high - low <= max_fast_width)
+    upper = max(high for low, high in samples if high - low <= max_fast_width)
     for low, high in samples:
-        if low > most or high < least:
-            least, most = min(least, low), max(most, high)
-    return least, most
+        if low > upper or high < lower:
+            lower, upper = min(lower, low), max(upper, high)
+    return lower, upper

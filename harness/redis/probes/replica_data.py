@@ -220,7 +220,7 @@ class _Node:
         ]
         values = await self.in_batches(reads)
         fields = await self._field_expiry_times([k for k, t in existing.items() if t == "hash"])
-        held = {}
+        states = {}
         for (key, type), read, value in zip(existing.items(), reads, values, strict=True):
             if "no such key" in str(value) and isinstance(value, Exception):
                 value = None  # a stream that expired after its TYPE was read
@@ -237,8 +237,10 @@ class _Node:
                 raise CannotCompare(
                     f"{self.name} returned a malformed value for the {type} {key}: {e}"
                 ) from e
-            held[key] = _KeyState(type, comparable, deadlines[key], fields.get(key, ()), consumers)
-        return held
+            states[key] = _KeyState(
+                type, comparable, deadlines[key], fields.get(key, ()), consumers
+            )
+        return states
 
     async def _expiry_times(self, keys: Sequence[str]) -> dict[str, int | None]:
         if not keys:
@@ -437,16 +439,28 @@ async def _compare_once(
     late: list[int] = []
     for name in replicas:
         for key in keys:
-            one, other = by_node[primary].get(key), by_node[name].get(key)
-            if _expired(one, now_ms) or _expired(other, now_ms):
+            on_primary, on_replica = by_node[primary].get(key), by_node[name].get(key)
+            if _expired(on_primary, now_ms) or _expired(on_replica, now_ms):
                 continue
-            if relative and (longer := _expiry_lag_ms(one, other)) > TTL_TOLERANCE_MS:
-                late.append(longer)
-                other = one and other and other.with_expiry(one.deadline_ms)
-            if not _is_equal(one, other, exact=exact):
-                differences[name, key] = (_describe(one, other), _describe(other, one))
-            elif one is not None and other is not None and one.consumers != other.consumers:
-                consumers[name, key] = (_format(one.consumers), _format(other.consumers))
+            if relative and (lag_ms := _expiry_lag_ms(on_primary, on_replica)) > TTL_TOLERANCE_MS:
+                late.append(lag_ms)
+                on_replica = (
+                    on_primary and on_replica and on_replica.with_expiry(on_primary.deadline_ms)
+                )
+            if not _is_equal(on_primary, on_replica, exact=exact):
+                differences[name, key] = (
+                    _describe(on_primary, on_replica),
+                    _describe(on_replica, on_primary),
+                )
+            elif (
+                on_primary is not None
+                and on_replica is not None
+                and on_primary.consumers != on_replica.consumers
+            ):
+                consumers[name, key] = (
+                    _format(on_primary.consumers),
+                    _format(on_replica.consumers),
+                )
     groups = sum(len(held.consumers) for held in by_node[primary].values())
     held = len(by_node[primary])
     expired = {
@@ -483,8 +497,8 @@ async def _lingering(replica: _Node, held: dict[str, _KeyState]) -> dict[str, _K
     return {}  # the keys are disappearing, although slowly
 
 
-def _expired(held: _KeyState | None, now_ms: int) -> bool:
-    return held is not None and held.deadline_ms is not None and held.deadline_ms <= now_ms
+def _expired(state: _KeyState | None, now_ms: int) -> bool:
+    return state is not None and state.deadline_ms is not None and state.deadline_ms <= now_ms
 
 
 def _expiry_lag_ms(one: _KeyState | None, other: _KeyState | None) -> int:
@@ -514,8 +528,8 @@ def _format(value: Any) -> str:
     return "nil" if value is None else str(value)
 
 
-def _describe(held: _KeyState | None, other: _KeyState | None) -> str:
-    return "nothing" if held is None else held.describe(other)
+def _describe(state: _KeyState | None, other: _KeyState | None) -> str:
+    return "nothing" if state is None else state.describe(other)
 
 
 def _comparable(type: str, value: Any) -> Any:
@@ -525,7 +539,8 @@ def _comparable(type: str, value: Any) -> Any:
     if type == "hash":
         return tuple(sorted(zip(value[::2], value[1::2], strict=True)))
     if isinstance(value, str) and value.startswith("HYLL") and len(value) > 16:
-        value = value[:8] + "\0" * 8 + value[16:]  # PFCOUNT on a replica caches its result there
+        # Zero the HyperLogLog's cached cardinality, which PFCOUNT updates locally on a replica.
+        value = value[:8] + "\0" * 8 + value[16:]
     if isinstance(value, str) and len(value) > 4 * MAX_SHOWN_CHARS:
         digest = hashlib.sha256(value.encode("latin-1")).hexdigest()[:16]
         return f"{value[:MAX_SHOWN_CHARS]}… ({len(value)} bytes, sha256 {digest})"

@@ -29,7 +29,8 @@ _QUERIES: Final = (
     ("ROLE",), ("INFO", "replication"), ("READWRITE",),
 )  # fmt: skip
 _NOT_SERVED_ERRORS: Final = (rx.MovedError, rx.ClusterDownError)
-_MIGRATION_ERRORS: Final = (rx.AskError, rx.TryAgainError)  # from the owner of a migrating slot
+# A node that returns one of these errors still owns the slot, which is migrating.
+_MIGRATION_ERRORS: Final = (rx.AskError, rx.TryAgainError)
 
 
 class _NodeReport(NamedTuple):
@@ -65,33 +66,34 @@ async def routes(
     `keys` are the run's keys, and `now` returns nanoseconds.
     """
     began, sample = now(), keys[:: len(keys) // MAX_SAMPLED_KEYS + 1]
-    late: list[tuple[list[str], set[str]]] = []  # (primaries, problems) of each late poll
+    # The (primaries, problems) of each poll in the second half of the timeout.
+    late_polls: list[tuple[list[str], set[str]]] = []
     while True:
-        answers = dict(
+        responses = dict(
             zip(
                 nodes,
                 await asyncio.gather(*(_query_node(open_to(n), sample) for n in nodes)),
                 strict=True,
             )
         )
-        reports = {node: report for node, report in answers.items() if report is not None}
+        reports = {node: report for node, report in responses.items() if report is not None}
         if any(
             isinstance(reply, Exception)
             for report in reports.values()
             for reply in (report.id, report.role)
         ):
             return None
-        silent = [node for node, report in answers.items() if report is None]
+        silent = [node for node, report in responses.items() if report is None]
         problems = list(_problems(reports, all_replied=not silent))
         elapsed = now() - began
         if not silent and elapsed > AGREE_S * 1e9 / 2:
-            late.append(
+            late_polls.append(
                 ([node for node, report in reports.items() if report.is_primary], set(problems))
             )
         if not (problems or silent) or elapsed > AGREE_S * 1e9:
             return RoutesSeen(
                 nodes=list(reports), silent=silent, wrong=problems[:MAX_REPORTED_PROBLEMS],
-                count=len(problems), after_ms=elapsed // 1_000_000, unsteady=_is_unsteady(late),
+                count=len(problems), after_ms=elapsed // 1_000_000, unsteady=_is_unsteady(late_polls),
             )  # fmt: skip
         await asyncio.sleep(POLL_INTERVAL_S)
 

@@ -17,7 +17,7 @@ AGREE_S = 30.0
 HARNESS_MIGRATION_TIMEOUT_S = 90.0  # generous, because the machine may be busy
 POLL_INTERVAL_S = 0.2
 MAX_REPORT_CHARS = 2400  # for all nodes together
-MAX_SAMPLED_SLOTS = 200  # checked for stray keys
+MAX_SAMPLED_SLOTS = 200  # the number of slots checked for keys left on the wrong shard
 
 
 class MovesByHand(MovesSlots):

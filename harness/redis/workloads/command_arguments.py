@@ -205,9 +205,9 @@ class ArgumentGenerator:
         if name in self._times:
             return pick(self.rng, self._times[name])
         contents = self._keys.holds(self.key) if self.key else None
-        found = getattr(self, "_" + name.rstrip("12").replace("-", "_"), None)
-        if found is not None:
-            return found(contents, before)
+        chooser = getattr(self, "_" + name.rstrip("12").replace("-", "_"), None)
+        if chooser is not None:
+            return chooser(contents, before)
         if name in FIXED_POOLS:
             return pick(self.rng, FIXED_POOLS[name])
         return pick(
@@ -302,7 +302,9 @@ class ArgumentGenerator:
         return self._known([*scores[-2:], *("(" + s for s in scores[-1:])], ("+inf", "10"), 50)
 
     def _threshold(self, contents: Contents | None, before: Sequence[Word]) -> Word:
-        """Return a length below the stream's, or one of its first ids."""
+        """Choose a trimming threshold for a stream: a MAXLEN, or for MINID one of its oldest entry
+        ids.
+        """
         share = self.rng.random()
         length = contents.length if contents else 0
         if "MINID" in before:

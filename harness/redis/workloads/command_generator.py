@@ -32,7 +32,8 @@ OTHER_TYPE, ABSENT, TOO_FEW, TOO_MANY, NONSENSE = INVALID_KINDS = (
 )  # fmt: skip
 CORRUPTION_ATTEMPTS: Final = 4
 A_KEY: Final = "a key"
-EFFECT_ATTEMPTS: Final = 8  # to find arguments with which a command has an effect
+# How many random argument lists to try in search of one with which the command has an effect.
+EFFECT_ATTEMPTS: Final = 8
 ADDING_PERCENT: Final = 30  # share of the writes
 # Share of the ineffective writes that are replaced by one that adds data.
 FILLING_PERCENT: Final = 80
@@ -144,15 +145,19 @@ class CommandGenerator:
         command = sample[0] if is_invalid else min(sample, key=lambda c: counts.get(name_of(c), 0))
         if not reads and chance(rng, ADDING_PERCENT):
             command = pick(rng, self._adding)
-        found = self._effective(command, rng, context)
-        if found and not (found.effect or reads or is_invalid) and chance(rng, FILLING_PERCENT):
+        candidate = self._effective(command, rng, context)
+        if (
+            candidate
+            and not (candidate.effect or reads or is_invalid)
+            and chance(rng, FILLING_PERCENT)
+        ):
             command = pick(
-                rng, [c for c in self._adding if found.kind in kinds_for(c)] or [command]
+                rng, [c for c in self._adding if candidate.kind in kinds_for(c)] or [command]
             )
-            found = self._effective(command, rng, context, found.kind)
-        if found is None or not (found.effect or self._understands(found.words, names)):
+            candidate = self._effective(command, rng, context, candidate.kind)
+        if candidate is None or not (candidate.effect or self._understands(candidate.words, names)):
             return GeneratedCommand(["GET", names[0]] if reads else ["SET", names[0], "1"], None)
-        args = found.words
+        args = candidate.words
         reads_back = (
             is_invalid or command.words[0] in ALWAYS_READ_BACK or (reads_back and not reads)
         )
@@ -167,7 +172,7 @@ class CommandGenerator:
 
         The test is expensive and does not depend on the key names, so it is cached without them.
         """
-        shape = freeze([A_KEY if word in names else word for word in args])
+        shape = freeze([A_KEY if arg in names else arg for arg in args])
         return _is_understood(self._model.version, shape)
 
     def _effective(
@@ -228,7 +233,7 @@ class CommandGenerator:
             corrupted, share = list(args), rng.random()
             at = first + int(share * (len(args) - first))
             if invalid_kind in (OTHER_TYPE, ABSENT):
-                positions = [i for i, word in enumerate(args) if i >= first and word in keys.names]
+                positions = [i for i, arg in enumerate(args) if i >= first and arg in keys.names]
                 if positions:
                     position = positions[int(share * len(positions))]
                     others = (
@@ -250,20 +255,20 @@ class CommandGenerator:
 
     def read_back(self, known: Any, key: str, time_ms: int) -> list[Word]:
         """Return the command that reads a key's whole value."""
-        held: Contents | None = self._model.contents(known, key, time_ms)
-        if held is None:
+        contents: Contents | None = self._model.contents(known, key, time_ms)
+        if contents is None:
             return ["TYPE", key]
-        name, *more = READ_COMMANDS[held.kind]
-        return [name, key, *more]
+        name, *extra_args = READ_COMMANDS[contents.kind]
+        return [name, key, *extra_args]
 
     def views(self, known: Any, key: str, time_ms: int) -> list[list[Word]]:
         """Return the commands that show a key's full state: value, TTL and pending entries."""
-        held: Contents | None = self._model.contents(known, key, time_ms)
-        if held is None:
+        contents: Contents | None = self._model.contents(known, key, time_ms)
+        if contents is None:
             return [["TYPE", key]]
         pending = [
             ["XREADGROUP", "GROUP", group.name, consumer, "STREAMS", key, "0"]
-            for group in held.groups if group.pending for consumer in CONSUMERS
+            for group in contents.groups if group.pending for consumer in CONSUMERS
         ]  # fmt: skip
         return [self.read_back(known, key, time_ms), ["PTTL", key], *pending]
 
@@ -286,9 +291,9 @@ class CommandGenerator:
 
     def change(self, known: Any, key: str, time_ms: int) -> list[Word]:
         """Return a command that changes a key without changing its type."""
-        held: Contents | None = self._model.contents(known, key, time_ms)
-        name, *more = CHANGE_COMMANDS["string" if held is None else held.kind]
-        return [name, key, *more]
+        contents: Contents | None = self._model.contents(known, key, time_ms)
+        name, *extra_args = CHANGE_COMMANDS["string" if contents is None else contents.kind]
+        return [name, key, *extra_args]
 
 
 @lru_cache(20_000)  # The cache is shared by all runs of a fuzzing campaign.

@@ -55,15 +55,15 @@ async def query_server(connection: RedisConnection, workload: str) -> ServerInfo
     try:
         docs = await connection.call("COMMAND", "DOCS")
     except rx.ResponseError:  # before Redis 7.0
-        docs, own = model.documented()
-        info = fill_in_subcommands(info, own)
-    every = read_docs(docs, info)
-    if {c.writes for c in every} != {False, True}:
+        docs, fallback_info = model.documented()
+        info = fill_in_subcommands(info, fallback_info)
+    commands = read_docs(docs, info)
+    if {c.writes for c in commands} != {False, True}:
         raise UsageError(
             f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
             "and commands that write keys"
         )
-    return ServerInfo(model, every, is_cluster, ahead_ms)
+    return ServerInfo(model, commands, is_cluster, ahead_ms)
 
 
 async def _version(connection: RedisConnection) -> str:
@@ -85,12 +85,12 @@ async def _ahead_ms(connection: RedisConnection) -> float:
     A reply is stale by its return trip, so sample until a round trip is fast, and use the largest
     offset.
     """
-    began, found = loop_ms(), []
+    began, offsets = loop_ms(), []
     while True:
         sent = loop_ms()
-        found.append(await _clock_ms(connection) - loop_ms())
+        offsets.append(await _clock_ms(connection) - loop_ms())
         if loop_ms() - sent <= FAST_ROUND_TRIP_MS or loop_ms() - began > CLOCK_SYNC_TIMEOUT_MS:
-            return max(found)
+            return max(offsets)
 
 
 async def _clock_ms(connection: RedisConnection) -> float:

@@ -80,15 +80,18 @@ async def send_watched(
                 return [*first_replies, None], None
             await asyncio.sleep(EXPIRY_WAIT_S)
         sent = ("MULTI",), [*map(encode, inside)], ("EXEC",)
-        (_, queued, done), role = await with_roles(connection, *sent)
-        if isinstance(done, Exception):
-            raise queued if isinstance(queued, Exception) else done
+        (_, queued, exec_reply), role = await with_roles(connection, *sent)
+        if isinstance(exec_reply, Exception):
+            raise queued if isinstance(queued, Exception) else exec_reply
     except (rx.RedisError, OSError, EOFError) as e:
-        await connection.close()  # it may still watch the key
+        await connection.close()  # the connection may still be watching the key
         if first_replies:  # the first command was executed, so the outcome is not `fail`
             raise rx.ConnectionError(f"in a transaction: {reason(e)}") from e
         raise
-    return [*first_replies, None if done is None else replies.array("EXEC", done, length=1)], role
+    return [
+        *first_replies,
+        None if exec_reply is None else replies.array("EXEC", exec_reply, length=1),
+    ], role
 
 
 async def _send_first(

@@ -136,17 +136,20 @@ class RandomCommands(msgspec.Struct, frozen=True):
         written = [key for keys in self.under_way.values() for key in keys]
         if written and key_to_read is None and chance(rng, IN_FLIGHT_PERCENT):
             key_to_read = pick(rng, written)
-        f, words, read_back = self.workload.draw(
+        f, args, read_back = self.workload.draw(
             rng, self.group, self.known, key_to_read=key_to_read, counts=self.counts
         )
-        looks = {w: k for w, k in self.looks.items() if w != ctx.worker}
+        read_backs = {w: k for w, k in self.looks.items() if w != ctx.worker}
         if read_back is not None or key_to_read is not None:
-            looks[ctx.worker] = read_back
-        op = invocation(ctx, f, [self.group, self.workload.asked(self.group, f, words)])
-        under_way = self.under_way
+            read_backs[ctx.worker] = read_back
+        op = invocation(ctx, f, [self.group, self.workload.asked(self.group, f, args)])
+        writes_in_flight = self.under_way
         if f == "write":
-            under_way = {**under_way, ctx.worker: self.workload.named(self.group, words)}
-        return op, replace(self, left=self.left - 1, looks=looks, under_way=under_way)
+            writes_in_flight = {
+                **writes_in_flight,
+                ctx.worker: self.workload.named(self.group, args),
+            }
+        return op, replace(self, left=self.left - 1, looks=read_backs, under_way=writes_in_flight)
 
     def _for_group(self, group: int) -> RandomCommands:
         left, known = self.workload.operations_of(group), self.workload.nothing
@@ -158,17 +161,19 @@ class RandomCommands(msgspec.Struct, frozen=True):
             return replace(self, under_way=others).update(ctx, op)
         if op.type != "ok" or op.f not in KINDS or op.value[0] != self.group:
             return self
-        known = self.workload.followed(self.known, op)
-        outcome, refused = self.workload.outcome_of(op, self.known, known)
-        looks, counts = self.looks, self.counts
+        state = self.workload.followed(self.known, op)
+        outcome, key_to_read = self.workload.outcome_of(op, self.known, state)
+        read_backs, counts = self.looks, self.counts
         if outcome is not None:
             counts = {**counts, outcome: counts.get(outcome, 0) + 1}
-        if refused is not None and ctx.worker not in looks:
-            looks = {**looks, ctx.worker: refused}
+        if key_to_read is not None and ctx.worker not in read_backs:
+            read_backs = {**read_backs, ctx.worker: key_to_read}
         views = self.views
         if op.node != self.node and self.node is not None and not views:
-            views = tuple(self.workload.views(self.group, known))
-        return replace(self, known=known, looks=looks, counts=counts, node=op.node, views=views)
+            views = tuple(self.workload.views(self.group, state))
+        return replace(
+            self, known=state, looks=read_backs, counts=counts, node=op.node, views=views
+        )
 
 
 class View(msgspec.Struct, frozen=True):
@@ -207,17 +212,17 @@ class CommandsWorkload(KeyedWorkload):
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
-        self._model, every, clustered, self._ahead_ms = await query_server(connection, self.name)
+        self._model, commands, clustered, self._ahead_ms = await query_server(connection, self.name)
         # During slot migration, a script on a cluster may not find keys that it does not declare.
         if clustered and "fenced" not in self.options.promises:
             self._scripts_percent = 0
         self._spreads = not clustered
-        self._generator = CommandGenerator(self._model, every)
+        self._generator = CommandGenerator(self._model, commands)
         self._expiring_generator = CommandGenerator(
-            self._model, [c for c in every if c.words[0] not in MOVING]
+            self._model, [c for c in commands if c.words[0] not in MOVING]
         )
         self._field_generator = CommandGenerator(
-            self._model, [c for c in every if c.group == "hash"], of_fields=True
+            self._model, [c for c in commands if c.group == "hash"], of_fields=True
         )
 
     def notes(self) -> Sequence[str]:
@@ -246,19 +251,19 @@ class CommandsWorkload(KeyedWorkload):
             return []
         time_ms = self.time_ms()
         return [
-            words
+            args
             for name in self._names(group)
-            for words in self._generator.views(known, name, time_ms)
+            for args in self._generator.views(known, name, time_ms)
         ]
 
-    def named(self, group: int, words: Sequence[Any]) -> list[int]:
+    def named(self, group: int, args: Sequence[Any]) -> list[int]:
         """Return the indices of the keys that a command names."""
-        return [at for at, name in enumerate(self._names(group)) if name in words]
+        return [at for at, name in enumerate(self._names(group)) if name in args]
 
-    def view(self, ctx: Context, group: int, words: Sequence[Any]) -> Op:
+    def view(self, ctx: Context, group: int, args: Sequence[Any]) -> Op:
         """Return the invocation of one command from `full_state_reads`."""
-        f = "write" if words[0] == "XREADGROUP" else "read"
-        return invocation(ctx, f, [group, self.asked(group, f, list(words))])
+        f = "write" if args[0] == "XREADGROUP" else "read"
+        return invocation(ctx, f, [group, self.asked(group, f, list(args))])
 
     def outcome_of(self, op: Op, before: Any, after: Any) -> tuple[str | None, int | None]:
         """Return the name under which to count an outcome, and the index of a key to read back.
@@ -268,14 +273,14 @@ class CommandsWorkload(KeyedWorkload):
         """
         if op.f not in ("read", "write"):
             return None, None
-        words, seen = op.value[1][:2]
-        name = self._model.name_of(words)
-        if error_in(seen):
-            named = self._model.keys_of(words)
-            at = self._names(op.value[0]).index(named[0]) if named else None
-            return self._generator.outcome(before, words, self.time_ms()), at
+        args, reply = op.value[1][:2]
+        name = self._model.name_of(args)
+        if error_in(reply):
+            named = self._model.keys_of(args)
+            key_index = self._names(op.value[0]).index(named[0]) if named else None
+            return self._generator.outcome(before, args, self.time_ms()), key_index
         changed = name == SILENT_COMMAND and before != after
-        return name if changed or self._model.had_effect(words, seen) else None, None
+        return name if changed or self._model.had_effect(args, reply) else None, None
 
     def operations_of(self, group: int) -> int:
         return FIELD_OPERATIONS if self.has_field_ttls(group) else OPERATIONS_PER_GROUP
@@ -302,8 +307,8 @@ class CommandsWorkload(KeyedWorkload):
         """
         names, time_ms, may_expire = self._names(group), self.time_ms(), _has_short_ttls(group)
         if key_to_read is not None:
-            words = self._generator.read_back(known, names[key_to_read], time_ms)
-            return kind_of(words, reads=True), words, None
+            args = self._generator.read_back(known, names[key_to_read], time_ms)
+            return kind_of(args, reads=True), args, None
         share, reads = rng.random() * 100, chance(rng, self.options.reads_or(READS_PERCENT))
         if self.has_field_ttls(group):
             generated = self._field_generator.draw(
@@ -353,8 +358,8 @@ class CommandsWorkload(KeyedWorkload):
 
     def asked_now(self, f: str, value: list[Any], /) -> list[Any]:
         """Return the value of an earlier invocation, updated to the current time."""
-        group, (words, *_) = value
-        return [group, self.asked(group, f, words)]
+        group, (args, *_) = value
+        return [group, self.asked(group, f, args)]
 
     # --- the workload
 
@@ -386,9 +391,9 @@ class CommandsWorkload(KeyedWorkload):
         ]
         newest = [group for group in sorted(self.used)[-FINAL_GROUPS:] if group in self._known]
         tries += [
-            retry_until_ok(lambda group=group, words=words: View(self, group, words))  # type: ignore[misc]
+            retry_until_ok(lambda group=group, words=args: View(self, group, words))  # type: ignore[misc]
             for group in newest
-            for words in self.views(group, self._known[group])
+            for args in self.views(group, self._known[group])
         ]
         return On(1, phases(*tries))
 
@@ -405,26 +410,24 @@ class CommandsWorkload(KeyedWorkload):
         return list(self._names(op.value[0]))
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        group, (words, _, *times) = op.value
+        group, (args, _, *times) = op.value
         reply: Any
         if op.f == "watched":
-            reply, role = await send_watched(connection, words, self._model.bytes_of)
+            reply, role = await send_watched(connection, args, self._model.bytes_of)
             wrote = True
         else:
-            (reply,), role = await with_roles(connection, [*map(self._model.bytes_of, words)])
+            (reply,), role = await with_roles(connection, [*map(self._model.bytes_of, args)])
             if isinstance(reply, Exception):
                 if error_code(reply) in ROUTING:
                     raise reply
                 if "wrong number of arguments" in str(reply):
                     role = None  # every node checks the arity before its role
-            wrote = op.f == "write" and words[0] != CACHING
-            wrote = wrote or (op.f == "script" and words[1] == COPY and reply != NOTHING)
+            wrote = op.f == "write" and args[0] != CACHING
+            wrote = wrote or (op.f == "script" and args[1] == COPY and reply != NOTHING)
         try:
-            seen = [words, self._model.reply_to(op.f, words, plain_reply(reply))]
+            seen = [args, self._model.reply_to(op.f, args, plain_reply(reply))]
         except (ValueError, TypeError, LookupError) as e:
-            raise WrongReply(
-                words[0], reply, "a reply of the type that this command returns"
-            ) from e
+            raise WrongReply(args[0], reply, "a reply of the type that this command returns") from e
         if times:
             seen += [times[0], self.time_ms() + 1]
         # A write was executed by a primary, whatever role the node has now.
@@ -435,10 +438,10 @@ class CommandsWorkload(KeyedWorkload):
         return effects_of(recorded, self._model)
 
     def wrote(self, op: Op) -> bool | None:
-        words, reply = op.value[1][:2]
+        args, reply = op.value[1][:2]
         if op.f in ("read", "watched"):
             return False if op.f == "read" else None
-        always = words[0] in ALWAYS_WRITE or (words[0] == "SET" and len(words) == 3)
+        always = args[0] in ALWAYS_WRITE or (args[0] == "SET" and len(args) == 3)
         return True if always and not isinstance(reply, list | tuple) else None
 
 
@@ -447,6 +450,6 @@ def _has_short_ttls(group: int) -> bool:
     return group % EXPIRING_GROUPS == 1
 
 
-def kind_of(words: Sequence[Any], *, reads: bool) -> str:
+def kind_of(args: Sequence[Any], *, reads: bool) -> str:
     """Return the kind of operation for a command. `reads` is its read-only flag in COMMAND."""
-    return "read" if reads and words[0] != CACHING else "write"
+    return "read" if reads and args[0] != CACHING else "write"

@@ -59,7 +59,7 @@ OBSERVER_LINES: Final = "mno"  # Each of these connections reads one of the chan
 LAST_LINE: Final = "z"
 # Delays between a write and the next step, short enough for the two to race.
 RACE_MS: Final = (1, 1, 3, 8)
-# Between two changes, so that the first is committed earlier.
+# Delays between two writes, so that the first can commit while the second is still pending.
 APART_MS: Final = (15, 30, 45, 60, 80)
 REPLICA_MS: Final = (5, 10, 20, 35)  # Delays between a write and a read on a replica.
 EXPIRES_MS: Final = 160  # longer than a commit takes
@@ -69,7 +69,7 @@ REJECTED_COMMANDS: Final = (["GET"], ["EXISTS", ELSEWHERE], ["MGET", KEYS[0], EL
                    ["MGET", KEYS[0], ELSEWHERE, KEYS[1]])  # fmt: skip
 MOVE_MS: Final = 1000
 BLOCK_MS: Final = (10, 60, 150, 400)
-LEFT_MS: Final = 35  # from closing a connection to the next step
+LEFT_MS: Final = 35  # delay after closing a connection, so that the server notices
 MONOLOGUES_PERCENT: Final = 25
 # Writes that depend on time or chance, so that they must be rewritten for replication.
 REWRITTEN: Final = (
@@ -154,7 +154,8 @@ class DialogueGenerator:
         )
         self._generator = generators[self._group].every
         self._times = SHORT_TIMES if chance(rng, 30) else LONG_TIMES
-        self._known = self._before = model.init()  # now, and before the last change
+        # The model's current state, and its state before the last change.
+        self._known = self._before = model.init()
         self._lines: Sequence[str] = LINES
         self._steps: list[Step] = []
 
@@ -229,11 +230,11 @@ class DialogueGenerator:
     def _abandon_blocked(self) -> None:
         """Close a blocked connection, then write the key that it was waiting for."""
         line, blocked = f"q{len(self._steps)}", self._blocking(BLOCK_MS[-1])
-        fills = _waking_write(blocked)
-        assert fills is not None
+        waking_write = _waking_write(blocked)
+        assert waking_write is not None
         self._steps += [Step(line, [blocked], 3), Step(line, [[HANG_UP]], LEFT_MS)]
-        self._steps.append(Step(self._lines[0], [self._applied(fills)], ANSWER))
-        self._steps.append(Step(self._lines[0], [self._read_key(fills[1])], ANSWER))
+        self._steps.append(Step(self._lines[0], [self._applied(waking_write)], ANSWER))
+        self._steps.append(Step(self._lines[0], [self._read_key(waking_write[1])], ANSWER))
 
     def _write_by_woken_client(self) -> None:
         """Watch a key that a blocked BLMOVE writes when another client wakes it."""
@@ -251,8 +252,8 @@ class DialogueGenerator:
 
     def _fill(self) -> None:
         rng = self._rng
-        most = 7 if self._group == "stream" else 4
-        commands = [self._write() for _ in range(rng.randint(0, most))]
+        max_writes = 7 if self._group == "stream" else 4
+        commands = [self._write() for _ in range(rng.randint(0, max_writes))]
         if self._known and chance(rng, 40):
             ms = pick(rng, self._times["milliseconds"][:-1])
             commands.append(self._applied(["PEXPIRE", self._key(), ms]))
@@ -284,7 +285,7 @@ class DialogueGenerator:
             self._set_delay(ANSWER if chance(rng, 80 if moves else 20) else pick(rng, RACE_MS))
         if moves and chance(
             rng, 60 if features.moving else 35
-        ):  # the old one may be the primary again
+        ):  # wait for a second change, which may bring back the old primary
             self._steps.append(Step(MOVE, [], MOVE_MS // 2))
         changed = [key for key in KEYS if self._has_changed(key)]
         for line, key in zip(
@@ -301,7 +302,9 @@ class DialogueGenerator:
     def _begin(self, line: str) -> Words | None:
         """Randomly start a WATCH, MULTI or blocking command on a connection; return it, if any."""
         rng, share = self._rng, self._rng.randrange(100)
-        moving = self._features.moving  # then blocking should outlast a migration
+        # When slots migrate, block more often and for longer, so that a blocked command spans a
+        # migration.
+        moving = self._features.moving
         if share < (35 if moving else 45):
             return None
         if line == REPLICA and self._group == "stream":
@@ -337,8 +340,8 @@ class DialogueGenerator:
                 self._queue(line, [["EXISTS", KEYS[0]], ["FLUSHALL"]])
                 self._steps.append(Step(line, [["EXEC"]]))
             return
-        fills = _waking_write(wakes) if chance(rng, 80) else None
-        commands = [self._applied(fills)] if fills else []
+        waking_write = _waking_write(wakes) if chance(rng, 80) else None
+        commands = [self._applied(waking_write)] if waking_write else []
         commands += [self._write() for _ in range(pick(rng, (1, 1, 1, 1, 2, 3, 4)) - len(commands))]
         if chance(rng, 15):
             commands.append(self._applied(commands[-1]))
@@ -386,12 +389,12 @@ class DialogueGenerator:
         rng = self._rng
         if begun is None and line in self._lines and chance(rng, 12):
             self._steps.append(Step(line, [self._blocking(BLOCK_MS[0])]))
-        # The earlier wait must not wake it.
+        # Block again, to test that state left over from the first wait does not wake the client.
         elif begun and _waking_write(begun) and chance(rng, 30):
             self._steps.append(Step(line, [self._blocking(BLOCK_MS[-1])]))
         elif begun is None or begun[0] not in ("WATCH", "MULTI"):
             probes = [self._probe(line) for _ in range(pick(rng, (1, 1, 2)))]
-            # The write must be rejected.
+            # Sometimes send a write to a node that is not the key's primary, which must reject it.
             attempts_write = line in (REPLICA, STRANGER) and chance(rng, 30)
             self._send(line, [self._plain_write(), *probes] if attempts_write else probes)
         else:
@@ -471,10 +474,8 @@ class DialogueGenerator:
         if "BLOCK" in command:
             return self._read_key(self._key())
         return [
-            [word[0], min(word[1], MAX_PAYLOAD_BYTES)]
-            if isinstance(word, list) and word[1:]
-            else word
-            for word in command
+            [arg[0], min(arg[1], MAX_PAYLOAD_BYTES)] if isinstance(arg, list) and arg[1:] else arg
+            for arg in command
         ]
 
     def _applied(self, command: Words) -> Words:
@@ -498,7 +499,7 @@ class DialogueGenerator:
 
         A replica gets no writes, and no commands that depend on its clock.
         """
-        rng, answer = self._rng, self._model.answer
+        rng, predict_reply = self._rng, self._model.answer
         states = self._before, self._known
         for _ in range(CANDIDATES if self._before != self._known else 1):
             command = self._random_command(
@@ -506,7 +507,7 @@ class DialogueGenerator:
             )
             if line == REPLICA and command[0].endswith(TIMED):
                 continue
-            if len({answer(state, command, ()) for state in states}) > 1:
+            if len({predict_reply(state, command, ()) for state in states}) > 1:
                 return self._applied(command)
         plain = [command for key in KEYS for command in (self._read_key(key), ["GET", key])]
         plain += [["EXISTS", *rng.sample(KEYS, 3)], ["MGET", *rng.sample(KEYS, 3)]]
@@ -515,7 +516,7 @@ class DialogueGenerator:
                 ["PEXPIRETIME" if self._model.follows(["PEXPIRETIME"]) else "PTTL", self._key()]
             ]
         rng.shuffle(plain)
-        revealing = (w for w in plain if len({answer(state, w, ()) for state in states}) > 1)
+        revealing = (w for w in plain if len({predict_reply(state, w, ()) for state in states}) > 1)
         return next(revealing, plain[0])
 
     def _blocking(self, ms: int) -> Words:

@@ -166,7 +166,8 @@ class DialoguePlayer:
             return None if shard is None else shard.primary
         shards = [shard] if name == REPLICA else self._pool.topology().shards
         others = [node for each in shards for node in each.nodes if node != shard.primary]
-        # Double weight: only primaries execute scripts.
+        # List other shards' primaries twice to choose them more often, because only primaries
+        # execute scripts.
         others += [each.primary for each in shards if each.primary in others]
         return others[self._turn % len(others)] if others else None
 
@@ -198,12 +199,12 @@ class DialoguePlayer:
             await line.connection.close()
             self.heard[at] = Heard(math.ceil(self.passed))
 
-    async def _send(self, line: Line, steps: Sequence[Step], which: range) -> None:
-        for at in which:
+    async def _send(self, line: Line, steps: Sequence[Step], step_indices: range) -> None:
+        for at in step_indices:
             self.heard[at] = Heard(math.floor(self.passed))
-        line.waiting += which
+        line.waiting += step_indices
         try:
-            await line.connection.send(*(self._command(steps[at]) for at in which))
+            await line.connection.send(*(self._command(steps[at]) for at in step_indices))
         except _CONNECTION_ERRORS as e:
             self._mark_broken(line, e)
             return

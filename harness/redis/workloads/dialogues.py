@@ -150,7 +150,8 @@ class Dialogues(Workload):
         names = {key: self._name(key, op) for key in (*KEYS, ELSEWHERE)}
         several = len(pool.topology().shards) > 1
         player = DialoguePlayer(pool, names, self._model.bytes_of, number)
-        began_ms = int(self._ahead_ms + player.began * 1000)  # a second reading may be much later
+        # Reuse the recorded start time, because reading the clock again may give a much later time.
+        began_ms = int(self._ahead_ms + player.began * 1000)
         await player.play(steps)
         answered = [
             (step, exchange.reply)
@@ -162,7 +163,8 @@ class Dialogues(Workload):
         sent = [
             step for step, exchange in zip(steps, player.heard, strict=True) if exchange is not None
         ]
-        # The checker needs it for other dialogues too.
+        # Always keep the transcript of a scenario that sent a flush: the checker needs its timing
+        # to check concurrent scenarios.
         flushes = any(step.name in FLUSHES for step in sent)
         if not (flushes or any(_is_data(step, reply) for step, reply in answered)):
             in_flight = any(
@@ -181,11 +183,11 @@ class Dialogues(Workload):
         return op.completed("ok", value=[number, value])
 
     def _normalized(
-        self, steps: Sequence[Step], heard: Sequence[Heard | None]
+        self, steps: Sequence[Step], exchanges: Sequence[Heard | None]
     ) -> Iterable[Heard | None]:
         """Yield the exchanges with their replies in the model's form. Raises `WrongReply`."""
-        queued: dict[str, list[Words]] = {}  # by line
-        for step, exchange in zip(steps, heard, strict=True):
+        queued: dict[str, list[Words]] = {}  # commands queued since MULTI, by connection
+        for step, exchange in zip(steps, exchanges, strict=True):
             if exchange is None or exchange.answered is None:
                 yield exchange
                 continue
@@ -211,9 +213,11 @@ class Dialogues(Workload):
 
     @staticmethod
     def primary_part(pair: Pair) -> Pair | None:
-        """Return a dialogue as a success at the primary's last reply with data, or as a failure.
+        """Return a scenario's outcome counting only the primary's replies.
 
-        This differs from the operation's outcome, which is `ok` even if only a replica replied.
+        The result succeeds at the primary's last reply with data, and fails if there was none. The
+        recorded outcome, in contrast, is `ok` even if only a replica replied. Returns None if no
+        step addresses the primary.
         """
         steps, others = steps_of(pair.invoke.value), (REPLICA, STRANGER, PAUSE, MOVE)
         if all(step.line in others for step in steps):

@@ -123,8 +123,8 @@ class Keyspace(Workload):
     def keys_of(self, op: Op) -> list[str]:
         """Return an operation's keys. The bare prefix stands for the whole keyspace."""
         if op.f == "contains":
-            asked = op.value[1]
-            return [self._name(asked[0] if isinstance(asked, list) else asked)]
+            queried = op.value[1]
+            return [self._name(queried[0] if isinstance(queried, list) else queried)]
         if op.f not in ("add", "remove"):
             return [self._prefix]
         element = op.value[1]

@@ -155,8 +155,8 @@ class MessagesOfChannels(KeyedWorkload):
         (name,) = self.keys_of(op)
         if op.f == "listen":
             listener = Subscriber(connection, self._name(key), self._commands, self._values.number)
-            heard = await listener.listen(value / 1000)
-            return op.completed("ok", value=[key, msgspec.to_builtins(heard)])
+            received = await listener.listen(value / 1000)
+            return op.completed("ok", value=[key, msgspec.to_builtins(received)])
         if op.f == "read":
             reply, role = await with_role(connection, "LRANGE", name, 0, -1)
             seen = self._values.numbers("LRANGE", reply)
@@ -169,23 +169,23 @@ class MessagesOfChannels(KeyedWorkload):
             try:
                 await self._publish_aborted(connection, op, publishes)
             except rx.RedisError:
-                await connection.close()  # it may still watch a key, or queue commands
+                await connection.close()  # the connection may still be inside WATCH or MULTI
                 raise
             return op.completed("ok")
         if op.f == "publish":
-            heard = await connection.call(*publishes[0])
+            received = await connection.call(*publishes[0])
         elif op.f == "publish-script":
             both = int(len(publishes) > 1)
-            heard = await connection.call(
+            received = await connection.call(
                 "EVAL", _PUSH_AND_PUBLISH, 2, name, channel, message, both
             )
         else:
-            (length, heard, *_), _ = await unwatched_transaction(
+            (length, received, *_), _ = await unwatched_transaction(
                 connection, ("RPUSH", name, message), *publishes
             )
             replies.integer("RPUSH", length, least=1)
             self._has_multi = True
-        replies.integer("PUBLISH", heard, least=0)
+        replies.integer("PUBLISH", received, least=0)
         return op.completed("ok")
 
     async def _publish_aborted(

@@ -128,7 +128,7 @@ class Stream(RedisQueue):
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
-        self._ids: dict[int, str] = {}  # of delivered entries
+        self._ids: dict[int, str] = {}  # the stream id of each delivered element
         self._unacknowledged: set[int] = set()  # delivered entries that are still pending
         self._claims: tuple[str, ...] = CLAIMS
 

@@ -13,7 +13,8 @@ import redis.exceptions as rx
 from harness.redis.checkers.pubsub import ALL_CHANNELS, CHANNELS, SubscriptionResult, channel_of
 from harness.redis.client import RedisConnection, WrongReply
 
-MAX_MESSAGES: Final = 400  # so that they fit in a history line
+# A subscriber stops after this many messages, so that its result fits in one history line.
+MAX_MESSAGES: Final = 400
 SLACK_S: Final = 1.0  # The extra time allowed for the final replies to arrive.
 FINAL_PING: Final = "the end"
 _PATTERN: Final = "PSUBSCRIBE"
@@ -45,7 +46,7 @@ class Subscriber:
             for channel in (ALL_CHANNELS if command == _PATTERN else CHANNELS)
         ]
         self._found: dict[str, SubscriptionResult] = {}
-        self._ended: set[str] = set()  # confirmed as ended, by either side
+        self._ended: set[str] = set()  # subscriptions whose end the server has confirmed
         self._ended_by_server: set[str] = set()
         self._resubscribed: set[str] = set()  # ended and then accepted again; not checked
         self._unsubscribed_at: dict[str, int] = {}  # when each UNSUBSCRIBE was sent, in µs

@@ -32,7 +32,8 @@ LIVE_KEYS = 3
 KEY_LIFE_NS = 6 * NANOS
 # One WAIT in this many has a short timeout, so that it times out if a replica is slow.
 SHORT_WAIT_EVERY, SHORT_WAIT_MS = 8, 20
-GREEDY = 2 * SHORT_WAIT_EVERY  # one WAIT in this many requests an extra replica
+# One WAIT in this many requests one replica more than the write needs.
+GREEDY = 2 * SHORT_WAIT_EVERY
 WITH_WAIT, BEFORE_READ = "in one piece with WAIT", "before a read"
 VARIANTS = (*write_variants.WRITE_VARIANTS, WITH_WAIT, WITH_WAIT, BEFORE_READ, BEFORE_READ)
 
@@ -157,6 +158,7 @@ class Wait(KeyedWorkload):
         reply = None if op.how == WITH_WAIT else await send_write(connection, op.how, *write)
         if reply is not None:
             replies.ok("SET", reply)
+        # Record the shards' members before WAIT too, in case a replica leaves while it blocks.
         self._max_replicas(connection)
         try:
             *before, reached, role = await connection.calls(*commands)

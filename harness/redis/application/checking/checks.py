@@ -310,7 +310,8 @@ class KeptWrites:
             )
             findings.report(
                 LOST, rows, first=write, wrong=revealing_read, lost=[write], command=rows[0][1],
-                promotion="" if promotion is None else promotion_clause(node, promotion[1], promotion[0] / 1e9),
+                promotion="" if promotion is None
+                else promotion_clause(node, promotion[1], promotion[0] / 1e9),
                 time=start, effects=effects, total=len(lost), keys=_named_keys(each.keys),
             )  # fmt: skip
         evidence["lost_commands"] = _by_command(lost)

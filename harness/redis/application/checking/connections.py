@@ -119,11 +119,11 @@ class Interrupted:
                 f"{counted(len(hung), 'connection')} hung while others received replies "
                 f"(connection {hung[0].connection} waited {hung[0].waited_s:.3f} s)"
             )
-        if closed_count := len(unrecovered) - len(hung):
+        if closed := len(unrecovered) - len(hung):
             last = max(each.from_s for each in unrecovered)
             writes_continued = success_times and success_times[-1] > last
             parts.append(
-                f"{counted(closed_count, 'connection')} ended after a failed or unanswered write, and "
+                f"{counted(closed, 'connection')} ended after a failed or unanswered write, and "
                 + (
                     "other connections continued writing"
                     if writes_continued
