@@ -1,12 +1,11 @@
-"""Brings what earlier releases stored in a run's folder to today's format, while it is read.
+"""Upgrades runs stored by earlier releases to the current format as they are read.
 
-A folder has one format number, in test.json, for all its files. Each step here takes plain data of
-one format to the next, before anything is decoded into types; so checkers, reports and replays know
-only today's format. Files are never rewritten: other releases may read the same folder, and it may
-be read-only. A reader for each format was rejected: whatever shows a run would need them all.
+The format number in test.json applies to all files of a run. Each step converts plain data to the
+next format before it is decoded, so checkers, reports and replays handle only the current format.
+Files are never rewritten, because the folder may be read-only or shared with other releases.
 
-docs/formats.md lists the formats and says how to add one. Format 1 had no number, no plan, and
-other values of events; a history alone is told by those, as its lines have no number either.
+docs/formats.md lists the formats and explains how to add one. Format 1 had no number and no plan. A
+standalone history of that format is recognized by the values of its events.
 """
 
 from __future__ import annotations

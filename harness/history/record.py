@@ -17,8 +17,13 @@ FORMAT: Final = 2  # of a run's folder; see `harness.history.migrations` for ear
 
 
 class PlannedFault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One fault of a plan: it begins `at_s` seconds after the clients start and is healed
-    `until_s` after that start. `arguments`: drawn by the fault, or written by the user."""
+    """One scheduled fault.
+
+    Attributes:
+        at_s: When it is injected, in seconds after the clients start.
+        arguments: Its parameters, randomly generated or set by the user.
+        until_s: When it is healed, in seconds after the clients start.
+    """
 
     at_s: float
     fault: str

@@ -113,9 +113,11 @@ class Recorded:
 
     @cached_property
     def at_the_only_primary(self) -> list[Pair]:
-        """The operations on the primary, and those that were sent to the same node by its name, if
-        no other one ever answered as a primary. After a failover an old primary may answer, which
-        nobody promises to be up to date."""
+        """The operations routed to the primary, plus those sent to that node by name.
+
+        The latter are included only if no other node ever replied as a primary, because an old
+        primary may return stale data after a failover.
+        """
         answered = [
             p
             for p in self.pairs
