@@ -87,8 +87,8 @@ class ServerFailover(Definition):
     effective_if = "clients have another primary"
 
     @classmethod
-    def describe(cls, details: Mapping[str, Any]) -> Told:
-        how, old, new = details["how"], details.get("old"), details.get("asked_for")
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        how, old, new = did["how"], did.get("old"), did.get("asked_for")
         return Told(
             f"a planned failover{f' from {old}' if old else ''} was requested",
             f"to {new} ({how})" if new else how,

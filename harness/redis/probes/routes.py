@@ -93,7 +93,8 @@ async def routes(
         if not (problems or silent) or elapsed > AGREE_S * 1e9:
             return RoutesSeen(
                 nodes=list(reports), silent=silent, wrong=problems[:MAX_REPORTED_PROBLEMS],
-                count=len(problems), after_ms=elapsed // 1_000_000, unsteady=_is_unsteady(late_polls),
+                count=len(problems), after_ms=elapsed // 1_000_000,
+                unsteady=_is_unsteady(late_polls),
             )  # fmt: skip
         await asyncio.sleep(POLL_INTERVAL_S)
 
