@@ -1,10 +1,10 @@
-"""Whether a textbook anomaly is found and named among many transactions, and at what cost.
+"""Measure whether, and how fast, a textbook anomaly is found among many transactions.
 
     python benchmarks/anomalies.py [--most 100000]
 
-The histories are those of `isolation.py`, with a few concurrent transactions on two other keys in
-their first or in their last percent. Printed are the anomaly that was named, the length of the
-cycle that was told, and the CPU time of the check from memory, beside that of the valid history.
+Inserts a few concurrent transactions on two extra keys into the first or last percent of a history
+from `isolation.py`. Prints the reported anomaly, the length of its cycle, and the CPU time of the
+in-memory check with and without the anomaly.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from harness.formats.scanned import Events
 from harness.history import Op, encode
 from harness.native import _core
 
-PLACES = (0.005, 0.995)  # of the anomaly, as a share of the history
-SPACE = 100  # between the indices of events, so that others fit there
+PLACES = (0.005, 0.995)  # Where the anomaly is inserted, as a fraction of the history's length.
+SPACE = 100  # Gaps between event indices leave space for the anomaly's events.
 
-# With the level asked for. A step is (key, number that is written), or for a read (key, True) if it
-# sees the number 1, and (key, False) if it sees nothing.
+# The isolation level and transactions of each anomaly. A write is (key, number). A read is (key,
+# True) if it returns 1, and (key, False) if the key is empty.
 ANOMALIES: dict[str, tuple[str, list[list[tuple[str, bool | int]]]]] = {
     "lost update": ("snapshot-isolation", [[("a", False), ("a", 1)], [("a", False), ("a", 2)]]),
     "write skew": (
@@ -55,7 +55,7 @@ def planted(transactions: list[list[tuple[str, bool | int]]], writes: str) -> li
 
 
 def lines(events: Iterable[tuple[str, int, Any]], first: int, space: int) -> list[bytes]:
-    """Return events in JSON. `first`, `space`: of their indices."""
+    """Encode events as JSON lines, with indices that start at `first` and increase by `space`."""
     return [
         encode(Op(first + space * i, first + space * i, kind, process, "txn", steps)) + b"\n"  # type: ignore[arg-type]
         for i, (kind, process, steps) in enumerate(events)

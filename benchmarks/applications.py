@@ -51,7 +51,7 @@ def shop(address: tuple[str, int], commands: int, connections: int) -> None:
 
 
 def usage(process: subprocess.Popen[bytes]) -> tuple[float, float]:
-    """Wait for a process; return its and its descendants' CPU seconds, and the largest MB."""
+    """Wait for a process; return its CPU seconds and peak memory in MB, including descendants."""
     _, status, used = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
     return used.ru_utime + used.ru_stime, used.ru_maxrss / 1024

@@ -1,16 +1,15 @@
-"""The figures to hold: says what has become slower than it was.
+"""Detect performance regressions against recorded baselines.
 
     python benchmarks/bars.py [--only TEXT] [--rounds 5] [--quick]
 
-Each figure is a ratio: the processor time of a fixed piece of our work, to that of a peer's, in
-alternation in one run. A busy machine takes more time for both, so the ratio tells more than
-seconds do. `FIGURES` has the ratios to hold. Exits with 1, and a line for each that is worse by
-more than `SPREAD`. Needs redis-server and redis-benchmark on PATH, and `.[bench]`.
+Each result is the CPU time of a fixed workload divided by that of a comparison workload. The two
+alternate, so load on the machine affects both. Exits with status 1 and lists each ratio that
+exceeds its baseline in `FIGURES` by more than `SPREAD`. Needs redis-server and redis-benchmark on
+PATH, and `.[bench]`.
 
-A change that makes something faster writes its figure here. One that makes something slower on
-purpose does so too, and its commit says why. To compare with the last commit was rejected: many
-small steps, each within the spread, had made the reference half as fast in a month. Porcupine is no
-peer here: it needs Go and its source, and a hundred times as long.
+Update `FIGURES` after a speedup or a deliberate slowdown, and justify a slowdown in the commit.
+Baselines are fixed because comparing with the previous commit lets small regressions accumulate.
+Porcupine is not used here: it needs Go and its source, and takes a hundred times as long.
 """
 
 from __future__ import annotations
@@ -44,14 +43,14 @@ FIGURES = {
     "serializable": (0.41, "b88464c"),
     "causal": (0.19, "952a347"),
 }
-SPREAD = 0.2  # by which five rounds on a busy machine may be off
+SPREAD = 0.2  # Tolerated slowdown: the noise of five rounds on a busy machine.
 
 Work = Callable[[], Any]
 
 
 @dataclass(frozen=True)
 class Pair:
-    """What is compared. Both functions do their work, and return its processor time."""
+    """A workload and its comparison workload. Each function runs one and returns its CPU time."""
 
     name: str
     ours: Callable[[], float]
@@ -60,15 +59,15 @@ class Pair:
 
 def cost(work: Work) -> float:
     """Return the processor time that work takes in this process."""
-    gc.collect()  # what other work has left
+    gc.collect()  # Keep garbage from earlier work out of the measurement.
     began = time.process_time()
     work()
     return time.process_time() - began
 
 
-# --- the reference beside redis-server
+# --- the MemoryDB reference compared with redis-server
 
-# Requests that are sent at once by each of 50 clients, and in all.
+# The pipeline depth of each of the 50 clients, and the total number of requests.
 REQUESTS = {
     "GET": (1, 20_000),
     "SET": (1, 10_000),
@@ -77,20 +76,20 @@ REQUESTS = {
 }
 
 
-def reference(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
-    """Yield pairs of commands: the time of a node, without that of its log, and of redis-server."""
+def reference(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
+    """Yield benchmarks that compare a MemoryDB node, excluding its log, with redis-server."""
     from harness.redis.bench.servers import running
 
     ours, peer = stack.enter_context(running(("memorydb", "redis"), folder))
     for name, (depth, requests) in REQUESTS.items():
         command = name.lower().partition(",")[0]
-        load = partial(served, command=command, depth=depth, requests=requests // less)
+        load = partial(served, command=command, depth=depth, requests=requests // divisor)
         yield Pair(name, partial(load, ours), partial(load, peer))
 
 
 def served(server: Any, *, command: str, depth: int, requests: int) -> float:
     """Return the time that a server needs for requests of redis-benchmark."""
-    node = server.processes[-1].pid  # the processes of a log start before it
+    node = server.processes[-1].pid  # The node starts last, after the log replicas.
     before = on_processors(node)
     subprocess.run(
         ["redis-benchmark", "-p", str(server.port), "-c", "50", "-P", str(depth),
@@ -101,7 +100,7 @@ def served(server: Any, *, command: str, depth: int, requests: int) -> float:
 
 
 def on_processors(pid: int) -> float:
-    """Return the seconds that the threads of a process have had on processors."""
+    """Return the total CPU seconds of a process's threads."""
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
 
@@ -110,7 +109,7 @@ def on_processors(pid: int) -> float:
 
 
 def python(count: int) -> None:
-    """Do what code in Python does: make objects, and look for them in dictionaries."""
+    """Run a typical Python workload of object allocations and dictionary lookups."""
     seen: dict[tuple[int, int], list[int]] = {}
     for i in range(count):
         seen.setdefault((i % 1000, i & 7), []).append(i)
@@ -132,11 +131,11 @@ async def loop(count: int) -> None:
     await other
 
 
-def simulation(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
-    """Yield two simulated seconds of the reference beside asyncio, and their verdict."""
+def simulation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
+    """Yield benchmarks for simulating two seconds of MemoryDB and for checking that run."""
     from harness import Run, Spec, pipeline
 
-    spec = Spec(target="memorydb", environment="simulated", seed=1, time_limit_s=2 / less)
+    spec = Spec(target="memorydb", environment="simulated", seed=1, time_limit_s=2 / divisor)
     runs = [Run(folder / "run-0")]
     pipeline.execute(spec, runs[0])
 
@@ -144,29 +143,29 @@ def simulation(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
         runs.append(Run(folder / f"run-{len(runs)}"))
         pipeline.execute(spec, runs[-1])
 
-    peer = partial(cost, lambda: asyncio.run(loop(10_000 // less)))
+    peer = partial(cost, lambda: asyncio.run(loop(10_000 // divisor)))
     yield Pair("simulated run", partial(cost, run), peer)
-    peer = partial(cost, partial(python, 100_000 // less))
+    peer = partial(cost, partial(python, 100_000 // divisor))
     yield Pair("judging it", partial(cost, lambda: pipeline.judge(runs[0])), peer)
 
 
-def linearizability(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
-    """Yield checks of the native core beside a sort of numpy, which is native, too."""
+def linearizability(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
+    """Yield benchmarks that compare the native checker with a NumPy sort, which is also native."""
     import numpy as np
     from histories import contents, registers
     from linearizable import FIVE, prepared
 
-    numbers = np.random.default_rng(1).integers(0, 1 << 60, 1_000_000 // less)
+    numbers = np.random.default_rng(1).integers(0, 1 << 60, 1_000_000 // divisor)
     peer = partial(cost, partial(np.sort, numbers, kind="stable"))
-    for name, made in (
-        ("register", registers(200_000 // less, 10, **FIVE)),
-        ("queue", contents(500_000 // less, 20, "first")),
+    for name, history in (
+        ("register", registers(200_000 // divisor, 10, **FIVE)),
+        ("queue", contents(500_000 // divisor, 20, "first")),
     ):
-        yield Pair(name, partial(cost, prepared(made, 1, 20_000_000)), peer)
+        yield Pair(name, partial(cost, prepared(history, 1, 20_000_000)), peer)
 
 
-def isolation(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
-    """Yield checks of 5,000 transactions beside plain Python."""
+def isolation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
+    """Yield benchmarks that compare checking 5,000 transactions with a plain Python workload."""
     from isolation import operations
 
     from harness.checkers.isolation import Isolation
@@ -176,11 +175,11 @@ def isolation(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
     def check(ops: Sequence[Op], level: str) -> None:
         Isolation(level).check(Recorded(History(ops)))
 
-    peer = partial(cost, partial(python, 200_000 // less))
+    peer = partial(cost, partial(python, 200_000 // divisor))
     for level, writes in (("serializable", "append"), ("causal", "w")):
         ops = [
             Op(i, i, kind, process, "txn", steps)  # type: ignore[arg-type]
-            for i, (kind, process, steps) in enumerate(operations(5_000 // less, writes))
+            for i, (kind, process, steps) in enumerate(operations(5_000 // divisor, writes))
         ]
         yield Pair(level, partial(cost, partial(check, ops, level)), peer)
 
@@ -194,10 +193,13 @@ PARTS = {
 
 
 def measured(pairs: Sequence[Pair], rounds: int) -> Iterator[tuple[str, float]]:
-    """Yield the name and the ratio of each pair. Its rounds are spread over the whole time, so that
-    what else the machine does for a while affects few of them."""
+    """Yield the name and median ratio of each benchmark.
+
+    Rounds are interleaved, so a burst of load affects only a few rounds of each benchmark.
+    """
     found = [[pair.ours() / pair.peer() for pair in pairs] for _ in range(rounds + 1)]
-    for pair, ratios in zip(pairs, zip(*found[1:], strict=True), strict=True):  # one to warm up
+    # The first round is a warm-up and is discarded.
+    for pair, ratios in zip(pairs, zip(*found[1:], strict=True), strict=True):
         yield pair.name, statistics.median(ratios)
 
 
@@ -206,24 +208,24 @@ def main() -> None:
     parser.add_argument("--only", default="", help="only figures whose names contain this")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--quick", action="store_true", help="try it with a hundredth of the work")
-    given = parser.parse_args()
-    worse = []
+    args = parser.parse_args()
+    regressions = []
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         pairs = [
             pair
             for part, names in PARTS.items()
-            if any(given.only in name for name in names)
-            for pair in part(100 if given.quick else 1, Path(folder), stack)
-            if given.only in pair.name
+            if any(args.only in name for name in names)
+            for pair in part(100 if args.quick else 1, Path(folder), stack)
+            if args.only in pair.name
         ]
         print(f"{'':16}{'ratio':>8}{'to hold':>10}")
-        for name, ratio in measured(pairs, given.rounds):
+        for name, ratio in measured(pairs, args.rounds):
             figure, commit = FIGURES[name]
             print(f"{name:16}{ratio:>8.2f}{figure:>10.2f}")
             if ratio > figure * (1 + SPREAD):
-                worse.append(f"{name}: {ratio / figure - 1:.0%} slower than {commit}")
-    if worse and not given.quick:
-        sys.exit("\n".join(worse))
+                regressions.append(f"{name}: {ratio / figure - 1:.0%} slower than {commit}")
+    if regressions and not args.quick:
+        sys.exit("\n".join(regressions))
 
 
 if __name__ == "__main__":

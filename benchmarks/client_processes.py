@@ -1,10 +1,9 @@
-"""Operations a second with clients in processes of their own, beside those in the harness' one.
+"""Compare the throughput of clients in separate processes and in the harness process.
 
     python benchmarks/client_processes.py [--seconds 10] [--most PROCESSES]
 
-Where processors are few the server and the proxy take their share of them. So it also prints the
-processor time of the clients for an operation, and that of the harness while they work: if the
-first stays and the second is small, more processors give more operations.
+With few cores, clients compete with the server and proxy, so CPU times are printed too. Throughput
+scales with cores if the clients' CPU time per operation stays constant and the harness uses little.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ CLIENTS_EACH = 25
 
 
 class Meter:
-    """Counts operations, and the processor time until the first one is written and of children."""
+    """Counts operations, and samples CPU times at each phase and at the first recorded success."""
 
     def __init__(self) -> None:
         self.operations = 0
@@ -70,9 +69,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=10)
     parser.add_argument("--most", type=int, default=max(4, os.cpu_count() or 1))
-    given = parser.parse_args()
-    for processes in (None, *(1 << n for n in range(given.most.bit_length()))):
-        print(measure(processes, given.seconds), flush=True)
+    args = parser.parse_args()
+    for processes in (None, *(1 << n for n in range(args.most.bit_length()))):
+        print(measure(processes, args.seconds), flush=True)
 
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
-"""Which errors commands gave in runs of the workload `commands`, each followed by a read.
+"""Measure how many of the possible error replies the `commands` workload triggers.
 
     python benchmarks/command_errors.py [--runs 10] [--seconds 30] [--env simulated] [--folder RUNS]
 
-An error is a command and a code, as in `LPUSH WRONGTYPE`. The model tells which can occur: it looks
-what right calls of each command reply if their keys hold values of any type. The verdict of a run
-says whether the reads after the errors showed that nothing had changed. With `--env local` the runs
-are those of a real `redis-server`.
+An error is a command and a code, such as `LPUSH WRONGTYPE`. The possible errors come from running
+well-formed commands in the model against keys of every type. An error counts only if a read follows
+it, so that the run's verdict shows that it changed nothing. `--env local` uses a real
+`redis-server`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from targets.engine.models.sequential import CommandModel
 
 TARGETS = {"simulated": "memorydb", "local": "redis"}
 CODES = ("WRONGTYPE", "NOGROUP", "BUSYGROUP")
-CALLS = 12  # of each command, in which the errors are looked for
+CALLS = 12  # Calls generated per command to discover its possible errors.
 Errors = set[tuple[str, str]]
 
 
@@ -39,10 +39,10 @@ def possible(model: CommandModel) -> Errors:
     names, rng = [f"k{i}" for i in range(sum(KEYS_PER_KIND.values()))], random.Random(1)
     found: Errors = set()
     for command in filter(lambda c: model.follows(c.words), read_docs(*model.documented())):
-        drawer, name = CommandGenerator(model, [command]), " ".join(command.words)
+        generator, name = CommandGenerator(model, [command]), " ".join(command.words)
         found.add((name, "ERR"))
         calls = [
-            drawer.draw(
+            generator.draw(
                 rng, model.init(), names, reads=not command.writes, time_ms=0, times=LONG_TIMES
             ).words
             for _ in range(CALLS)
@@ -80,18 +80,18 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=10)
     parser.add_argument("--seconds", type=float, default=30.0)
     parser.add_argument("--folder", type=Path, help="keep the runs here, and count those again")
-    given = parser.parse_args()
-    root = given.folder or Path(tempfile.mkdtemp())
+    args = parser.parse_args()
+    root = args.folder or Path(tempfile.mkdtemp())
     found: Errors = set()
     server = ""
-    for seed in range(1, given.runs + 1):
+    for seed in range(1, args.runs + 1):
         test = root / str(seed)
         folder = next((Run(p) for p in sorted(test.glob("*/*")) if p.name != "latest"), None)
         if folder is None:
             folder = plan_run(test, "commands")
             spec = Spec(
-                target=TARGETS[given.env], environment=given.env, workload="commands",
-                nemesis="none", time_limit_s=given.seconds, seed=seed,
+                target=TARGETS[args.env], environment=args.env, workload="commands",
+                nemesis="none", time_limit_s=args.seconds, seed=seed,
             )  # fmt: skip
             pipeline.execute(spec, folder)
         judged = pipeline.judge(folder)

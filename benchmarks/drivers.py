@@ -1,12 +1,11 @@
-"""What a failure costs the callers of each driver, with its own defaults.
+"""Measure how faults affect the callers of each client library with its default settings.
 
     python benchmarks/drivers.py --driver ioredis --driver redigo=/path/to/redigo
 
-Each driver plays `counter` on a Redis with two replicas, on one that Sentinels watch, and on a
-cluster, once with each fault. A cell has the longest time for which a caller got no answer, and if
-there are any: calls that were done twice (or perhaps), calls that failed, callers who never got an
-answer again, and acknowledged writes that the servers lost. redigo is built from redigo/main.go.
-The packages of ioredis and node-redis are those of the present folder.
+Each driver runs the `counter` workload once per fault against Redis with two replicas, Sentinel and
+Cluster. A table cell shows the longest wait for a reply. It also counts duplicated, possibly
+duplicated and failed calls, callers that never recovered, and lost acknowledged writes. Build
+redigo from redigo/main.go. ioredis and node-redis are loaded from the current directory.
 """
 
 from __future__ import annotations
@@ -30,20 +29,20 @@ from harness.spec import Spec
 PRIMARY = {"victim": "primary"}
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}  # only a failover loses writes
 BEGINS_S = 2.0
-# On `redis` nobody replaces a primary that is dead: it comes back.
+# How long the primary stays down. The `redis` target has no failover and waits for the restart.
 KILLED_S = {"redis": 2.0, "sentinel": 7.0, "cluster": 7.0}
 TARGETS = {"redis": "one address", "sentinel": "Sentinel", "cluster": "Cluster"}
 
 
 def plan_of(fault: str, target: str) -> tuple[Plan, float]:
-    """Return the faults of a run, and for how long it goes on."""
-    if fault == "reset":  # slow links have commands under way when that happens
+    """Return the fault plan and the run's duration in seconds."""
+    if fault == "reset":  # Slow the links so that commands are in flight at each reset.
         slow = PlannedFault(
             at_s=BEGINS_S - 1, fault="slow", arguments={**PRIMARY, "delay_ms": 20}, until_s=8.0
         )
         resets = [_fault(fault, BEGINS_S + i / 2, 0.2) for i in range(10)]
         return Plan(faults=(slow, *resets)), 10.0
-    if fault == "server-failover":  # Sentinels tell an old primary only after ten seconds
+    if fault == "server-failover":  # Sentinels take ten seconds to demote the old primary.
         return Plan(faults=(_fault(fault, BEGINS_S, 1.0),)), 18.0
     lasts_s = KILLED_S[target] if fault == "kill" else 7.0
     return Plan(faults=(_fault(fault, BEGINS_S, lasts_s),)), 12.0
@@ -72,7 +71,7 @@ def measure(driver: str, target: str, fault: str, folder: Path, seed: int) -> st
 
 
 def cell(results: Results) -> str:
-    """Return what a run tells of its driver."""
+    """Summarize a driver's longest outage and error counts as a table cell."""
     callers, driver, kept = (
         results.claims[name].evidence for name in ("callers", "driver", "kept-writes")
     )
@@ -89,11 +88,11 @@ def cell(results: Results) -> str:
 
 
 def print_table(target: str, cells: Mapping[str, Sequence[str]], faults: Sequence[str]) -> None:
-    """Print the table of a target in Markdown. `cells`: by driver."""
+    """Print a target's results as a Markdown table with one row per driver."""
     print(f"\n| {TARGETS[target]} | {' | '.join(faults)} |")
     print("|---" * (len(faults) + 1) + "|")
-    for name, its in cells.items():
-        print(f"| {name} | {' | '.join(its)} |")
+    for name, row in cells.items():
+        print(f"| {name} | {' | '.join(row)} |")
 
 
 def main() -> None:
@@ -108,8 +107,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         for target in args.target or TARGETS:
             cells: dict[str, list[str]] = {}
-            for given in args.driver or BUILT_IN:
-                name, _, command = given.partition("=")
+            for driver_option in args.driver or BUILT_IN:
+                name, _, command = driver_option.partition("=")
                 cells[name] = []
                 for fault in faults:
                     where = args.results or Path(folder)

@@ -1,10 +1,10 @@
-"""What it costs to check large files, through the command line: CPU time and memory.
+"""Measure the CPU time and memory of `harness check` on large history files.
 
     python benchmarks/files.py [--operations 1000000] [--transactions 2400000] [--rounds 3]
 
-Whole processes of `harness check`, each after the other. Operations on a register are in JSON Lines
-and in EDN; a second history has a stale read. Transactions are those of `isolation.py` on lists, in
-JSON Lines: 2,400,000 are 1 GB. Needs `.[bench]`.
+Checks run sequentially, each in a new process. Register histories, with and without a stale read,
+are checked as JSON Lines and EDN. List-append transactions come from `isolation.py`; 2,400,000 take
+1 GB as JSON Lines. Needs `.[bench]`.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from harness.history import Op, encode
 NAMES = ("read", "write", "cas")
 
 
-def events(made: Columns) -> Iterator[Op]:
+def events(history: Columns) -> Iterator[Op]:
     """Yield the events of some operations, a microsecond apart."""
-    found: list[Op | None] = [None] * (2 * len(made))
+    found: list[Op | None] = [None] * (2 * len(history))
     for process, call, ret, f, a in zip(
-        made.process.tolist(), made.call.tolist(), made.ret.tolist(), made.f.tolist(),
-        made.a.tolist(), strict=True,
+        history.process.tolist(), history.call.tolist(), history.ret.tolist(), history.f.tolist(),
+        history.a.tolist(), strict=True,
     ):  # fmt: skip
         value = None if a < 0 else a
         found[call] = Op(call, call * 1000, "invoke", process, NAMES[f],
@@ -60,15 +60,15 @@ def write(path: Path, operations: int, stale_at: float | None) -> None:
 def checked(path: Path, model: str, expected: int) -> tuple[float, float]:
     """Run `harness check` on a file; return its seconds of CPU time, and its memory in MB."""
     program = Path(sys.executable).with_name("harness")
-    with tempfile.TemporaryFile() as said:
+    with tempfile.TemporaryFile() as output:
         process = subprocess.Popen(
-            [program, "check", "--model", model, path], stdout=said, stderr=subprocess.STDOUT
+            [program, "check", "--model", model, path], stdout=output, stderr=subprocess.STDOUT
         )
         _, status, used = os.wait4(process.pid, 0)
         process.returncode = os.waitstatus_to_exitcode(status)
         if process.returncode != expected:
-            said.seek(0)
-            raise SystemExit(f"exit code {process.returncode}: {said.read().decode()}")
+            output.seek(0)
+            raise SystemExit(f"exit code {process.returncode}: {output.read().decode()}")
     return used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
 
 
@@ -85,19 +85,19 @@ def main() -> None:
     parser.add_argument("--operations", type=int, default=1_000_000)
     parser.add_argument("--transactions", type=int, default=0)
     parser.add_argument("--rounds", type=int, default=3)
-    given = parser.parse_args()
+    args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         for about, stale_at in (("valid", None), ("one stale read", 0.9)):
             for suffix in ("jsonl", "edn"):
                 path = Path(folder, f"history.{suffix}")
-                isolation.apart(write, path, given.operations, stale_at)
-                name = f"{given.operations:,} operations in {suffix}, {about}"
-                measure(name, path, "register", 0 if stale_at is None else 1, given.rounds)
-        if given.transactions:
+                isolation.apart(write, path, args.operations, stale_at)
+                name = f"{args.operations:,} operations in {suffix}, {about}"
+                measure(name, path, "register", 0 if stale_at is None else 1, args.rounds)
+        if args.transactions:
             path = Path(folder, "transactions.jsonl")
-            isolation.apart(isolation.write, path, given.transactions, "append")
-            name = f"{given.transactions:,} transactions in jsonl"
-            measure(name, path, "serializable", 0, given.rounds)
+            isolation.apart(isolation.write, path, args.transactions, "append")
+            name = f"{args.transactions:,} transactions in jsonl"
+            measure(name, path, "serializable", 0, args.rounds)
 
 
 if __name__ == "__main__":

@@ -24,19 +24,19 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--longest", type=int, default=1_000_000)
     parser.add_argument("--seeds", type=int, default=1)
-    given = parser.parse_args()
-    lengths = [n for n in (1_000, 10_000, 100_000, 1_000_000) if n <= given.longest]
+    args = parser.parse_args()
+    lengths = [n for n in (1_000, 10_000, 100_000, 1_000_000) if n <= args.longest]
     print(f"{'unknown':>8}{'operations':>12}" + "".join(f"{f'c{c}':>42}" for c in CLIENTS))
     for unknown in (0.01, 0.05):
         for n in lengths:
             cells = []
             for clients in CLIENTS:
                 runs = []
-                for seed in range(1, given.seeds + 1):
-                    made = registers(n, clients, unknown=unknown, seed=seed, **FIVE)
-                    got = measure(made, rounds=1, configurations=budget_of(n).configurations)
-                    assert got.verdict != 0, "a linearizable history was refuted"
-                    runs.append(got)
+                for seed in range(1, args.seeds + 1):
+                    history = registers(n, clients, unknown=unknown, seed=seed, **FIVE)
+                    result = measure(history, rounds=1, configurations=budget_of(n).configurations)
+                    assert result.verdict != 0, "a linearizable history was refuted"
+                    runs.append(result)
                 worst = max(runs, key=lambda r: (r.verdict < 0, r.seconds))
                 word = WORDS[worst.verdict] + (f" ({worst.how})" if worst.verdict < 0 else "")
                 cells.append(f"{worst.seconds * 1e3:,.1f} ms {worst.mb:,.0f} MB {word}")

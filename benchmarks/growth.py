@@ -1,10 +1,10 @@
-"""How the cost of a check grows with operations and clients, drawn beside Porcupine's.
+"""Plot checking time against history length and client count, compared with Porcupine.
 
     python benchmarks/growth.py [--porcupine FOLDER] [--out docs/growth.svg] [--longest 10000000]
 
-One register, with unique written values, and with five values and compare-and-set; clients are
-always busy; one thread. Porcupine's curve is measured if its source is in FOLDER, else it is that
-recorded on a machine like this one. Needs `.[bench]`.
+Histories have one register, with either unique writes or five values and compare-and-set. Clients
+are always busy, and checks use one thread. Porcupine is measured if FOLDER has its source;
+otherwise recorded timings are used. Needs `.[bench]`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ mpl.use("svg")
 from matplotlib import pyplot as plt
 
 LENGTHS = (1_000, 10_000, 100_000, 1_000_000, 10_000_000)
-# Seconds, by (values, clients) and length. The next length of each exceeded 20 s or 8 GB.
+# Porcupine's recorded seconds, by (values, clients) and history length. Each series stops where the
+# next length exceeded 20 s or 8 GB.
 RECORDED = {
     ("unique", 5): {1_000: 0.0021, 10_000: 0.058, 100_000: 18.3},
     ("unique", 10): {1_000: 0.063, 10_000: 2.3},
@@ -41,23 +42,23 @@ def main() -> None:
     parser.add_argument("--porcupine", type=Path)
     parser.add_argument("--out", type=Path, default=Path("docs/growth.svg"))
     parser.add_argument("--longest", type=int, default=LENGTHS[-1])
-    given = parser.parse_args()
-    peer = Porcupine(given.porcupine) if given.porcupine else None
+    args = parser.parse_args()
+    peer = Porcupine(args.porcupine) if args.porcupine else None
     plt.rcParams.update({"font.size": 10, "svg.hashsalt": "growth", "svg.fonttype": "none"})
     figure, axes = plt.subplots(1, 2, figsize=(11, 4.6), sharey=True)
     for axis, (values, title, clients, longest, more) in zip(axes, PANELS, strict=True):
         for c in clients:
             ours: dict[int, float] = {}
             theirs = {} if peer else RECORDED.get((values, c), {})
-            for n in (n for n in LENGTHS if n <= min(longest, given.longest)):
-                made = registers(n, c, **more)
-                got = measure(made, rounds=3)
-                assert got.verdict == 1, got
-                ours[n] = got.seconds
+            for n in (n for n in LENGTHS if n <= min(longest, args.longest)):
+                history = registers(n, c, **more)
+                result = measure(history, rounds=3)
+                assert result.verdict == 1, result
+                ours[n] = result.seconds
                 if peer and len(theirs) == LENGTHS.index(n):
-                    took = peer.check(made).seconds
+                    took = peer.check(history).seconds
                     theirs |= {n: took} if took else {}
-                print(f"{values} c{c} {n:,}: {got.seconds * 1e3:.2f} ms, {got.mb:.0f} MB, "
+                print(f"{values} c{c} {n:,}: {result.seconds * 1e3:.2f} ms, {result.mb:.0f} MB, "
                       f"Porcupine {theirs.get(n, '-')} s", flush=True)  # fmt: skip
             axis.plot(list(ours), list(ours.values()), "o-", ms=4, color=COLOURS[c],
                       label=f"harness, {c} clients")  # fmt: skip
@@ -73,7 +74,7 @@ def main() -> None:
     figure.text(0.5, 0.005, "×: the next length took more than 20 s or 8 GB; with 20 clients and "
                 "more that is already the first one", ha="center", fontsize=9)  # fmt: skip
     figure.tight_layout(rect=(0, 0.03, 1, 1))
-    figure.savefig(given.out, metadata={"Date": None})
+    figure.savefig(args.out, metadata={"Date": None})
 
 
 if __name__ == "__main__":

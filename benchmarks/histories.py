@@ -23,9 +23,15 @@ NOTHING = -1
 
 @dataclass
 class Columns:
-    """One row an operation, in order of call. `call`, `ret`: positions of events, from 0; `ret` is
-    OPEN if the outcome is unknown. `a`: the value written, read, or compared with; `b`: the value
-    that a cas sets; `swapped`: whether it succeeded. NOTHING: the initial value."""
+    """A register history as arrays, with one row per operation in invocation order.
+
+    Attributes:
+        call: The zero-based index of the invocation event.
+        ret: The index of the completion event, or OPEN if the outcome is unknown.
+        a: The value written, read or compared. NOTHING is the initial value.
+        b: The value that a compare-and-set writes.
+        swapped: Whether the compare-and-set succeeded.
+    """
 
     process: np.ndarray
     call: np.ndarray
@@ -56,7 +62,7 @@ def registers(
     phantom_at: float | None = None,
     seed: int = 1,
 ) -> Columns:
-    """Return `n` register operations. `values`: how many; None: each value is written once."""
+    """Generate `n` register operations over `values` distinct values, or unique ones if None."""
     rng = np.random.default_rng(seed)
     each = n // clients + 1
     shape = (clients, each)
@@ -95,16 +101,16 @@ def registers(
     else:
         _read_back(effect, f, key, a)
     call, ret = _positions(call, ret)
-    made = Columns(process, call, ret, key, f, a, b, swapped)
+    history = Columns(process, call, ret, key, f, a, b, swapped)
     if stale_at is not None:
-        _make_stale(made, stale_at)
+        _make_stale(history, stale_at)
     if phantom_at is not None:
         reads = np.flatnonzero((f == READ) & (ret != OPEN))
         a[reads[int(len(reads) * phantom_at)]] = n + 1
-        made.valid = False
+        history.valid = False
     keep = (f != READ) | (ret != OPEN)
     assert keep.all()
-    return made
+    return history
 
 
 INSERT, REMOVE = 0, 1
@@ -112,8 +118,12 @@ INSERT, REMOVE = 0, 1
 
 @dataclass
 class Contents:
-    """One row an operation on a container, in order of call. `value`: NOTHING if a removal found
-    the container empty. `goes_next`: which value a removal takes: first, last or least."""
+    """A queue, stack or heap history as arrays, with one row per operation in invocation order.
+
+    Attributes:
+        value: The value inserted or removed; NOTHING if the container was empty.
+        goes_next: Which value a removal returns: first, last or least.
+    """
 
     call: np.ndarray
     ret: np.ndarray
@@ -129,9 +139,13 @@ class Contents:
 def contents(
     n: int, clients: int, goes_next: str, *, swapped_at: float | None = None, seed: int = 1
 ) -> Contents:
-    """Return `n` insertions and removals, half of each, of values inserted once; clients are always
-    busy. `goes_next`: first, last or least. `swapped_at`: after that share of the removals, the
-    results of one and of an earlier one, at which both values were inside, are exchanged."""
+    """Generate `n` operations by busy clients: half insertions of unique values, half removals.
+
+    Args:
+        goes_next: Which value a removal returns: first, last or least.
+        swapped_at: Makes the history invalid after this fraction of the removals, by swapping the
+            results of two removals whose values were in the container together.
+    """
     rng = np.random.default_rng(seed)
     each = n // clients + 1
     takes = rng.exponential(1.0, (clients, each)) + 0.05
@@ -161,7 +175,8 @@ def contents(
         taken = np.flatnonzero((kind == REMOVE) & (value != NOTHING))
         for at in range(int(len(taken) * swapped_at), len(taken)):
             a, earlier = taken[at], taken[max(0, at - 100 * clients) : at]
-            since = ret[inserted[value[a]]]  # its value is inside from then on
+            # From this time on, the value is certainly in the container.
+            since = ret[inserted[value[a]]]
             others = earlier[(call[earlier] > since) & (ret[earlier] < call[a])]
             came = inserted[value[others]]
             above = (call[came] > since) & (ret[came] < call[others])
@@ -174,7 +189,7 @@ def contents(
 
 
 def _read_back(effect: np.ndarray, f: np.ndarray, key: np.ndarray, a: np.ndarray) -> None:
-    """Fill in the results of reads, where every other operation is a write."""
+    """Fill in the results of reads in a history that has only reads and writes."""
     order = np.lexsort((effect, key))
     order = order[np.isfinite(effect[order])]
     place = np.arange(len(order))
@@ -233,20 +248,22 @@ def _positions(call: np.ndarray, ret: np.ndarray) -> tuple[np.ndarray, np.ndarra
     return rank[:n].copy(), np.where(np.isfinite(ret), rank[n:], OPEN)
 
 
-def _make_stale(made: Columns, at: float) -> None:
+def _make_stale(history: Columns, at: float) -> None:
     """Let one read, of a key that was written often, return an overwritten value."""
-    reads = np.flatnonzero((made.f == READ) & (made.ret != OPEN))
+    reads = np.flatnonzero((history.f == READ) & (history.ret != OPEN))
     for i in reads[int(len(reads) * at) :]:
         writes = (
-            (made.key[:i] == made.key[i]) & (made.f[:i] == WRITE) & (made.ret[:i] < made.call[i])
+            (history.key[:i] == history.key[i])
+            & (history.f[:i] == WRITE)
+            & (history.ret[:i] < history.call[i])
         )
         done = np.flatnonzero(writes)
         if len(done) < 4:
             continue
-        last = done[np.argmax(made.call[done])]
-        earlier = done[made.ret[done] < made.call[last]]
+        last = done[np.argmax(history.call[done])]
+        earlier = done[history.ret[done] < history.call[last]]
         if len(earlier):
-            made.a[i] = made.a[earlier[np.argmax(made.ret[earlier])]]
-            made.valid = False
+            history.a[i] = history.a[earlier[np.argmax(history.ret[earlier])]]
+            history.valid = False
             return
     raise ValueError("no read could be made stale")

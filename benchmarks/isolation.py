@@ -1,16 +1,15 @@
-"""How the check of each isolation level grows with the number of transactions.
+"""Measure how checking each isolation level scales with the number of transactions.
 
     python benchmarks/isolation.py [--most 100000] [--only PATTERN] [--rounds 1] [--objects]
                                    [--awdit PROGRAM]
 
-Valid histories on ten keys at a time. Of lists: 20 processes, four steps in a transaction, each key
-replaced after 50 writes. Of registers: ten processes, one to four steps, 32 writes. Each line is a
-process of its own: the CPU time to read the file and to check it, and the memory of the whole
-process, and how much of it came after the start. Lists are read from JSON Lines in the order of
-time, registers from texts as Plume writes them, session by session.
+Histories are valid and use ten keys at a time; `SHAPES` has their parameters. Each measurement runs
+in a new process and reports the CPU time to read and check the file, peak memory, and memory
+growth. List histories are JSON Lines in time order. Register histories use Plume's text format,
+grouped by session.
 
-With the program of https://github.com/lassemoldrup/AWDIT, the same files of registers are given to
-it for the three levels that it knows. The time of its check is the one that it says.
+`--awdit` also runs https://github.com/lassemoldrup/AWDIT on the register files for the three levels
+that it supports, and uses the checking time that AWDIT reports.
 """
 
 from __future__ import annotations
@@ -43,7 +42,13 @@ AWDIT_LEVELS = ("read-committed", "read-atomic", "causal")
 
 
 class Shape(NamedTuple):
-    """How many processes there are, steps in a transaction, and writes to a key."""
+    """The parameters of a generated history.
+
+    Attributes:
+        least: The minimum number of steps per transaction.
+        most: The maximum number of steps per transaction.
+        writes: The number of writes after which a key is replaced.
+    """
 
     processes: int
     least: int
@@ -55,8 +60,11 @@ SHAPES: Final = {"append": Shape(20, 4, 4, 50), "w": Shape(10, 1, 4, 32)}
 
 
 def operations(count: int, writes: str) -> Iterator[tuple[str, int, list[Any]]]:
-    """Yield invocations and completions of a store that executes a transaction when it answers.
-    `writes`: `append` or `w`."""
+    """Yield the events of `count` transactions, each of which takes effect at its completion.
+
+    Args:
+        writes: `append` for lists or `w` for registers.
+    """
     rng, shape = random.Random(1), SHAPES[writes]
     keys, written = list(range(KEYS)), [0] * KEYS
     data: dict[int, Any] = {}
@@ -90,7 +98,7 @@ def operations(count: int, writes: str) -> Iterator[tuple[str, int, list[Any]]]:
 
 
 def write(path: Path, count: int, writes: str) -> None:
-    """Write a history: of lists as JSON Lines, of registers as Plume has them."""
+    """Write a list history as JSON Lines, or a register history in Plume's format."""
     with path.open("wb") as file:
         if writes == "append":
             for i, (kind, process, steps) in enumerate(operations(count, writes)):
@@ -108,10 +116,12 @@ def write(path: Path, count: int, writes: str) -> None:
             file.write("".join(lines).encode())
 
 
-def apart(function: Callable[..., None], *given: Any) -> None:
-    """Run a function in a process of its own: the kernel counts what this one has needed as memory
-    of those that it starts."""
-    process = multiprocessing.get_context("spawn").Process(target=function, args=given)
+def apart(function: Callable[..., None], *args: Any) -> None:
+    """Run a function in a subprocess, to keep this process's peak memory low.
+
+    Child processes inherit the peak, which would distort later measurements.
+    """
+    process = multiprocessing.get_context("spawn").Process(target=function, args=args)
     process.start()
     process.join()
     if process.exitcode:
@@ -119,8 +129,14 @@ def apart(function: Callable[..., None], *given: Any) -> None:
 
 
 class Cost(NamedTuple):
-    """Seconds of CPU time. `memory`: of the process, in MB; `before`: what it had of that before
-    it began to read."""
+    """The resources used by one check.
+
+    Attributes:
+        read: CPU seconds to read the history.
+        check: CPU seconds to check it.
+        memory: Peak memory in MB.
+        before: Peak memory in MB before reading began.
+    """
 
     read: float
     check: float
@@ -129,12 +145,12 @@ class Cost(NamedTuple):
 
 
 def memory(who: int = resource.RUSAGE_SELF) -> float:
-    """Return the most that a process has needed, in MB. `who`: as for `getrusage`."""
+    """Return the peak resident memory in MB. `who` is passed to `getrusage`."""
     return resource.getrusage(who).ru_maxrss / 1024
 
 
 def measure(path: Path, writes: str, level: str, *, objects: bool) -> Cost:
-    """`objects`: the transactions are read from objects in memory, as those of a run are."""
+    """Measure one check. With `objects`, read the history from Python objects, as a run does."""
     lists = writes == "append"
     lines = path.read_bytes().splitlines() if objects else ()
     pairs = History(map(msgspec.json.Decoder(Op).decode, lines)).pairs()
@@ -154,7 +170,7 @@ def measure(path: Path, writes: str, level: str, *, objects: bool) -> Cost:
 
 
 def measure_awdit(program: str, path: Path, level: str) -> Cost:
-    """Its memory is measured by GNU time: that of this process would count otherwise."""
+    """Measure AWDIT, using GNU time so that this process's memory is not counted."""
     command = [program, "check", "--stack-size", "4096", "--isolation", level, str(path)]
     done = subprocess.run(["time", "-f", "%M", *command], capture_output=True, text=True,
                           check=False)  # fmt: skip
@@ -166,9 +182,11 @@ def measure_awdit(program: str, path: Path, level: str) -> Cost:
 
 
 def compare(lines: Mapping[str, Sequence[str]], most: int, rounds: int) -> None:
-    """Print the medians of some measurements, which take turns: those of other sizes too, as the
-    speed of a machine changes. `lines`: by name, what is written and further arguments of a process
-    that measures."""
+    """Print median costs. Measurements are interleaved because the machine's speed varies.
+
+    Args:
+        lines: The arguments of each row's subprocess, starting with the write type.
+    """
     sizes = [size for size in SIZES if size <= most]
     costs: dict[tuple[int, str], list[list[float]]] = {
         (n, name): [] for n in sizes for name in lines
@@ -199,22 +217,22 @@ def main() -> None:
     parser.add_argument("--objects", action="store_true", help="read lists from memory, too")
     parser.add_argument("--awdit", metavar="PROGRAM", default="", help="needs GNU time")
     parser.add_argument("--one", nargs=3, help=argparse.SUPPRESS)
-    given = parser.parse_args()
-    if given.one:
-        path, writes, level = given.one
-        if given.awdit:
-            print(*measure_awdit(given.awdit, Path(path), level))
+    args = parser.parse_args()
+    if args.one:
+        path, writes, level = args.one
+        if args.awdit:
+            print(*measure_awdit(args.awdit, Path(path), level))
         else:
-            print(*measure(Path(path), writes, level, objects=given.objects))
+            print(*measure(Path(path), writes, level, objects=args.objects))
         return
     lines = {f"append {level}": ["append", level] for level in LEVELS}
-    if given.objects:
-        lines |= {f"{name}, objects": [*its, "--objects"] for name, its in lines.items()}
-    lines |= {f"w {level}": ["w", level] for level, its in LEVELS.items() if not its.timed}
-    for level in AWDIT_LEVELS if given.awdit else ():
-        lines[f"w {level}, AWDIT"] = ["w", level, "--awdit", given.awdit]
-    wanted = {name: its for name, its in lines.items() if re.search(given.only, name)}
-    compare(wanted, given.most, given.rounds)
+    if args.objects:
+        lines |= {f"{name}, objects": [*entry, "--objects"] for name, entry in lines.items()}
+    lines |= {f"w {level}": ["w", level] for level, entry in LEVELS.items() if not entry.timed}
+    for level in AWDIT_LEVELS if args.awdit else ():
+        lines[f"w {level}, AWDIT"] = ["w", level, "--awdit", args.awdit]
+    wanted = {name: entry for name, entry in lines.items() if re.search(args.only, name)}
+    compare(wanted, args.most, args.rounds)
 
 
 if __name__ == "__main__":

@@ -1,11 +1,10 @@
-"""What judging a run costs: CPU time an operation, for every workload and number of clients.
+"""Measure the CPU time per operation of checking a run, by workload and client count.
 
     python benchmarks/judging.py [--env simulated] [--clients 10,100,500] [--workload queue,set]
 
-Records runs without a rate limit, so that all clients are always busy, and judges each as `harness
-check FOLDER` does, its history read from the file. A cell: microseconds of CPU an operation, the
-number of operations, the verdict if it is not valid, and the claim that took longest where judging
-costs more than 50 µs. With `--env local` the runs are those of a real `redis-server`.
+Records runs without a rate limit and checks each from its files, like `harness check FOLDER`. A
+table cell shows CPU microseconds per operation, the operation count, and the verdict unless it is
+valid. Above 50 µs it also names the slowest check. `--env local` uses a real `redis-server`.
 """
 
 from __future__ import annotations
@@ -32,8 +31,8 @@ def record(folder: Run, spec: Spec) -> None:
 
 
 def cost(folder: Run) -> str:
-    """Judge a recorded run and return its cell."""
-    pipeline.judge(folder)  # imports what it needs, which takes longer than a short run
+    """Check a recorded run and return the cost as a table cell."""
+    pipeline.judge(folder)  # Warm up: lazy imports take longer than checking a short run.
     began = time.process_time()
     judged = pipeline.judge(folder)
     operations = len(judged.recorded.pairs)
@@ -47,7 +46,7 @@ def cost(folder: Run) -> str:
 
 
 def slowest(judged: pipeline.Judged) -> str:
-    """Return the workload's claim that takes longest, with its part of the cost."""
+    """Return the name of the workload's slowest check and its CPU time per operation."""
     record = judged.record
     workload = workload_of(record)
     took = {}
@@ -67,12 +66,12 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=1.0)
     parser.add_argument("--most", type=float, default=120.0, help="seconds for judging one run")
     parser.add_argument("--folder", type=Path, help="keep the runs here, and judge those again")
-    given = parser.parse_args()
-    clients = [int(n) for n in given.clients.split(",")]
+    args = parser.parse_args()
+    clients = [int(n) for n in args.clients.split(",")]
     print(f"{'workload':<16}" + "".join(f"{f'{n} clients':<44}" for n in clients), flush=True)
-    root = given.folder or Path(tempfile.mkdtemp())
+    root = args.folder or Path(tempfile.mkdtemp())
     fresh = multiprocessing.get_context("spawn")
-    for workload in given.workload.split(","):
+    for workload in args.workload.split(","):
         print(f"{workload:<16}", end="", flush=True)
         for n in clients:
             test = root / f"{workload}-{n}"
@@ -80,18 +79,18 @@ def main() -> None:
             folder = Run(runs[0]) if runs else None
             if folder is None:
                 spec = Spec(
-                    target=TARGETS[given.env], environment=given.env, workload=workload,
+                    target=TARGETS[args.env], environment=args.env, workload=workload,
                     nemesis="none", nodes=1, concurrency=n, rate=0.0,
-                    time_limit_s=given.seconds, timeout_s=10.0, seed=1,
+                    time_limit_s=args.seconds, timeout_s=10.0, seed=1,
                 )  # fmt: skip
                 folder = plan_run(test, workload)
                 with fresh.Pool(1) as pool:
                     pool.apply(record, (folder, spec))
             with fresh.Pool(1) as pool:
                 try:
-                    cell = pool.apply_async(cost, (folder,)).get(given.most)
+                    cell = pool.apply_async(cost, (folder,)).get(args.most)
                 except multiprocessing.TimeoutError:
-                    cell = f"not judged in {given.most:g} s"
+                    cell = f"not judged in {args.most:g} s"
             print(f"{cell:<44}", end="", flush=True)
         print(flush=True)
 

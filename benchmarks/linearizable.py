@@ -1,11 +1,11 @@
-"""The linearizability checker on the families of histories of `histories.py`, beside Porcupine.
+"""Compare the linearizability checker with Porcupine on the histories of `histories.py`.
 
     python benchmarks/linearizable.py [--rounds 5] [--quick] [--porcupine FOLDER] [--only TEXT]
 
-Each line: operations, the verdict and the algorithm, the median time of a check on one thread
-without building the columns, its memory beyond them, the goal, and the ratio to Porcupine, whose
-source is in FOLDER; else to figures recorded on a machine like this one, marked *. `>`: Porcupine
-did not finish within 20 s and 8 GB. Needs `.[bench]`.
+Each row shows the operation count, verdict, median time, target time, memory, speedup and
+algorithm. Time and memory exclude building the input arrays. Checks use one thread unless the row
+says otherwise. Porcupine is built from FOLDER; without it, recorded timings are used and marked
+`*`. `>` means that Porcupine exceeded 20 s or 8 GB. Needs `.[bench]`.
 """
 
 from __future__ import annotations
@@ -100,33 +100,36 @@ class Measured:
     configurations: int
 
 
-def joined(made: Columns) -> tuple[Any, Any, int]:
-    """Return (requires, installs, number of states) for the core; state 0 is NOTHING."""
-    failed = (made.f == CAS) & ~made.swapped & (made.ret != OPEN)
-    requires = np.where(made.f == WRITE, ANY, made.a + 1)
-    requires = np.where(failed, -3 - (made.a + 1), requires)
-    installs = np.where(made.f == WRITE, made.a + 1, made.b + 1)
-    installs = np.where((made.f == READ) | failed, KEEP, installs)
-    states = int(max(made.a.max(), made.b.max(), NOTHING)) + 2
+def joined(history: Columns) -> tuple[Any, Any, int]:
+    """Return the state that each operation requires, the state it writes, and the state count.
+
+    This is the native checker's input. State 0 is the initial value.
+    """
+    failed = (history.f == CAS) & ~history.swapped & (history.ret != OPEN)
+    requires = np.where(history.f == WRITE, ANY, history.a + 1)
+    requires = np.where(failed, -3 - (history.a + 1), requires)
+    installs = np.where(history.f == WRITE, history.a + 1, history.b + 1)
+    installs = np.where((history.f == READ) | failed, KEEP, installs)
+    states = int(max(history.a.max(), history.b.max(), NOTHING)) + 2
     return requires.astype(np.int32), installs.astype(np.int32), states
 
 
 def column(values: Any, kind: Any) -> Any:
-    """Return an array as the core takes it."""
+    """Convert an array to the element type that the native checker expects."""
     return values.astype(kind)
 
 
 def prepared(
-    made: Columns | Contents, threads: int, configurations: int
+    history: Columns | Contents, threads: int, configurations: int
 ) -> Callable[[], list[Any]]:
     """Return a function that checks the columns and returns the outcomes."""
-    call, ret = column(made.call, np.int64), column(made.ret, np.int64)
-    if isinstance(made, Contents):
-        kind, value = column(made.kind, np.int32), column(made.value, np.int32)
-        discipline = DISCIPLINES[made.goes_next]
+    call, ret = column(history.call, np.int64), column(history.ret, np.int64)
+    if isinstance(history, Contents):
+        kind, value = column(history.kind, np.int32), column(history.value, np.int32)
+        discipline = DISCIPLINES[history.goes_next]
         return lambda: _core.containers(discipline, call, ret, None, kind, value, 1)
-    requires, installs, states = joined(made)
-    key = column(made.key, np.int32) if made.key.max() else None
+    requires, installs, states = joined(history)
+    key = column(history.key, np.int32) if history.key.max() else None
     return lambda: _core.check(
         call, ret, key, None, requires, installs, states, True, None, None, None,
         configurations, 4 << 30, None, True, False, threads,
@@ -134,10 +137,10 @@ def prepared(
 
 
 def measure(
-    made: Columns | Contents, threads: int = 1, rounds: int = 5, configurations: int = 20_000_000
+    history: Columns | Contents, threads: int = 1, rounds: int = 5, configurations: int = 20_000_000
 ) -> Measured:
     """Return the median of `rounds` checks."""
-    check = prepared(made, threads, configurations)
+    check = prepared(history, threads, configurations)
     ctypes.CDLL(None).malloc_trim(0)  # exclude memory from making the history
     Path("/proc/self/clear_refs").write_text("5")  # reset the peak
     before = _status("VmRSS")
@@ -167,29 +170,29 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="skip histories longer than a million")
     parser.add_argument("--only", default="", help="only cases whose names contain this")
     parser.add_argument("--porcupine", type=Path, help="folder of Porcupine's source")
-    given = parser.parse_args()
-    peer = Porcupine(given.porcupine) if given.porcupine else None
+    args = parser.parse_args()
+    peer = Porcupine(args.porcupine) if args.porcupine else None
     print(f"{'':42}{'operations':>11}{'verdict':>9}{'ms':>9}{'goal':>7}{'MB':>7}{'Porcupine s':>13}"
           f"{'ratio':>9}  how")  # fmt: skip
     for c in CASES:
-        if (given.quick and not c.quick) or given.only not in c.name:
+        if (args.quick and not c.quick) or args.only not in c.name:
             continue
-        made = c.make()
-        got = measure(made, c.threads, given.rounds)
-        assert got.verdict < 0 or bool(got.verdict) is made.valid, f"{c.name}: {got}"
-        word = {1: "valid", 0: "invalid", -1: "unknown"}[got.verdict]
+        history = c.make()
+        result = measure(history, c.threads, args.rounds)
+        assert result.verdict < 0 or bool(result.verdict) is history.valid, f"{c.name}: {result}"
+        word = {1: "valid", 0: "invalid", -1: "unknown"}[result.verdict]
         seconds, mark = c.porcupine_s, "*"
-        if peer is not None and isinstance(made, Columns):
-            theirs = peer.check(made, c.threads)
+        if peer is not None and isinstance(history, Columns):
+            theirs = peer.check(history, c.threads)
             seconds, mark = theirs.seconds, ""
-            assert theirs.verdict in ("Unknown", "Ok" if made.valid else "Illegal"), theirs
-        if isinstance(made, Contents):  # it takes over 15 s for a thousand operations of a queue
+            assert theirs.verdict in ("Unknown", "Ok" if history.valid else "Illegal"), theirs
+        if isinstance(history, Contents):  # Porcupine takes over 15 s for 1,000 queue operations.
             seconds, mark = None, "*"
         porcupine = f"{seconds:.3g}{mark}" if seconds else f"> 20{mark}"
-        ratio = f"{(seconds or 20) / got.seconds:,.0f}"
-        print(f"{c.name:42}{len(made):>11,}{word:>9}{got.seconds * 1e3:>9.2f}"
-              f"{c.goal_ms if c.goal_ms else '':>7}{got.mb:>7.0f}{porcupine:>13}"
-              f"{ratio if seconds else '> ' + ratio:>9}  {got.how}", flush=True)  # fmt: skip
+        ratio = f"{(seconds or 20) / result.seconds:,.0f}"
+        print(f"{c.name:42}{len(history):>11,}{word:>9}{result.seconds * 1e3:>9.2f}"
+              f"{c.goal_ms if c.goal_ms else '':>7}{result.mb:>7.0f}{porcupine:>13}"
+              f"{ratio if seconds else '> ' + ratio:>9}  {result.how}", flush=True)  # fmt: skip
 
 
 if __name__ == "__main__":

@@ -1,12 +1,12 @@
-"""The reference beside redis-server: redis-benchmark on both, alternating; and with a slow log.
+"""Compare the MemoryDB reference with redis-server, and measure its latency with a slow log.
 
     python benchmarks/memorydb.py [--rounds 9] [--seconds 1] [--clients 200] [--earlier PYTHON]
 
-One node with its log's three AZs, each a real process with fsync, beside redis-server without
-persistence and with an fsync a write, and beside itself without its native front, on this machine;
-100-byte values, medians of the rounds. Processor time is that of all processes of a side.
-Needs redis-server and redis-benchmark on PATH (Debian: redis-server,
-redis-tools).
+One node and three log replicas run as local processes with fsync. They are compared with
+redis-server without persistence, redis-server with an fsync per write, and the reference without
+its native fast path. Values have 100 bytes, results are medians of alternating rounds, and CPU time
+covers all of a system's processes. Needs redis-server and redis-benchmark on PATH (Debian:
+redis-server, redis-tools).
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ from harness.redis.bench.servers import Server, running
 from targets.memorydb_py.target import MemoryDB
 
 KEYS = 10_000
-FIRST = 5_000  # requests that tell how many fill a measurement
-TESTS = (("set", 1), ("get", 1), ("set", 16), ("get", 16))  # with the length of a pipeline
+FIRST = 5_000  # A short first run estimates how many requests a measurement needs.
+TESTS = (("set", 1), ("get", 1), ("set", 16), ("get", 16))  # (command, pipeline depth)
 LOG_ONE_WAY_S = 0.01
 
 
 def benchmark(port: int, test: str, pipeline: int, requests: int, clients: int = 50) -> float:
-    """Return requests a second."""
+    """Run redis-benchmark and return requests per second."""
     done = subprocess.run(
         ["redis-benchmark", "-p", str(port), "-c", str(clients), "-P", str(pipeline), "-n",
          str(requests), "-d", "100", "-r", str(KEYS), "-t", test, "--csv"],
@@ -60,7 +60,10 @@ def cpu_s(pids: list[int]) -> float:
 
 
 def measured(server: Server, load: Callable[..., float], requests: int) -> list[float]:
-    """Return the rate, and µs a request: all; user and system of the server, and of its log."""
+    """Return requests per second, followed by five CPU times in µs per request.
+
+    The times are the total, the server's user and system time, and the log's user and system time.
+    """
     *log, own = (process.pid for process in server.processes)
     before = [*times_s([own]), *times_s(log)]
     rate = load(server.port, requests=requests)
@@ -73,40 +76,42 @@ def has_uvloop(python: str) -> bool:
     return not subprocess.run([python, "-c", "import uvloop"], capture_output=True).returncode
 
 
-def sides(where: Path, earlier: str | None, stack: ExitStack) -> dict[str, Server]:
+def sides(folder: Path, earlier: str | None, stack: ExitStack) -> dict[str, Server]:
     """Start the servers."""
     found = dict(
         zip(
             ("redis", "memorydb"),
-            stack.enter_context(running(("redis", "memorydb"), where)),
+            stack.enter_context(running(("redis", "memorydb"), folder)),
             strict=True,
         )
     )
-    (found["redis, fsync"],) = stack.enter_context(running(["redis"], where / "fsync"))
+    (found["redis, fsync"],) = stack.enter_context(running(["redis"], folder / "fsync"))
     with found["redis, fsync"].client() as client:
         client.config_set("appendfsync", "always", "appendonly", "yes")
-    python = running(["memorydb"], where / "python", ["native-front=0"])
+    python = running(["memorydb"], folder / "python", ["native-front=0"])
     (found["no front"],) = stack.enter_context(python)
     if earlier is not None:
         (found["earlier"],) = stack.enter_context(
-            running(["memorydb"], where / "earlier", python=earlier)
+            running(["memorydb"], folder / "earlier", python=earlier)
         )
     return found
 
 
-def rates(where: Path, given: argparse.Namespace) -> None:
-    """Print the rate and the processor time of each, and both as ratios to those of Redis in the
-    same round, as a machine's speed changes."""
+def rates(folder: Path, args: argparse.Namespace) -> None:
+    """Print each server's throughput and CPU time, also relative to Redis.
+
+    Ratios are computed within a round because the machine's speed varies.
+    """
     with ExitStack() as stack:
-        servers = sides(where, given.earlier, stack)
+        servers = sides(folder, args.earlier, stack)
         print(f"{'':24}{'/s':>9}{'ratio':>7}{'µs':>7}{'ratio':>7}   server, log: user, system")
         for test, pipeline in TESTS:
-            load = partial(benchmark, test=test, pipeline=pipeline, clients=given.clients)
-            first = {name: load(its.port, requests=FIRST) for name, its in servers.items()}
-            counts = {name: int(rate * given.seconds) + FIRST for name, rate in first.items()}
+            load = partial(benchmark, test=test, pipeline=pipeline, clients=args.clients)
+            first = {name: load(server.port, requests=FIRST) for name, server in servers.items()}
+            counts = {name: int(rate * args.seconds) + FIRST for name, rate in first.items()}
             rounds = [
                 {name: measured(server, load, counts[name]) for name, server in servers.items()}
-                for _ in range(given.rounds)
+                for _ in range(args.rounds)
             ]
             for name in servers:
                 rate, total, *us = map(
@@ -130,9 +135,9 @@ async def timed(connection: Any, *commands: tuple[Any, ...]) -> float:
     return statistics.median(took)
 
 
-async def slow_log(where: Path) -> None:
+async def slow_log(folder: Path) -> None:
     """Print latencies of reads of clean keys and of writes, with the log near and 20 ms away."""
-    env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=where / "slow"))
+    env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=folder / "slow"))
     target = MemoryDB(env, TargetOptions(timeout_s=5.0))
     try:
         await env.open()
@@ -172,12 +177,12 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
     parser.add_argument("--clients", type=int, default=200)
     parser.add_argument("--earlier", metavar="PYTHON", help="has an earlier release installed")
-    given = parser.parse_args()
-    if given.earlier is not None and has_uvloop(given.earlier) != has_uvloop(sys.executable):
-        sys.exit(f"--earlier {given.earlier}: install uvloop in both Pythons, or in neither")
-    with tempfile.TemporaryDirectory() as where:
-        rates(Path(where), given)
-        asyncio.run(slow_log(Path(where)))
+    args = parser.parse_args()
+    if args.earlier is not None and has_uvloop(args.earlier) != has_uvloop(sys.executable):
+        sys.exit(f"--earlier {args.earlier}: install uvloop in both Pythons, or in neither")
+    with tempfile.TemporaryDirectory() as folder:
+        rates(Path(folder), args)
+        asyncio.run(slow_log(Path(folder)))
 
 
 if __name__ == "__main__":

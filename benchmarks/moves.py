@@ -1,11 +1,11 @@
-"""A move of many keys under 2,000 requests a second: the reference beside Valkey 9.
+"""Compare slot migration in the MemoryDB reference and Valkey 9 at 2,000 requests per second.
 
     python benchmarks/moves.py [--keys 10000]
 
-Two shards of each, without replicas, as real processes on this machine; 20 clients GET and SET keys
-of the slots that move, half of each, and follow MOVED. Prints how long the move took; requests a
-second and the 99th percentile of writes before and during it; and the longest that a client waited,
-beside its bound: 50 ms, or five times the percentile of writes before, if that is more.
+Each system runs two local shards without replicas. 20 clients send equal shares of GET and SET to
+the migrating slots and follow MOVED. Prints the migration's duration, throughput and p99 write
+latency before and during it, and the maximum latency. The bound for that maximum is 50 ms or five
+times the earlier p99, whichever is greater.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from harness.topology import SLOTS, slot_of
 from targets.memorydb_py.target import MemoryDB
 
 RATE, CLIENTS = 2000.0, 20
-LAST = 4000  # of the slots that move, which begin with 0
+LAST = 4000  # Slots from 0 up to this one are migrated.
 BEFORE_S = 4.0
 
 
@@ -46,7 +46,7 @@ class Seen(NamedTuple):
 
 
 class Clients:
-    """Clients of a cluster, each at its own pace. `seen`: their requests."""
+    """Rate-limited cluster clients that record the timing of each request in `seen`."""
 
     def __init__(self, addresses: Sequence[Address], keys: Sequence[str]) -> None:
         self.seen: list[Seen] = []
@@ -124,7 +124,7 @@ def percentile(values: Sequence[float], part: float) -> float:
 
 
 async def ended(ask: Callable[[], Awaitable[Any]], done: Callable[[Any], bool]) -> None:
-    """Ask again and again, until an answer says that it is done."""
+    """Poll until `done` accepts the reply."""
     while not done(await ask()):  # noqa: ASYNC110
         await asyncio.sleep(0.02)
 
@@ -161,12 +161,14 @@ async def valkey(folder: Path) -> AsyncIterator[list[Address]]:
     servers = [start_valkey(port, folder / str(port)) for port in ports]
     try:
         await asyncio.sleep(1)
-        talks = [await connected(("127.0.0.1", port)) for port in ports]
+        connections = [await connected(("127.0.0.1", port)) for port in ports]
         half = SLOTS // 2
-        await talks[0].call("CLUSTER", "ADDSLOTSRANGE", 0, half - 1)
-        await talks[1].call("CLUSTER", "ADDSLOTSRANGE", half, SLOTS - 1)
-        await talks[0].call("CLUSTER", "MEET", "127.0.0.1", ports[1])
-        await ended(lambda: talks[0].call("CLUSTER", "INFO"), lambda told: "state:ok" in str(told))
+        await connections[0].call("CLUSTER", "ADDSLOTSRANGE", 0, half - 1)
+        await connections[1].call("CLUSTER", "ADDSLOTSRANGE", half, SLOTS - 1)
+        await connections[0].call("CLUSTER", "MEET", "127.0.0.1", ports[1])
+        await ended(
+            lambda: connections[0].call("CLUSTER", "INFO"), lambda reply: "state:ok" in str(reply)
+        )
         yield [("127.0.0.1", port) for port in ports]
     finally:
         for server in servers:
@@ -183,7 +185,7 @@ async def beside(folder: Path, count: int) -> None:
             await source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, LAST, "NODE", name)
             await ended(
                 lambda: source.call("CLUSTER", "GETSLOTMIGRATIONS"),
-                lambda told: "success" in str(told),
+                lambda reply: "success" in str(reply),
             )
 
         await measure("valkey", count, addresses, move)

@@ -1,8 +1,9 @@
-"""Decides by a SAT solver whether transactions are serializable, as Cobra and PolySI do.
+"""A SAT-based serializability checker in the style of Cobra and PolySI.
 
-Each pair of writers of a key has two orders (Papadimitriou's polygraph), which is one variable.
-What known dependencies imply is fixed first. A solver proposes orders for all others; each cycle in
-them becomes a clause, until there is none. `unordered.py` compares the harness with this.
+Each pair of writers of a key has two possible orders, encoded as one variable (Papadimitriou's
+polygraph). Orders implied by known dependencies are fixed first. The solver proposes the rest, and
+each resulting cycle is forbidden by a new clause until the graph is acyclic. `unordered.py` uses
+this checker as a baseline.
 """
 
 from __future__ import annotations
@@ -14,18 +15,22 @@ from typing import Any
 
 from pysat.solvers import Cadical195
 
-STARTS_MAX = 500  # transactions from which a cycle is looked for in one proposal
+STARTS_MAX = 500  # The maximum number of cycle searches per solver assignment.
 Edges = list[tuple[int, int]]
 
 
 class Polygraph:
-    """`sessions`: the steps of each transaction, by session."""
+    """A transaction dependency graph with undecided write orders.
+
+    Args:
+        sessions: The steps of each transaction, grouped by session.
+    """
 
     def __init__(self, sessions: Sequence[Sequence[Any]]) -> None:
         self._known: list[set[int]] = []  # successors
         self._writers: dict[int, list[int]] = {}
         self._readers: dict[tuple[int, int], list[int]] = {}  # by key and writer
-        transactions = [steps for its in sessions for steps in its]
+        transactions = [steps for group in sessions for steps in group]
         ends = {sum(map(len, sessions[: i + 1])) - 1 for i in range(len(sessions))}
         for t in range(len(transactions)):
             self._known.append(set() if t in ends else {t + 1})
@@ -41,9 +46,9 @@ class Polygraph:
                 elif (writer := source[key, value]) != t:
                     self._known[writer].add(t)
                     self._readers.setdefault((key, writer), []).append(t)
-        # Two writers of a key, whose order is open.
-        self._open = [(key, a, b) for key, its in self._writers.items()
-                      for a, b in combinations(its, 2)]  # fmt: skip
+        # Pairs of writers of the same key whose order is undecided.
+        self._open = [(key, a, b) for key, group in self._writers.items()
+                      for a, b in combinations(group, 2)]  # fmt: skip
 
     def decide(self) -> bool:
         """Return whether there is an order without a cycle."""
@@ -56,7 +61,8 @@ class Polygraph:
             solver.set_phases(likely)
             number = {pair: i for i, pair in enumerate(pairs, 1)}
             while solver.solve():
-                model = solver.get_model() or []  # only up to the last variable in a clause
+                # The model omits variables after the last one used in a clause.
+                model = solver.get_model() or []
                 taken = [0, *model, *likely[len(model) :]]
                 clauses = self._cycles(number, taken)
                 if not clauses:
@@ -65,12 +71,12 @@ class Polygraph:
         return False
 
     def _edges(self, key: int, first: int, second: int) -> Edges:
-        """Return what follows if one writer of a key precedes another."""
+        """Return the dependency edges implied if `first` writes the key before `second`."""
         readers = self._readers.get((key, first), ())
         return [(first, second), *((reader, second) for reader in readers if reader != second)]
 
     def _fix(self) -> bool:
-        """Fix the orders of which the opposite closes a cycle; return whether that leaves none."""
+        """Fix each write order whose reverse would form a cycle; return whether still acyclic."""
         before = -1
         while before != len(self._open):
             before = len(self._open)
@@ -81,7 +87,7 @@ class Polygraph:
             for t in reversed(order):
                 for after in self._known[t]:
                     reached[t] |= reached[after] | 1 << after
-            self._open = [its for its in self._open if not self._is_fixed(reached, *its)]
+            self._open = [group for group in self._open if not self._is_fixed(reached, *group)]
         return True
 
     def _is_fixed(self, reached: Sequence[int], key: int, a: int, b: int) -> bool:
@@ -95,8 +101,8 @@ class Polygraph:
     @staticmethod
     def _sorted(successors: Sequence[Any]) -> list[int]:
         needs = [0] * len(successors)
-        for its in successors:
-            for after in its:
+        for group in successors:
+            for after in group:
                 needs[after] += 1
         order = [t for t, count in enumerate(needs) if not count]
         for t in order:
@@ -107,8 +113,8 @@ class Polygraph:
         return order
 
     def _cycles(self, number: dict[tuple[int, int], int], taken: Sequence[int]) -> list[list[int]]:
-        """Return for each cycle that was found that one of its options is not taken."""
-        edges: list[dict[int, int]] = [dict.fromkeys(its, 0) for its in self._known]
+        """Return one SAT clause per cycle found, forbidding that combination of write orders."""
+        edges: list[dict[int, int]] = [dict.fromkeys(group, 0) for group in self._known]
         for key, a, b in self._open:
             option = taken[number[a, b]]
             for before, after in self._edges(key, *((a, b) if option > 0 else (b, a))):
@@ -123,8 +129,8 @@ class Polygraph:
 
 
 def _shortest(edges: Sequence[dict[int, int]], start: int, inside: set[int]) -> list[int]:
-    """Return a shortest cycle through a transaction, from there on; nothing if there is none."""
-    came = {start: start}
+    """Return a shortest cycle that begins at `start`, or an empty list if there is none."""
+    parents = {start: start}
     queue = deque([start])
     while queue:
         node = queue.popleft()
@@ -132,9 +138,9 @@ def _shortest(edges: Sequence[dict[int, int]], start: int, inside: set[int]) -> 
             if after == start:
                 path = [node]
                 while path[-1] != start:
-                    path.append(came[path[-1]])
+                    path.append(parents[path[-1]])
                 return path[::-1]
-            if after in inside and after not in came:
-                came[after] = node
+            if after in inside and after not in parents:
+                parents[after] = node
                 queue.append(after)
     return []

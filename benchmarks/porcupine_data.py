@@ -1,11 +1,11 @@
-"""Porcupine's own test data: logs of etcd, and key-value texts.
+"""Benchmark the checker on Porcupine's test data: etcd logs and key-value histories.
 
     python benchmarks/porcupine_data.py FOLDER [--rounds 50]
 
-FOLDER is test_data of Porcupine's source. Prints for each history the median time in the core, on
-one thread, columns given; and of whole verdicts in Python, with the cores of every bad key.
-Porcupine's figures were recorded on a machine like this one: for the texts and the slowest logs of
-etcd one by one, for the other logs the median of all.
+FOLDER is Porcupine's test_data directory. Prints the median single-threaded time in the native
+checker, and the time for a full verdict with a counterexample for every invalid key. Porcupine's
+timings are recorded: individually for the key-value histories and slowest etcd logs, and as an
+overall median for the rest.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ ETCD_MEDIAN_US = 75
 
 
 class _Timed:
-    """The core, with its checks timed."""
+    """Wraps the native checker and accumulates the time spent in `check`."""
 
     def __init__(self) -> None:
         self.seconds = 0.0
@@ -49,9 +49,9 @@ class _Timed:
     def __getattr__(self, name: str) -> Any:
         return getattr(_core, name)
 
-    def check(self, *given: Any) -> Any:
+    def check(self, *args: Any) -> Any:
         began = time.perf_counter()
-        result = self._check(*given[:-1], 1)
+        result = self._check(*args[:-1], 1)
         self.seconds += time.perf_counter() - began
         return result
 
@@ -78,11 +78,11 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("folder", type=Path)
     parser.add_argument("--rounds", type=int, default=50)
-    given = parser.parse_args()
+    args = parser.parse_args()
     ratios, etcd = [], []
     for path in [
-        *sorted(given.folder.glob("jepsen/*.log")),
-        *sorted(given.folder.glob("kv/*.txt")),
+        *sorted(args.folder.glob("jepsen/*.log")),
+        *sorted(args.folder.glob("kv/*.txt")),
     ]:
         model: Model = Text() if path.suffix == ".txt" else CasRegister()
         form = FORMATS["kv" if path.suffix == ".txt" else "jepsen-log"]
@@ -92,7 +92,7 @@ def main() -> None:
             continue
         budget = budget_of(len(columns))
         check = partial(decide_columns, columns, model, budget)
-        in_core, whole = timed(check, given.rounds)
+        in_core, whole = timed(check, args.rounds)
         if path.suffix == ".log":
             etcd.append(in_core)
         theirs = RECORDED_US.get(path.stem, ETCD_MEDIAN_US)

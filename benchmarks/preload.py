@@ -1,8 +1,9 @@
-"""What the preloaded library costs: redis-benchmark against a server with it, and one without.
+"""Measure the overhead of the LD_PRELOAD library on redis-server.
 
     python benchmarks/preload.py [--rounds 15] [--requests 100000]
 
-Both servers run all the time, and are asked in alternation. Needs redis-benchmark on PATH.
+redis-benchmark, which must be on PATH, alternates between two running servers, one with the library
+and one without.
 """
 
 from __future__ import annotations
@@ -50,33 +51,33 @@ def server(*, preloaded: bool) -> Iterator[redis.Redis]:
 
 
 def measure(client: redis.Redis, case: tuple[str, int, str], requests: int) -> tuple[float, float]:
-    """Return requests a second, and the server's processor time for all."""
+    """Return requests per second and the server's total CPU time."""
 
     def spent() -> float:
         info = client.info("cpu")
         return float(info["used_cpu_sys"] + info["used_cpu_user"])
 
-    command, together, appendfsync = case
+    command, pipeline_depth, appendfsync = case
     client.config_set("appendfsync", appendfsync)
     port, before = client.connection_pool.connection_kwargs["port"], spent()
     argv = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(port), "-t", command, "--csv",
-            "-n", str(requests * min(together, 4)), "-P", str(together)]  # fmt: skip
-    said = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
-    return float(said.splitlines()[-1].split(",")[1].strip('"')), spent() - before
+            "-n", str(requests * min(pipeline_depth, 4)), "-P", str(pipeline_depth)]  # fmt: skip
+    output = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
+    return float(output.splitlines()[-1].split(",")[1].strip('"')), spent() - before
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--requests", type=int, default=100_000)
-    given = parser.parse_args()
+    args = parser.parse_args()
     print("medians of with : without the library")
     with server(preloaded=False) as plain, server(preloaded=True) as loaded:
         for case in CASES:
             rates, times = [], []
-            for turn in range(given.rounds):
+            for turn in range(args.rounds):
                 order = (plain, loaded) if turn % 2 else (loaded, plain)
-                found = {id(each): measure(each, case, given.requests) for each in order}
+                found = {id(each): measure(each, case, args.requests) for each in order}
                 rates.append(found[id(loaded)][0] / found[id(plain)][0])
                 times.append(found[id(loaded)][1] / found[id(plain)][1])
             print(

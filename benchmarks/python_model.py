@@ -1,9 +1,9 @@
-"""A five-valued register whose model is five lines of Python, beside the built-in one.
+"""Compare checking speed with a register model written in Python and the built-in model.
 
     python benchmarks/python_model.py [--operations 100000] [--rounds 7]
 
-Columns are given; rounds alternate. Prints the median of each and their ratio, which should be at
-most 3. Needs `.[bench]`.
+The register has five values. Building the input is not timed. Prints the medians of alternating
+rounds and their ratio, which should be at most 3. Needs `.[bench]`.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ class Five:
         return state if value == state else INCONSISTENT
 
 
-def given_columns(made: Columns) -> columns.Columns:
+def given_columns(history: Columns) -> columns.Columns:
     """Return reads and writes as columns, as a reader of files would."""
     return columns.Columns(
-        call=array("q", made.call.tolist()),
-        ret=array("q", made.ret.tolist()),
-        f=array("i", made.f.tolist()),
-        shape=array("i", [0] * len(made)),
-        a=array("i", (made.a + 1).tolist()),
-        b=array("i", [0] * len(made)),
-        c=array("i", [0] * len(made)),
+        call=array("q", history.call.tolist()),
+        ret=array("q", history.ret.tolist()),
+        f=array("i", history.f.tolist()),
+        shape=array("i", [0] * len(history)),
+        a=array("i", (history.a + 1).tolist()),
+        b=array("i", [0] * len(history)),
+        c=array("i", [0] * len(history)),
         names=["read", "write"],
-        values=[None, *range(int(made.a.max()) + 1)],
+        values=[None, *range(int(history.a.max()) + 1)],
     )
 
 
@@ -54,13 +54,13 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--operations", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=7)
-    given = parser.parse_args()
+    args = parser.parse_args()
     for clients in (5, 10, 20):
-        made = registers(given.operations, clients, values=5)
-        rows = given_columns(made)
+        history = registers(args.operations, clients, values=5)
+        rows = given_columns(history)
         models: list[Model] = [Five(), Register()]
         took: list[list[float]] = [[], []]
-        for _ in range(given.rounds):
+        for _ in range(args.rounds):
             for model, seconds in zip(models, took, strict=True):
                 began = time.perf_counter()
                 _, (outcome,) = decide_columns(rows, model, budget_of(len(rows)))

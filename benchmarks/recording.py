@@ -1,11 +1,10 @@
-"""What recording an application costs, beside the same link without recording.
+"""Measure the proxy's overhead for recording an application's commands.
 
     python benchmarks/recording.py [--rounds 5] [--seconds 2]
 
-redis-benchmark sets values of 100 bytes through the fault proxy of `--env local`, in turn at an
-address for the harness' own clients and at a recorded one. Figures are medians of the processor
-time of the proxy, a request, and its memory at the end. Needs redis-server and redis-benchmark on
-PATH (Debian: redis-server, redis-tools).
+redis-benchmark sets 100-byte values through the fault proxy of `--env local`, alternately with and
+without recording. Prints the proxy's median CPU time per request and its final memory. Needs
+redis-server and redis-benchmark on PATH (Debian: redis-server, redis-tools).
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.registry import load
 
-# By pipeline: the most microseconds of processor time a request that recording may add.
+# The allowed recording overhead in CPU microseconds per request, by pipeline depth.
 BARS = {1: 10.0, 16: 2.0}
 
 
@@ -36,7 +35,7 @@ def memory_mb(pid: int) -> float:
 
 
 def compare(env: LocalEnvironment, rounds: int, seconds: float) -> None:
-    """Print a line for each pipeline."""
+    """Print the proxy's cost with and without recording for each pipeline depth."""
     pid = env.proxy.pid
     ports = {
         "link": env.address("n1", seen_from=env.client_hosts[0])[1],

@@ -20,7 +20,7 @@ import redis
 from harness.redis.bench.servers import free_ports, serves
 
 KEYS = 1_000_000
-TAIL = 50_000  # SETs after the snapshot, at most as many as before
+TAIL = 50_000  # SETs sent after the snapshot, capped at the number of keys.
 VALUE_BYTES = 100
 
 

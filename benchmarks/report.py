@@ -1,16 +1,14 @@
-"""What the report of a large run costs to write, and how long a browser is busy with it.
+"""Measure the cost of writing a large run's HTML report and of using it in a browser.
 
     python benchmarks/report.py [--operations 10000,100000,1000000] [--no-browser] [FOLDER …]
 
-Runs are generated: reads and writes of 50 clients on 100 registers, a thousandth of which failed.
-With folders, it is these runs. Each is judged and reported in a process of its own, as `harness
-report` does it. `judge` and `write`: seconds of CPU; `memory`: by how many MB writing raised the
-peak.
+Without folders, runs are generated with 50 clients, 100 registers and 0.1 % failed operations. Each
+run is checked and reported in a new process. The `judge` and `write` columns are CPU seconds, and
+`memory` is the growth of peak memory in MB while writing.
 
-Then a headless Chromium opens the page, and does what a reader does. `drawn`: seconds until all
-parts have been drawn; `busy`: the CPU that the page's own thread took until then. The others are
-the longest task of that thread meanwhile, in ms of CPU: so long it answers nobody. The load of
-other processes adds to `drawn` alone.
+Headless Chromium then opens the page and performs user actions. `drawn` is the seconds until
+rendering completes, and `busy` is the main thread's CPU time until then. The other columns show the
+longest blocking task of each action in CPU ms. Load from other processes affects only `drawn`.
 """
 
 from __future__ import annotations
@@ -41,7 +39,7 @@ from harness.spec import Spec
 CLIENTS, KEYS = 50, 100
 GAP_NS, TAKES_NS = 60_000, (100_000, 3_000_000)
 
-# Notes when all was drawn.
+# A script that records when the page has finished rendering.
 WATCH = """
     const look = () => {
       const grid = document.querySelector(".table-grid");
@@ -85,7 +83,7 @@ DEEDS = {
 
 
 def generated(count: int) -> Iterator[Op]:
-    """Yield the history of registers that take effect when they answer."""
+    """Yield a register history in which each operation takes effect at its completion."""
     rng = random.Random(count)
     free, state = list(range(CLIENTS)), dict.fromkeys(range(KEYS))
     open_: list[tuple[int, int, str, list[Any]]] = []
@@ -133,15 +131,15 @@ def peak_mb() -> float:
 
 
 def written(folder: Path) -> dict[str, float]:
-    """Judge and report a run; return what it cost."""
+    """Check a run and write its report; return the CPU times, memory growth and file size."""
     began = time.process_time()
     judged = pipeline.judge(Run(folder))
-    told, before = time.process_time(), peak_mb()
+    checked_at, before = time.process_time(), peak_mb()
     pipeline.report(judged)
     return {
         "operations": len(judged.recorded.pairs),
-        "judge": told - began,
-        "write": time.process_time() - told,
+        "judge": checked_at - began,
+        "write": time.process_time() - checked_at,
         "memory": peak_mb() - before,
         "MB": (folder / "report.html").stat().st_size / 1e6,
     }
@@ -162,9 +160,9 @@ def opened(page: Path) -> dict[str, float]:
         browser.set_script_timeout(120)
         browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
         browser.get(page.as_uri())
-        for name, deed in DEEDS.items():
+        for name, action in DEEDS.items():
             done = f"await idle(); performance.mark('{name}'); done();"
-            browser.execute_async_script(f"{TOOLS} (async () => {{ {deed} {done} }})()")
+            browser.execute_async_script(f"{TOOLS} (async () => {{ {action} {done} }})()")
         drawn = browser.execute_script("return window.drawn") / 1000
         return {"drawn": drawn, **longest(trace(browser))}
     finally:
@@ -172,7 +170,7 @@ def opened(page: Path) -> dict[str, float]:
 
 
 def trace(browser: Chrome) -> list[dict[str, Any]]:
-    """Return what the browser has recorded of the work of its threads."""
+    """Return the browser's performance trace events."""
     found: list[dict[str, Any]] = []
     for _ in range(2):  # the first call may come before the trace has been written
         for entry in browser.get_log("performance"):  # type: ignore[no-untyped-call]
@@ -183,8 +181,7 @@ def trace(browser: Chrome) -> list[dict[str, Any]]:
 
 
 def longest(events: Sequence[dict[str, Any]]) -> dict[str, float]:
-    """Return how long the page's thread was busy until it was drawn, and its longest task before
-    the end of each deed."""
+    """Return the main thread's CPU time for loading, and its longest task per user action."""
     marks = {e["name"]: e for e in events if e["name"] in DEEDS}
     page = marks["open"]["pid"], marks["open"]["tid"]
     tasks = [e for e in events if (e["pid"], e["tid"]) == page and "RunTask" in e["name"]]
@@ -202,17 +199,17 @@ def main() -> None:
     parser.add_argument("folders", nargs="*", type=Path)
     parser.add_argument("--operations", default="10000,100000,1000000")
     parser.add_argument("--browser", action=argparse.BooleanOptionalAction, default=True)
-    given = parser.parse_args()
+    args = parser.parse_args()
     with tempfile.TemporaryDirectory() as root:
-        folders = list(given.folders)
-        for count in [] if folders else map(int, given.operations.split(",")):
+        folders = list(args.folders)
+        for count in [] if folders else map(int, args.operations.split(",")):
             folders.append(Path(root) / str(count))
             make(folders[-1], count)
         head = ""
         for folder in folders:
             with multiprocessing.get_context("spawn").Pool(1) as fresh:
                 row = fresh.apply(written, (folder,))
-            if given.browser:
+            if args.browser:
                 row |= opened((folder / "report.html").absolute())
             if not head:
                 head = "".join(f"{name:>11}" for name in row)

@@ -1,9 +1,10 @@
-"""How long writes wait after a failure, on the reference with its default lease and backoff.
+"""Measure how long writes stall after a failure in the simulated MemoryDB reference.
 
     python benchmarks/resume.py [--rounds 200]
 
-Simulated rounds: after an AZ of the log is lost, its leader in every other round (bound: 300 ms);
-after the primary is lost (bound: backoff, jitter and an election).
+Uses the default lease and backoff. After losing a log replica (the leader in every other round),
+writes should resume within 300 ms. After losing the primary, the bound is the sum of backoff,
+jitter and one election.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import WATCH_S
 from targets.memorydb_py.target import AZS, MemoryDB
 
-STEP_S = 0.005  # between attempts of a client
+STEP_S = 0.005
 LOG_BOUND_MS = 300
 ELECTION_MS = JITTER_MS + WATCH_S * 1000 + LOG_BOUND_MS
 GONE = (ConnectFailed, rx.RedisError, OSError, TimeoutError)

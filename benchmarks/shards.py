@@ -1,11 +1,11 @@
-"""Writes a second of the reference with 1, 3 and 6 shards, on this machine.
+"""Measure the write throughput of the MemoryDB reference with 1, 3 and 6 shards.
 
     python benchmarks/shards.py [--rounds 3] [--requests 10000]
 
-One node for each shard, and the three AZs that carry all logs, as real processes with fsync;
-redis-benchmark with 50 connections, without and with pipelining (six times the requests),
-alternating; medians, and the ratio to one shard. All share the processors, so only what waits for
-the disk can gain. Needs redis-benchmark on PATH (Debian: redis-tools).
+One node per shard and three shared log replicas run as local processes with fsync. redis-benchmark
+uses 50 connections, with and without pipelining. Prints medians of alternating rounds and the ratio
+to one shard. All processes share the CPUs, so only disk-bound work can scale. Needs redis-benchmark
+on PATH (Debian: redis-tools).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from harness.environments.protocol import EnvironmentOptions
 from targets.memorydb_py.target import MemoryDB
 
 SHARDS = (1, 3, 6)
-PIPELINED = {1: 1, 16: 6}  # commands in flight: times the requests
+PIPELINED = {1: 1, 16: 6}  # Maps the pipeline depth to a multiplier for the request count.
 
 
 async def rate(shards: int, pipeline: int, requests: int) -> float:
@@ -36,7 +36,8 @@ async def rate(shards: int, pipeline: int, requests: int) -> float:
             await env.open()
             await target.start()
             port = env.control_address("n1")[1]
-            cluster = ["--cluster"] if shards > 1 else []  # it refuses a cluster of one node
+            # redis-benchmark rejects a single-node cluster.
+            cluster = ["--cluster"] if shards > 1 else []
             done = await asyncio.to_thread(
                 subprocess.run,
                 ["redis-benchmark", *cluster, "-p", str(port), "-c", "50", "-P", str(pipeline),
@@ -53,11 +54,11 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--requests", type=int, default=10_000)
-    given = parser.parse_args()
+    args = parser.parse_args()
     seen: dict[tuple[int, int], list[float]] = {(s, p): [] for p in PIPELINED for s in SHARDS}
-    for _ in range(given.rounds):
+    for _ in range(args.rounds):
         for shards, pipeline in seen:
-            requests = given.requests * PIPELINED[pipeline]
+            requests = args.requests * PIPELINED[pipeline]
             seen[shards, pipeline].append(asyncio.run(rate(shards, pipeline, requests)))
     print(f"{'shards':>8}{'pipelined':>11}{'writes/s':>10}{'ratio':>7}")
     for (shards, pipeline), rates in seen.items():

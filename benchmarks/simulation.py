@@ -30,7 +30,7 @@ CLIENTS = 20
 class BareConnection:
     """A RESP client on streams, for the replies of the model only."""
 
-    asking = fenced = False  # as the workloads ask of the harness' own connection
+    asking = fenced = False  # Workloads expect these attributes of `RedisConnection`.
 
     def __init__(self, address: tuple[str, int]) -> None:
         self._address = address
@@ -112,10 +112,10 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=30.0, help="simulated, of the first part")
-    given = parser.parse_args()
-    factors = [measure("redis-model", 100, given.seconds)[0] for _ in range(given.rounds)]
+    args = parser.parse_args()
+    factors = [measure("redis-model", 100, args.seconds)[0] for _ in range(args.rounds)]
     redis_py, bare = [], []
-    for _ in range(given.rounds):
+    for _ in range(args.rounds):
         redis_py.append(measure("redis-model", 0, 0.5)[1])
         bare.append(measure("__main__:BareModel", 0, 0.5)[1])
     ours, theirs = statistics.median(redis_py), statistics.median(bare)

@@ -1,16 +1,15 @@
-"""Whether transactions are decided whose versions no read orders, and in which time.
+"""Measure isolation checking on histories whose reads do not reveal the version order.
 
     python benchmarks/unordered.py [--only TEXT] [--seeds 10] [--solver]
 
-Blind writes to registers, grouped by session and without times, as PolySI, Viper and Cobra get
-them from databases. The shapes are those of their papers' workloads: PolySI's default (Huang et
-al., VLDB 2023), those of Cheng in Viper (Zhang et al., EuroSys 2023) and Cobra's BlindW (Tan et
-al., OSDI 2020). The store is one of ours: with one moment for each transaction, or with snapshots,
-where the first committer wins and write skew may happen.
+Histories contain blind register writes, grouped by session and without timestamps. They follow
+published workloads: PolySI's default (Huang et al., VLDB 2023), Cheng in Viper (Zhang et al.,
+EuroSys 2023) and Cobra's BlindW (Tan et al., OSDI 2020). A simulated store executes them serially
+or under snapshot isolation.
 
-Each line is a process of its own: how many of the seeds got the right verdict, how many none, the
-CPU time of the slowest check, and by how much its process grew. `--solver` gives the same
-serializable transactions to a SAT solver, too (see `polygraph.py`), for at most a minute each.
+Each row runs in a new process and shows the counts of correct and unknown verdicts, the CPU time of
+the slowest check, and memory growth. `--solver` also checks the serializable histories with a SAT
+solver (`polygraph.py`), for at most a minute each.
 """
 
 from __future__ import annotations
@@ -33,8 +32,12 @@ from harness.history.recorded import Recorded
 
 
 class Shape(NamedTuple):
-    """`skew`: of the Zipf distribution of keys, 0 if they are equally likely. `deletes`: the share
-    of writes that do."""
+    """The parameters of a generated workload.
+
+    Attributes:
+        skew: The Zipf exponent of the key distribution; 0 is uniform.
+        deletes: The fraction of writes that are deletions.
+    """
 
     name: str
     sessions: int
@@ -59,12 +62,15 @@ SHAPES = (
 )
 LEVELS = ("serializable", "snapshot-isolation")
 SOLVER = "serializable, SAT"
-SOLVER_SECONDS = 60  # of CPU time for each history
+SOLVER_SECONDS = 60  # The solver's CPU time limit per history.
 
 
 class Store:
-    """Executes transactions of many sessions at a time. `snapshots`: whether they read what was
-    there when they began, and only fail if another one has written the same keys since."""
+    """A simulated database that executes the transactions of concurrent sessions.
+
+    Args:
+        snapshots: Use snapshot isolation (first committer wins) instead of serial execution.
+    """
 
     def __init__(self, shape: Shape, seed: int, *, snapshots: bool) -> None:
         self._shape = shape
@@ -77,10 +83,8 @@ class Store:
     def sessions(self) -> list[list[list[Any]]]:
         """Return the steps of each transaction, by session."""
         shape, rng = self._shape, self._rng
-        made: list[list[list[Any]]] = [[] for _ in range(shape.sessions)]
-        versions: dict[
-            int, list[tuple[int, int | None]]
-        ] = {}  # of each key: when it came, and the value
+        by_session: list[list[list[Any]]] = [[] for _ in range(shape.sessions)]
+        versions: dict[int, list[tuple[int, int | None]]] = {}  # (commit time, value) pairs by key
         running: dict[int, tuple[int, list[tuple[bool, int]]]] = {}
         left, now = shape.transactions, 0
         while left or running:
@@ -98,8 +102,8 @@ class Store:
             )
             if not late:
                 seen_at = began if self._snapshots else now
-                made[session].append(self._execute(steps, versions, seen_at, now))
-        return made
+                by_session[session].append(self._execute(steps, versions, seen_at, now))
+        return by_session
 
     def _step(self) -> tuple[bool, int]:
         at = self._rng.random() * self._weights[-1]
@@ -120,9 +124,9 @@ class Store:
                 own[key] = None if is_delete else next(self._written)
                 done.append(["w", key, own[key]])
                 continue
-            its = versions.get(key, [])
-            before = bisect.bisect_right(its, seen_at, key=lambda version: version[0])
-            done.append(["r", key, own.get(key, its[before - 1][1] if before else None)])
+            entries = versions.get(key, [])
+            before = bisect.bisect_right(entries, seen_at, key=lambda version: version[0])
+            done.append(["r", key, own.get(key, entries[before - 1][1] if before else None)])
         for key, value in own.items():
             versions.setdefault(key, []).append((now, value))
         return done
@@ -131,8 +135,8 @@ class Store:
 def operations(sessions: list[list[list[Any]]]) -> Iterator[Op]:
     """Yield the transactions of one session after the other."""
     index = itertools.count()
-    for process, its in enumerate(sessions):
-        for steps in its:
+    for process, entries in enumerate(sessions):
+        for steps in entries:
             for kind in ("invoke", "ok"):
                 at = next(index)
                 yield Op(at, at, kind, process, "txn", steps)
@@ -155,7 +159,7 @@ def measure(shape: Shape, level: str, seeds: int) -> None:
 
 
 def measure_solver(shape: Shape, seeds: int) -> None:
-    from polygraph import Polygraph  # its library is not needed otherwise
+    from polygraph import Polygraph  # Imported late because python-sat is optional.
 
     def stop(*_: object) -> None:
         raise TimeoutError
@@ -182,20 +186,20 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=10)
     parser.add_argument("--solver", action="store_true", help="needs python-sat")
     parser.add_argument("--one", nargs=2, help=argparse.SUPPRESS)
-    given = parser.parse_args()
-    if given.one:
-        name, level = given.one
+    args = parser.parse_args()
+    if args.one:
+        name, level = args.one
         shape = next(shape for shape in SHAPES if shape.name == name)
         if level in LEVELS:
-            measure(shape, level, given.seeds)
+            measure(shape, level, args.seeds)
         else:
-            measure_solver(shape, given.seeds)
+            measure_solver(shape, args.seeds)
         return
     for shape in SHAPES:
-        for level in (*LEVELS[:1], SOLVER, *LEVELS[1:]) if given.solver else LEVELS:
-            if given.only in f"{shape.name} {level}" and not (shape.deletes and level == SOLVER):
+        for level in (*LEVELS[:1], SOLVER, *LEVELS[1:]) if args.solver else LEVELS:
+            if args.only in f"{shape.name} {level}" and not (shape.deletes and level == SOLVER):
                 command = [sys.executable, __file__, "--one", shape.name, level]
-                subprocess.run([*command, "--seeds", str(given.seeds)], check=True)
+                subprocess.run([*command, "--seeds", str(args.seeds)], check=True)
 
 
 if __name__ == "__main__":
