@@ -322,8 +322,11 @@ class Database:
         return True
 
     def promise_under(self, fault: str, disturbs: Collection[Disturbance], /) -> Promise | None:
-        """Return the guarantee under a kind of fault, or None to be checked as usual. `disturbs`
-        is empty if the effect of the fault is unknown, as for --fault-command."""
+        """Return the guarantee that the database gives under a kind of fault, or None to apply the
+        default checks.
+
+        `disturbs` is empty if the fault's effect is unknown, as for --fault-command.
+        """
         return None
 
     def remedies(self, faults: Collection[str], /) -> Sequence[str]:
@@ -360,7 +363,7 @@ def _cause(error: Exception) -> str:
 
 
 class ProbeContext(Protocol):
-    """The run, as probes use it; see `harness.running.context.RunContext`."""
+    """The part of `harness.running.context.RunContext` that probes use."""
 
     env: Environment
     keys: dict[str, None]
@@ -430,7 +433,9 @@ class Probes:
         """Record the reasons why the run cannot be valid, as `Doubt` events, and evictions."""
 
     async def audit(self) -> None:
-        """Record what remains to be read after the last write, such as a transaction log."""
+        """Collect evidence that is complete only after the last write, such as a transaction
+        log.
+        """
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
         """Return a lower bound on how often the deliberate bug was triggered, given the logs of
@@ -542,7 +547,7 @@ class HasBus(Operations):
 
     @abstractmethod
     def bus_links(self) -> set[tuple[str, str]]:
-        """Return these links as directed pairs, whose ends are named by `link_on`."""
+        """Return the cluster bus links as directed pairs, whose ends are named by `link_on`."""
 
 
 class HasLog(Operations):

@@ -63,8 +63,11 @@ class Interrupted(Exception):
 
 
 def reason(error: BaseException) -> str:
-    """Return why a request to a server or an environment failed, for a history or a verdict. The
-    name of the exception's class means nothing to their readers."""
+    """Describe why a request to a server or an environment failed.
+
+    The text appears in histories and verdicts, where an exception's class name would not help the
+    reader.
+    """
     if isinstance(error, TimeoutError) and not str(error):
         return "timed out"
     return str(error) or "the connection was closed"

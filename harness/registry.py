@@ -144,6 +144,6 @@ def _registered(group: str) -> Mapping[str, EntryPoint]:
 
 
 @functools.cache
-def _all() -> Any:  # another type in Python 3.11 than later
+def _all() -> Any:  # the return type changed after Python 3.11
     """Return all entry points. Scanning for a single group would be no faster."""
     return entry_points()

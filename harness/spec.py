@@ -220,14 +220,14 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         """Normalize addresses to `host:port,…`, and take the user name and TLS setting from
         URLs.
         """
-        given = read(text, port=usual_port(self.target))
-        if given.password is not None:
+        parsed = read(text, port=usual_port(self.target))
+        if parsed.password is not None:
             raise UsageError(
                 "--nodes: the URL must not contain a password, because the specification is saved "
                 "with the results: pass the password separately"
             )
-        login = login_of(given, self.username, tls=self.tls)
-        self._set(addresses=given.text, username=login.username, tls=login.tls)
+        login = login_of(parsed, self.username, tls=self.tls)
+        self._set(addresses=parsed.text, username=login.username, tls=login.tls)
 
     def _take_application(self) -> None:
         """Use the application's repeat duration (--for) as the time limit of the run."""
@@ -340,9 +340,9 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     def node_count(self) -> int:
         if self.addresses is not None:
             return len(self.addresses.split(","))
-        given = named(self.place)
-        if given is not None:
-            return given
+        named_count = named(self.place)
+        if named_count is not None:
+            return named_count
         return NODES if self.nodes is None else int(self.nodes)
 
     @property
@@ -381,16 +381,16 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             # This history was recorded from a background database.
             words = ["harness", "up", "--target", self.target]
         defaults = Spec()
-        drawn = self.world.drawn if self.world is not None else ()
+        randomized = self.world.drawn if self.world is not None else ()
         if self.addresses is not None:
             words += ["--nodes", str(self.addresses)]
-        elif self.nodes is not None and "nodes" not in drawn:
+        elif self.nodes is not None and "nodes" not in randomized:
             words += ["--nodes", str(self.nodes)]
         # Applications have their own default time limit, and `--for` overrides it.
         own = {} if self.application is None else {"time_limit_s": self.repeat_s or APPLICATION_S}
         for name, flag in FLAGS.items():
             value = getattr(self, name)
-            if value != own.get(name, getattr(defaults, name)) and name not in drawn:
+            if value != own.get(name, getattr(defaults, name)) and name not in randomized:
                 words += [f"--{flag}", _typed(value)]
         if self.storm:
             words.append("--storm")
@@ -463,10 +463,10 @@ def parse_concurrency(text: str, nodes: int) -> int:
 
 def parse_counts(option: str, text: str) -> list[int]:
     """Return the numbers in `1,10,50`, sorted; raises `UsageError`."""
-    given = listed(text)
-    if not given or not all(word.isdecimal() and 0 < int(word) <= 10**6 for word in given):
+    items = listed(text)
+    if not items or not all(word.isdecimal() and 0 < int(word) <= 10**6 for word in items):
         raise UsageError(f"{option} {text}: expected positive integers such as 1,10,50")
-    return sorted({int(word) for word in given})
+    return sorted({int(word) for word in items})
 
 
 def parse_options(texts: tuple[str, ...], flag: str = "--option") -> dict[str, str]:

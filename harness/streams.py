@@ -12,5 +12,7 @@ import random
 
 
 def stream(seed: int | str, name: str) -> random.Random:
-    """Return the stream of a name: the same on every machine and in every version of Python."""
+    """Return the random generator for a seed and a stream name. Its sequence is the same on every
+    machine and Python version.
+    """
     return random.Random(f"{seed}/{name}")

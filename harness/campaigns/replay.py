@@ -137,10 +137,10 @@ def _lines(path: Path) -> Iterator[str]:
 def _other_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
     """Yield the software versions that have changed. A seed reproduces a run only with the same
     code."""
-    replay_versions = replayed.read_record().versions
+    new = replayed.read_record().versions
     for name, version in record.versions.items():
-        if replay_versions.get(name) != version:
-            yield f"{name} was {version} in the original run, but is {replay_versions.get(name)} in this replay"
+        if new.get(name) != version:
+            yield f"{name} was {version} in the original run, but is {new.get(name)} in this replay"
 
 
 def _main(run: str, into: str) -> None:

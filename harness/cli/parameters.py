@@ -82,8 +82,8 @@ OUTPUT_GROUPS = {
     "Output": "--verbose --quiet --json --junit --summary --results",
     "Exit code": "--expect --allow-unknown --baseline",
 }
-# Flags with a similar meaning, here or in other tools. Spelling alone would answer `--fault` with
-# `--fault-command`.
+# Flags with a similar meaning, here or in other tools. Matching by spelling alone would suggest
+# `--fault-command` for `--fault`.
 SYNONYMS = (
     "--nemesis --nemeses --fault --faults --chaos --inject",
     "--time-limit --for --seconds --budget --duration --time",
@@ -118,7 +118,7 @@ class Command(GroupedHelp):
         if ctx.resilient_parsing:  # shell completion must print no warnings
             return super().parse_args(ctx, args)
         try:
-            values, _, given = self.make_parser(ctx).parse_args(args=list(args))
+            values, _, passed_params = self.make_parser(ctx).parse_args(args=list(args))
         except click.NoSuchOption as e:
             flag = self._meant(e.option_name)
             if flag in self.refused:
@@ -129,12 +129,12 @@ class Command(GroupedHelp):
                 f"No such option {e.option_name!r}." + (f" Did you mean {flag!r}?" if flag else ""),
                 ctx=ctx,
             ) from e
-        for option in dict.fromkeys(given):
+        for option in dict.fromkeys(passed_params):
             if (option.metavar or "").startswith(("NAME=", "NAME ")):
                 _tell_repeated_names(option, values[option.name])
             once = isinstance(option, click.Option) and not (option.multiple or option.is_flag)
             if once:
-                tell(option.opts[0], given.count(option))
+                tell(option.opts[0], passed_params.count(option))
         return super().parse_args(ctx, args)
 
     def _meant(self, typed: str) -> str:

@@ -67,12 +67,12 @@ def command(host: str, port: int, names: tuple[str, ...], results_dir: Path) -> 
         other = "another --port" if e.errno == errno.EADDRINUSE else "a local address as --host"
         raise UsageError(f"cannot listen on {host}, port {port}: {e.strerror}; pass {other}") from e
     with listener:
-        shown = f"[{host}]" if ":" in host else host
-        own = [*OWN_NAMES, shown, *names]
+        url_host = f"[{host}]" if ":" in host else host
+        own = [*OWN_NAMES, url_host, *names]
         if host in EVERY:
             own += _names_of_this_machine()
             echo(f"accepted host names: {', '.join(own)}; add others with --name")
-        echo(f"http://{shown}:{listener.getsockname()[1]}/")
+        echo(f"http://{url_host}:{listener.getsockname()[1]}/")
         app = application(results_dir.resolve(), own)
         server = uvicorn.Server(uvicorn.Config(app, log_level="warning"))
         server.run(sockets=[listener])

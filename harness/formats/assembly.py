@@ -100,33 +100,38 @@ class Assembly:
                 "which it never invoked"
             )
         began, at = self._open.pop(process)
-        asked = self._ops[at]
-        assert asked is not None
-        if f is not None and f != asked.f:
+        invoke_op = self._ops[at]
+        assert invoke_op is not None
+        if f is not None and f != invoke_op.f:
             raise HistoryError(
                 f"{self._place(line)}: process {process} completes {f}, but at line {began} it "
-                f"invoked {asked.f}"
+                f"invoked {invoke_op.f}"
             )
-        if asked.f == "drain":
+        if invoke_op.f == "drain":
             self._drain(line, kind, at, value, time)
             return
         if kind == "ok":
-            value = self._answered(line, asked, value)
-            is_nil = asked.f == "read" and self._without_key(value) is None
-            # A final read of nil found nothing, and dropping it would hide the loss of everything.
-            if is_nil and not self._nil_is_a_value and not final and id(asked) not in self._final:
+            value = self._answered(line, invoke_op, value)
+            is_nil = invoke_op.f == "read" and self._without_key(value) is None
+            # Keep a final read of nil: dropping it would hide total data loss.
+            if (
+                is_nil
+                and not self._nil_is_a_value
+                and not final
+                and id(invoke_op) not in self._final
+            ):
                 self._ops[at] = None
                 self._nil_reads += 1
                 return
-        elif kind == "info" and asked.f != "read":
+        elif kind == "info" and invoke_op.f != "read":
             # Checkers use the invocation of an indeterminate operation. If the client chose the
             # value only later, the completion alone has it.
-            asked.value = completed_by(asked.value, value)
-        if kind != "info" or self._without_key(asked.value) is not None:
+            invoke_op.value = completed_by(invoke_op.value, value)
+        if kind != "info" or self._without_key(invoke_op.value) is not None:
             self._without_value.pop(at, None)
         if final:
-            self._final[id(asked)] = asked
-        self._append(kind, process, asked.f, value, time, error)
+            self._final[id(invoke_op)] = invoke_op
+        self._append(kind, process, invoke_op.f, value, time, error)
 
     def note(self, text: str) -> None:
         """Record how the file is interpreted."""
@@ -232,13 +237,13 @@ class Assembly:
         alone = at == len(self._ops) - 1
         for i, element in enumerate(elements):
             process = drain.process if alone else f"{drain.process}/{i}"
-            given, taken = ([*key, None], [*key, element]) if key else (None, element)
-            invoke = Op(0, drain.time, "invoke", process, "dequeue", given)
+            invoke_value, ok_value = ([*key, None], [*key, element]) if key else (None, element)
+            invoke = Op(0, drain.time, "invoke", process, "dequeue", invoke_value)
             if alone:
                 self._ops.append(invoke)
             else:
                 self._drained.setdefault(at, []).append(invoke)
-            self._append("ok", process, "dequeue", taken, time, None)
+            self._append("ok", process, "dequeue", ok_value, time, None)
 
     def _to_nanoseconds(self) -> None:
         """Convert all timestamps from seconds to nanoseconds. Fractional times imply seconds."""

@@ -73,8 +73,8 @@ class _Stored(msgspec.Struct):
 
 def folder() -> Path:
     """Return the user's cache folder for columns."""
-    given = os.environ.get("XDG_CACHE_HOME", "")
-    base = Path(given) if given.startswith("/") else Path.home() / ".cache"
+    cache_home = os.environ.get("XDG_CACHE_HOME", "")
+    base = Path(cache_home) if cache_home.startswith("/") else Path.home() / ".cache"
     return base / "harness" / "columns"
 
 
@@ -89,7 +89,7 @@ def _file(checksum: int) -> Path:
 
 @functools.cache
 def _code() -> str:
-    """Return a hash of the code that reads histories and makes columns of them."""
+    """Return a hash of the parser's source code, so that a code change invalidates the cache."""
     root = Path(__file__).parents[1]
     sources = [path for pattern in CODE for path in sorted(root.glob(pattern))]
     digest = hashlib.blake2b(digest_size=8)
@@ -153,7 +153,7 @@ def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> Non
 
 
 def _is_ours(path: Path) -> bool:
-    """Return whether only the user can write there."""
+    """Return whether only the current user can write to the cache folder."""
     found = path.stat()
     return found.st_uid == os.getuid() and not found.st_mode & 0o022
 

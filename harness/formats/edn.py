@@ -22,7 +22,7 @@ import msgspec
 from harness.formats import scalars
 from harness.history.truth import Truth
 
-DEPTH_MAX: Final = 200  # of nested forms
+DEPTH_MAX: Final = 200  # maximum nesting depth
 
 _TOKEN = re.compile(
     r"""[\s,]+ | ;[^\n]*
@@ -61,7 +61,7 @@ def _length_and_text(value: Any) -> tuple[int, bytes]:
 
 
 class EdnError(ValueError):
-    """The text is not EDN. `line`: of the error, from 1."""
+    """The text is not valid EDN. `line` is the 1-based line number of the error."""
 
     def __init__(self, line: int, why: str) -> None:
         super().__init__(why)
@@ -145,7 +145,7 @@ class _Reader:
                 )
             else:
                 self._depth -= 1
-                if opening == "#{":  # in one order, so that equal sets are equal lists
+                if opening == "#{":  # sort sets, so that equal sets become equal lists
                     items.sort(key=_length_and_text)
                 return self._map(items, token.start()) if opening == "{" else items
         raise self._error(start, f"unclosed {opening}")
@@ -226,7 +226,7 @@ def _unescape(match: re.Match[str]) -> str:
 
 
 def write(value: Any, *, keyword: bool = False) -> str:
-    """Return JSON data as EDN; `keyword`: write a string as a keyword if it can be one."""
+    """Format JSON data as EDN. With `keyword`, a string becomes a keyword if possible."""
     if value is None:
         return "nil"
     if isinstance(value, (bool, Truth)):

@@ -280,7 +280,7 @@ def _intervals(events: Sequence[_Event], independent: bool) -> list[Interval]:
 # Records that are whole operations, or the steps of transactions.
 
 _SECOND_NS: Final = 10**9
-_NEVER_RETURNED: Final = -1  # the return time of a pending operation in Porcupine's users
+_NEVER_RETURNED: Final = -1  # Porcupine histories use this return time for a pending operation
 _BEGINS: Final = ("begin", "begin transaction", "start transaction")
 _ENDS: Final[dict[str, OpType]] = {"commit": "ok", "rollback": "fail", "abort": "fail"}
 
@@ -312,23 +312,23 @@ def _in_session_order(assembly: Assembly, rows: Sequence[Row]) -> list[Row]:
 
 
 def _operation(row: Row) -> Interval:
-    # Without a field for processes, nothing orders two operations but their times.
+    # Without a process field, only timestamps order the operations.
     process = row.line if row.process is None else row.process
-    asked = row.argument()
-    f = row.f or ("txn" if "steps" in row.fields.roles or is_transaction(asked) else None)
+    argument = row.argument()
+    f = row.f or ("txn" if "steps" in row.fields.roles or is_transaction(argument) else None)
     if f is None:
         raise row.wrong("the row has no operation name, such as read or write")
     value = row.final_value(f)
-    if f in READS and (f != "get" or type(asked) is not list):  # a hash's get names its field
-        asked = None
-    asked, value = (owned(f, its, process, keyed=False) for its in (asked, value))
+    if f in READS and (f != "get" or type(argument) is not list):  # a hash's get names its field
+        argument = None
+    argument, value = (owned(f, each, process, keyed=False) for each in (argument, value))
     if row.fields.keyed:
-        asked, value = [row.key(), asked], [row.key(), value]
+        argument, value = [row.key(), argument], [row.key(), value]
     start, end = _times(row)
     outcome = row.outcome or ("info" if end is None else "ok")
     if end is None and outcome == "ok":
         outcome = "info"  # without an end, nothing is known to have happened after it
-    return Interval(row.line, process, f, asked, value, start, start if end is None else end,
+    return Interval(row.line, process, f, argument, value, start, start if end is None else end,
                     outcome, row.error, row.is_final)  # fmt: skip
 
 
@@ -361,30 +361,32 @@ def _transactions(rows: Sequence[Row]) -> list[Interval]:
     reuses: Counter[Any] = Counter()  # a session may use an id again after its commit
     for row in rows:
         name = row.value("transaction")
-        its = row.process, (row.line,) if name is None else str(name)
-        steps = found.get((its, reuses[its]), [])
+        txn_key = row.process, (row.line,) if name is None else str(name)
+        steps = found.get((txn_key, reuses[txn_key]), [])
         if len(steps) > 1 and steps[-1].f in _ENDS and row.f not in _ENDS:
-            reuses[its] += 1
-        found.setdefault((its, reuses[its]), []).append(row)
+            reuses[txn_key] += 1
+        found.setdefault((txn_key, reuses[txn_key]), []).append(row)
     commits = any(row.f == "commit" for row in rows)
     return [_transaction(steps, commits=commits) for steps in found.values()]
 
 
 def _transaction(rows: Sequence[Row], *, commits: bool) -> Interval:
-    """Return the transaction of some rows. `commits`: committed transactions have a commit row."""
-    asked, seen = [], []
+    """Combine rows, one per step, into a transaction. `commits` says whether the file marks
+    committed transactions with a commit row.
+    """
+    invoked, completed = [], []
     steps = [_operation(row) for row in rows]
     for row, step in zip(rows, steps, strict=True):
         if step.f not in _ENDS and step.f not in _BEGINS:
             name = row.step_name(step.f)
-            asked.append([name, row.key(), None if name in ("r", "delete") else step.asked])
-            seen.append([name, row.key(), None if name == "delete" else step.value])
+            invoked.append([name, row.key(), None if name in ("r", "delete") else step.asked])
+            completed.append([name, row.key(), None if name == "delete" else step.value])
     outcomes = {row.outcome for row in rows} | {_ENDS.get(step.f) for step in steps}
     last = [step.outcome for step in steps if step.f == "commit" or not commits]
     unknown = "info" in outcomes or "info" in last or not last
     outcome: OpType = "fail" if "fail" in outcomes else "info" if unknown else "ok"
     return steps[0]._replace(
-        f="txn", asked=asked, value=seen, outcome=outcome,
+        f="txn", asked=invoked, value=completed, outcome=outcome,
         start=min(step.start for step in steps), end=max(step.end for step in steps),
     )  # fmt: skip
 

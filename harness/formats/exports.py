@@ -52,7 +52,7 @@ def has_transactions(history: History, *, keyed: bool) -> bool:
 
 
 def by_key(events: Iterator[Shaped]) -> dict[str, list[Shaped]]:
-    """Return the events of each key, by its text, without the key in their values."""
+    """Group events by the string form of their key, and strip the key from their values."""
     found: dict[str, list[Shaped]] = {}
     for event in events:
         if event.op.process != NEMESIS:
@@ -93,7 +93,7 @@ def _has_result(argument: Any, value: Any) -> bool:
 
 
 def _split(value: Any, keyed: bool) -> tuple[list[Any], Any]:
-    """Return the key, in a list, and the value; an empty list without a key."""
+    """Split an operation's value into ([key], value), or ([], value) if it has no key."""
     if keyed and type(value) is list and len(value) == 2:
         return value[:1], value[1]
     return [], value

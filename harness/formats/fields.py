@@ -26,7 +26,7 @@ SAMPLE_RECORDS: Final = 4000  # The number of records whose contents are inspect
 JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "error"})
 JEPSEN_EXCEPTION: Final = "exception"  # the stack trace of an operation whose client threw
 _ROLE_ALIASES: Final = {"operation": "f", "op": "f", "client": "process", "outcome": "status"}
-_STATUS_CODE: Final = re.compile(r"[2-5]\d\d")  # of HTTP
+_STATUS_CODE: Final = re.compile(r"[2-5]\d\d")  # an HTTP status code
 _EVENT_TYPES: Final = names.INVOCATIONS | names.COMPLETIONS | {"ok", "fail", "info"}
 
 
@@ -88,11 +88,13 @@ class FieldMap:
         """Whether only Jepsen's own fields are used, each in its usual role."""
         if self.source.is_table or self.operations or self.outcomes or not self.has_events:
             return False
-        return all(role in JEPSEN_FIELDS and its == (role,) for role, its in self.roles.items())
+        return all(
+            role in JEPSEN_FIELDS and columns == (role,) for role, columns in self.roles.items()
+        )
 
     @property
     def ignored(self) -> list[str]:
-        used = {name for its in self.roles.values() for name in its}
+        used = {name for columns in self.roles.values() for name in columns}
         return [name for name in self.source.names if name not in used]
 
     @property
@@ -108,7 +110,9 @@ class FieldMap:
         ]
 
     def _types_state_outcomes(self) -> bool:
-        """Whether completions say ok, fail or info. After `return`, an exception could matter."""
+        """Whether completions have the type ok, fail or info. A plain `return` type leaves the
+        outcome open, so an exception field could then change it.
+        """
         if not self.has_events:
             return False
         types = (word_of(record.get(self.roles["type"][0])) for record in self.source.records)
@@ -133,7 +137,7 @@ class FieldMap:
 
     def summary(self) -> str:
         """Return the line that lists the fields that are used and those that are ignored."""
-        role_of = {name: role for role, its in self.roles.items() for name in its}
+        role_of = {name: role for role, columns in self.roles.items() for name in columns}
         used = [
             name
             if name.lower() in (role_of[name], shown_role(role_of[name]))
@@ -172,12 +176,12 @@ class FieldMap:
     def read(self, record: Record, role: str) -> Any:
         """Return the value of a role in a record. If several fields have the role, return the one
         value that is not nil, or the list of those. Raises ValueError."""
-        its = self.roles.get(role)
-        if its is None:
+        columns = self.roles.get(role)
+        if columns is None:
             return None
-        if len(its) == 1:
-            return self.value(record, its[0])
-        parts = [part for name in its if (part := self.value(record, name)) is not None]
+        if len(columns) == 1:
+            return self.value(record, columns[0])
+        parts = [part for name in columns if (part := self.value(record, name)) is not None]
         if len(parts) < 2:
             return parts[0] if parts else None
         return "/".join(map(str, parts)) if role in ("key", "process", "transaction") else parts
@@ -212,7 +216,9 @@ class FieldMap:
 
     def _resolve(self, name: str, role: str) -> tuple[str, str]:
         """Return the field and the role of a --field option, given in either order."""
-        known = {its.lower(): its for its in self.source.names} | {n: n for n in self.source.names}
+        known = {columns.lower(): columns for columns in self.source.names} | {
+            n: n for n in self.source.names
+        }
         for left, right in ((name, role), (role, name)):
             field = known.get(left) or known.get(left.lower())
             if field is not None and role_named(right):
@@ -225,7 +231,7 @@ class FieldMap:
         )
 
     def _assign_by_name(self) -> None:
-        taken = {name for its in self.roles.values() for name in its}
+        taken = {name for columns in self.roles.values() for name in columns}
         found = [(names.recognize(name), name) for name in self.source.names if name not in taken]
         # In Jepsen's formats the exact name comes first: `f` rather than `F` or `op`.
         ranked = sorted(
@@ -233,12 +239,14 @@ class FieldMap:
             key=lambda each: (each[0].rank, each[1] != each[0].role),
         )
         for known, name in ranked:
-            its = self.roles.get(known.role, ())
-            if not its or (known.role not in self.given and self._is_synonym(name, its)):
-                self.roles[known.role] = (*its, name)
+            columns = self.roles.get(known.role, ())
+            if not columns or (known.role not in self.given and self._is_synonym(name, columns)):
+                self.roles[known.role] = (*columns, name)
 
     def _is_synonym(self, name: str, others: Sequence[str]) -> bool:
-        """Return whether some records use this field in place of others, and none beside them."""
+        """Return whether a field is an alternative name for other fields: some records use it
+        instead of them, and no record has both.
+        """
         if self.source.is_table or self.roles.get("type") == others:
             return False
         holders = [record for record in self.source.records if record.get(name) is not None]

@@ -164,7 +164,9 @@ def _options_for(source: Source, sources: Sequence[Source], options: FieldOption
 
 
 def describe(fields: FieldMap, layout: Layout) -> None:
-    """Add to a layout how the fields of a file were interpreted, and how else they could be."""
+    """Record in the layout how the file's fields were interpreted, and the plausible alternative
+    interpretations.
+    """
     source = fields.source
     alternatives, warnings = suspects.examine(fields)
     layout.keyed, layout.timed = fields.keyed, fields.timed
@@ -176,7 +178,9 @@ def describe(fields: FieldMap, layout: Layout) -> None:
 
 
 def mapping_hint(unrecognized: Sequence[str]) -> str:
-    """Return a clause that names the ignored fields, for a message that they may explain."""
+    """Return a hint that lists the ignored fields, to append to an error that they may have
+    caused.
+    """
     if not unrecognized:
         return ""
     return f"; ignored fields: {', '.join(unrecognized)} (map one with --field NAME=ROLE)"
@@ -202,7 +206,7 @@ def _assemble(maps: Sequence[FieldMap], how: Reading) -> Parsed:
         add_events(assembly, files, independent=how.independent)
     elif files:
         add_operations(assembly, files)
-    alternatives = [its for rows in files for its in unclear_outcomes(assembly, rows)]
+    alternatives = [each for rows in files for each in unclear_outcomes(assembly, rows)]
     parsed = assembly.parsed()
     parsed.layout.alternatives += alternatives
     if merged:

@@ -79,7 +79,7 @@ class Row:
 
     @property
     def error(self) -> str | None:
-        """The error; None for nothing, 0, false and OK."""
+        """The record's error, or None if the field is empty, 0, false or OK."""
         error = self.value("error")
         return None if not error or word_of(error) in _NO_ERROR else str(error)
 
@@ -210,7 +210,7 @@ class Row:
         return str(key) if type(key) in (list, dict) and not self.fields.source.is_table else key
 
     def argument(self) -> Any:
-        """Return what the operation was given, or the steps of a transaction."""
+        """Return the operation's argument, or the steps of a transaction."""
         steps = self.value("steps")
         if steps is not None:
             if type(steps) is not list:
@@ -267,8 +267,11 @@ class Row:
 
 
 def unclear_outcomes(assembly: Assembly, rows: Sequence[Row]) -> list[Alternative]:
-    """Add notes and warnings about the rows of one file. An update that merely did not succeed is
-    taken as indeterminate; return the other reading, in which it definitely failed."""
+    """Add notes and warnings about rows with ambiguous outcomes.
+
+    An update that is marked only as unsuccessful is treated as indeterminate. Return the
+    alternative interpretation, in which it definitely failed.
+    """
     fields = rows[0].fields
     if not fields.has_events:
         _report_errors_and_empty_statuses(assembly, rows)

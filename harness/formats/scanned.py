@@ -76,7 +76,7 @@ class Scanned(Sequence[Pair], ABC):
 
     @abstractmethod
     def layout(self, path: Path) -> Layout | None:
-        """Return how the file was interpreted; None if a field needs the reader of its format."""
+        """Return how the file was interpreted, or None if its fields require the Python reader."""
 
     @abstractmethod
     def pair(self, at: int) -> Pair:
@@ -235,8 +235,10 @@ def _values(numbers: list[Any], others: Sequence[tuple[int, str]]) -> list[Any]:
 
 
 def scan(path: Path, dialect: Dialect, *, drops_nil: bool, keyed: bool) -> Scanned | None:
-    """Return the operations in a file; None for an unusual history. Raises `HistoryError` if it
-    can't be read, or has a line that is too long."""
+    """Scan a history file with the native parser. Return None if it needs the Python reader.
+
+    Raises `HistoryError` if the file is unreadable or has an oversized line.
+    """
     data, mapped = _data(path)
     check_lines(path, data)
     try:

@@ -30,7 +30,9 @@ _NOUNS: Final = {"key": "a key", "result": "a value", "status": "an outcome", "e
 
 
 class _Operation(NamedTuple):
-    """`first`, `last`: the invocation and the completion; one record if it is a whole operation."""
+    """The records of one operation: `first` is the invocation and `last` the completion. They are
+    the same record if the file has one row per operation.
+    """
 
     f: str
     first: Record
@@ -104,7 +106,9 @@ def _operations(fields: FieldMap) -> list[_Operation]:
 
 
 def _atoms(value: Any) -> Iterator[str]:
-    """Yield the scalars within a value as text; of a transaction, those of its steps' values."""
+    """Yield the scalars in a value as strings. For a transaction, only the values of its steps
+    count.
+    """
     if type(value) is list:
         for part in [step[-1] for step in value] if is_transaction(value) else value:
             yield from _atoms(part)
@@ -150,7 +154,9 @@ class _Column:
 
     @property
     def _is_label(self) -> bool:
-        """Whether every operation has one scalar in the field, and not all have the same."""
+        """Whether the field could group operations: every operation has a scalar in it, and the
+        scalars are not all equal.
+        """
         scalars = all(v is not None and type(v) not in (list, dict) for v in self._firsts)
         return scalars and self._firsts == self.values and len(self.distinct) > 1
 

@@ -79,7 +79,7 @@ def write(value: Any) -> str:
 
 
 def _is_plain(text: str) -> bool:
-    """Return whether a text can stand in a cell as it is."""
+    """Return whether a string can be written to a cell without JSON quoting."""
     # Escape terminal control characters and CI log commands.
     if not text.isprintable() or "##" in text:
         return False
@@ -145,7 +145,7 @@ def source_of_text(path: Path, text: str, options: FieldOptions = NO_OPTIONS) ->
 
 def _header(text: str, options: FieldOptions = NO_OPTIONS) -> _Header:
     """Return the row with the most known names, since a title may stand above the header."""
-    given = {name.lower() for pair in options.fields for name in pair}
+    user_names = {name.lower() for pair in options.fields for name in pair}
     lines = text[:HEAD].split("\n")[:_MAX_TITLE_LINES]
     best, best_score = _Header([], ",", 0), (0, 0)
     for delimiter in ",;\t|":
@@ -154,7 +154,7 @@ def _header(text: str, options: FieldOptions = NO_OPTIONS) -> _Header:
         except csv.Error:
             continue  # the reader of the rows reports it
         for number, row in enumerate(rows, 1):
-            roles = {name.strip().lower() for name in row} & given
+            roles = {name.strip().lower() for name in row} & user_names
             roles |= {known.role for name in row if (known := names.recognize(name))}
             score = (len(roles), 0) if len(roles) > 1 else (0, sum(map(bool, row)))
             if score > best_score:

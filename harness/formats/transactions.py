@@ -69,8 +69,12 @@ def read_plume(path: Path) -> History:
 
 
 def pair(session: int, lines: bytes, index: int, has_zero: Callable[[str], bool]) -> Pair:
-    """Return the transaction in some lines that `read_plume` reads. `index`: of its invocation.
-    `has_zero`: whether zero is written to a key."""
+    """Parse one transaction from lines in Plume's format.
+
+    Args:
+        index: The index of the transaction's invocation.
+        has_zero: Tells whether the history writes 0 to a key. Otherwise 0 is its initial value.
+    """
     steps, outcome = [], "ok"
     for line in lines.decode().split():
         match = _PLUME.match(line)

@@ -75,7 +75,7 @@ def read(text: str, what: str = "--nodes", *, port: int = PORT) -> Given:
     try:
         found = [_url(piece, port) or _plain(piece, port) for piece in pieces]
     except _Wrong as e:
-        # Nothing is quoted that may be a part of a password.
+        # Error messages must not echo text that may be part of a password.
         quoted = "an address" if "@" in text or "://" in text else repr(e.piece)
         raise UsageError(f"{what}: {quoted} {e.why}") from None
     return _together(found, what)

@@ -20,8 +20,9 @@ from harness.inputs.search_path import is_installed, namesake
 
 
 def place(error: BaseException) -> str | None:
-    """Return where the user's code failed, and how: `mydb.py:14, in spec: KeyError: 'port'`. None
-    if it took no part."""
+    """Describe an error in user code, as in `mydb.py:14, in spec: KeyError: 'port'`. Return None if
+    no user code was involved.
+    """
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(place, error.exceptions)), None)
     if isinstance(error, SyntaxError) and error.filename and not is_installed(error.filename):
@@ -34,7 +35,9 @@ def place(error: BaseException) -> str | None:
 
 
 def _misfit(error: BaseException) -> str | None:
-    """Return which class of the user's was in use where an error came up, and where that was."""
+    """Describe an error in harness code that was using a user-defined class, naming the class and
+    the source line.
+    """
     frames = [*traceback.walk_tb(error.__traceback__)]
     for frame, line in reversed(frames):
         for value in frame.f_locals.values():

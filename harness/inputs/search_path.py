@@ -43,8 +43,9 @@ def users_last() -> None:
 
 
 def python_command(module: str, *arguments: str, python: str = sys.executable) -> list[str]:
-    """Return the command that runs a module of the harness, as `python -m` does. `python`: the
-    interpreter, maybe one of another machine."""
+    """Return the command that runs a harness module, like `python -m`. `python` is the
+    interpreter's path, possibly on a remote host.
+    """
     return [python, "-P", "-c", _USERS_LAST + _RUN, module, *arguments]
 
 
@@ -94,5 +95,5 @@ def namesake(module: str) -> str | None:
     installed = [file for file in found if is_installed(file)]
     if not users or not installed:
         return None
-    theirs, ours = (file[0].removesuffix("/__init__.py") for file in (users, installed))
-    return f"rename {theirs}: it has the same name as the installed module {ours}"
+    user_path, our_path = (file[0].removesuffix("/__init__.py") for file in (users, installed))
+    return f"rename {user_path}: it has the same name as the installed module {our_path}"

@@ -20,12 +20,13 @@ class Suggestion(str):
     def __new__(cls, sentence: str, options: Mapping[str, object] | None = None) -> Self:
         values = {name: str(value) for name, value in (options or {}).items()}
         flags = " ".join(f"--option {name}={value}" for name, value in values.items())
-        made = super().__new__(cls, sentence.replace("{options}", flags))
-        made.options = values
-        return made
+        suggestion = super().__new__(cls, sentence.replace("{options}", flags))
+        suggestion.options = values
+        return suggestion
 
 
 def options_of(sentence: str) -> dict[str, str]:
-    """Return the options that a sentence suggests. Targets that were written for earlier releases,
-    and the runs that those stored, have them only in the text."""
+    """Return the target options that a piece of advice suggests. Older targets and stored runs
+    provide plain strings, so their options are parsed from the text.
+    """
     return sentence.options if isinstance(sentence, Suggestion) else dict(_OPTION.findall(sentence))

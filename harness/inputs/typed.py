@@ -30,8 +30,12 @@ _SIZE = re.compile(rf"{_NUMBER}\s*((?:[km]i?)?)b?", re.ASCII)
 
 
 def seconds(text: str | float, what: str, *, bare: str = "s") -> float:
-    """Return the seconds in a time. `what`: the option, for the error. `bare`: the unit of a number
-    without one. Raises `UsageError`."""
+    """Parse a duration into seconds. Raises `UsageError`.
+
+    Args:
+        what: The option's name, for error messages.
+        bare: The unit to assume for a plain number.
+    """
     if isinstance(text, int | float):
         return float(Decimal(text) * UNITS[bare])
     typed = text.strip().lower()

@@ -264,7 +264,9 @@ def _rate_of(system: System[Any, Any], node: str) -> str:
 
 
 def _borrow_rate(system: System[Any, Any], node: str) -> None:
-    """Raise `Skipped` if another fault has changed the rate: each would undo the sum of both."""
+    """Reserve a host's clock rate for this fault. Raises `Skipped` if another fault has changed the
+    rate, because healing either fault would undo the drift of both.
+    """
     if _rate_of(system, node) in system.borrowed:
         raise Skipped(f"another fault has changed {_rate_of(system, node)} and not healed yet")
     system.borrowed.add(_rate_of(system, node))

@@ -107,16 +107,16 @@ class Definition:
         return next(filter(None, reasons), None)
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
-        drawn = {
+        sampled = {
             name: parameter.draw(chance, system)
             for name, parameter in self.parameters.items()
             if parameter.draw is not None
         }
-        # Plans and histories list the victim first, even if it is drawn last.
-        return {"victim": drawn.pop("victim"), **drawn} if "victim" in drawn else drawn
+        # Plans and histories list the victim first, even if it is chosen last.
+        return {"victim": sampled.pop("victim"), **sampled} if "victim" in sampled else sampled
 
     def check_given(self, given: Arguments) -> None:
-        """Raise `UsageError` if the arguments that a user omitted cannot be drawn."""
+        """Raise `UsageError` if the arguments that the user omitted cannot be chosen at random."""
 
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
         return sum(int(arguments[name]) for name in self.waits)

@@ -198,7 +198,8 @@ class DiskError(Definition):
     healing restarts the process.
     """
 
-    # In the layer of links, so that a power failure can follow and expose the unsynced data.
+    # This fault is scheduled with the network faults, so that a power failure can follow in the
+    # same cycle and expose the unsynced data.
     traits = replace(DESTROYING, layer=Layer.LINKS, in_all=False, preloads=True)
     tags = frozenset({"lasting"})
     requires: ClassVar[Sequence[Requirement]] = (FAILS,)
@@ -365,8 +366,8 @@ class Damage(Definition):
     sentence, detail = "{process} was killed", "and a bit was flipped in its file {file}"
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
-        drawn = super().draw(chance, system)
-        return {**drawn, "last": drawn["place"] % 2 == 1}
+        sampled = super().draw(chance, system)
+        return {**sampled, "last": sampled["place"] % 2 == 1}
 
     async def inject(self, system: System[CanDamage, HasLog], arguments: Arguments) -> LostReplica:
         replica = LostReplica(system, spare(system, arguments["number"]))

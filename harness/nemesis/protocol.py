@@ -68,8 +68,12 @@ class Traits:
 
     @property
     def known_to_disturb(self) -> frozenset[Disturbance]:
-        """`disturbs`, or nothing if that lists everything. A fault with an unknown effect, such as
-        a command of the user's, declares everything so that it is never left out as harmless."""
+        """The parts of the environment that the fault is known to disturb; empty if its effect is
+        unknown.
+
+        A fault with an unknown effect, such as a user's command, lists every part in `disturbs` so
+        that it is never omitted as harmless.
+        """
         return frozenset() if self.disturbs >= set(get_args(Disturbance)) else self.disturbs
 
     @property

@@ -81,10 +81,10 @@ def assemble(
     where = "the plan"
     if plan is None and spec.plan is not None:
         plan, where = read_whole_plan(Path(spec.plan)), f"--plan {spec.plan}"
-    given = None if plan is None else plan.faults
-    resolved = resolve(spec, password, given)
+    fixed_faults = None if plan is None else plan.faults
+    resolved = resolve(spec, password, fixed_faults)
     env = _environment(
-        resolved, folder, faults=given is not None or spec.nemesis != NONE, trace=trace
+        resolved, folder, faults=fixed_faults is not None or spec.nemesis != NONE, trace=trace
     )
     if spec.is_recorded:
         _admit_applications(env, spec, folder)
@@ -102,10 +102,10 @@ def assemble(
     if resolved.concern is not None and isinstance(env, CanStart):
         _check_replicas(spec, resolved.concern, target)
     system = System(env, target, beyond_tolerance=spec.beyond_tolerance)
-    if given is None:
+    if fixed_faults is None:
         full_plan = draw_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
     else:
-        full_plan = complete(given, spec, system, resolved.faults, where)
+        full_plan = complete(fixed_faults, spec, system, resolved.faults, where)
     if plan is not None and plan.operations is not None:
         if spec.client_processes is not None:
             raise UsageError(
@@ -233,8 +233,8 @@ def _environment(
 
 def _reject_login_options(spec: Spec) -> None:
     """Raise `UsageError` for login options, which apply only to servers that already run."""
-    given = {"--user": spec.username, "--tls-ca": spec.tls_ca, "--tls-cert": spec.tls_cert}
-    for flag, value in given.items():
+    login_flags = {"--user": spec.username, "--tls-ca": spec.tls_ca, "--tls-cert": spec.tls_cert}
+    for flag, value in login_flags.items():
         if value:
             raise UsageError(
                 f"{flag} applies only to servers that are already running; pass their addresses "

@@ -175,14 +175,14 @@ def _track_keys(run: RunContext, operations: Iterator[Op]) -> Iterator[Op]:
 
 def _fork(run: RunContext, number: int, count: int) -> _Child:
     file = run.folder.path / f"clients-{number + 1}.jsonl"
-    ours, theirs = socket.socketpair()
+    parent_end, child_end = socket.socketpair()
     with warnings.catch_warnings():  # the other threads only wait for processes or sockets
         warnings.simplefilter("ignore", DeprecationWarning)
         pid = os.fork()
     if pid == 0:
-        _child_main(run, number, count, theirs, file)
-    theirs.close()
-    return _Child(pid, ours, file)
+        _child_main(run, number, count, child_end, file)
+    child_end.close()
+    return _Child(pid, parent_end, file)
 
 
 def _child_main(
@@ -210,9 +210,11 @@ def _child_main(
 
 
 def _release_descriptors(keep: int) -> None:
-    """Release the inherited file descriptors, because the guard waits for its pipe to close.
+    """Release the inherited file descriptors, because the cleanup process waits for its pipe to
+    close.
 
-    They are redirected to /dev/null, not closed: the objects that own their numbers still exist.
+    They are redirected to /dev/null instead of closed, because Python objects still refer to their
+    numbers.
     """
     devnull = os.open(os.devnull, os.O_RDWR)
     for descriptor in map(int, os.listdir("/dev/fd")):

@@ -23,7 +23,9 @@ class Clients:
         self._connected: dict[int, Worker] = {}  # connected in advance, and not yet in use
 
     async def connect(self) -> None:
-        """Connect all workers before the time limit starts, because many need seconds for it."""
+        """Connect all workers before the timed phase starts, because opening many connections can
+        take seconds.
+        """
         count = self._parts.spec.concurrency
         for first in range(0, count, MAX_CONNECTING):
             batch = range(first, min(first + MAX_CONNECTING, count))

@@ -56,7 +56,9 @@ class RunContext:
         self.primaries = Primaries(parts.env, parts.target, self.probes, self.now)
 
     def begin(self, phase: str, doing: str = "") -> None:
-        """Notify listeners that a phase starts. `doing`: see `PhaseBegan`."""
+        """Notify listeners that a phase starts. `doing` is its description for the progress
+        line.
+        """
         self.emit(PhaseBegan(phase, doing))
 
     def tell(self, text: str) -> None:

@@ -54,9 +54,9 @@ async def drive(run: RunContext) -> None:
 
 def _operations(run: RunContext) -> Generator:
     """Return the clients' generator: the plan's operations if it has any, else the workload's."""
-    given = run.parts.plan.operations
-    if given is not None:
-        return repeated(given, run.workload)
+    planned_ops = run.parts.plan.operations
+    if planned_ops is not None:
+        return repeated(planned_ops, run.workload)
     return rate(run.spec.rate, run.workload.generator())
 
 

@@ -356,8 +356,8 @@ def complete_arguments(
     arguments = given
     optional = set(getattr(fault.takes, "__optional_keys__", ()) if given else ())
     if names - optional - set(given):
-        drawn = fault.draw(DrawContext(rng=rng, together=(fault,)), system)
-        arguments = {name: value for name, value in drawn.items() if name not in optional} | given
+        sampled = fault.draw(DrawContext(rng=rng, together=(fault,)), system)
+        arguments = {name: value for name, value in sampled.items() if name not in optional} | given
     try:
         if isinstance(fault, Definition):
             fault.check_given(given)

@@ -73,9 +73,9 @@ async def prepare(run: RunContext) -> None:
 
 
 async def connect(run: RunContext) -> None:
-    """Connect the clients before the time limit starts, except in a simulation.
+    """Connect the clients before the timed phase starts.
 
-    There, connecting is part of what a seed tests.
+    Simulations skip this step, so that connection setup is part of the test.
     """
     if not run.env.simulated and run.spec.client_processes is None:
         run.begin("connect", f"connecting {run.spec.concurrency} clients")

@@ -335,7 +335,7 @@ class _Guarded(Client):
 
     async def invoke(self, op: Op, /) -> Op:
         await asyncio.sleep(0)  # a client that never suspends would starve the nemesis
-        # The history and the generator share the value, and a client may fill it in.
+        # Copy the value: the client may mutate it, but the history and the generator share it.
         with _contained():
             return await self._inner.invoke(copy.deepcopy(op))
 

@@ -170,11 +170,11 @@ class Outputs:
         return len(self._runs) - len(names)
 
     def started(self, index: int) -> None:
-        """Note that an announced run begins now."""
+        """Record the start time of a registered run."""
         self._runs[index] = _Begun(self._runs[index].name)
 
     def failed(self, index: int, why: str) -> None:
-        """Write that a run ended without a verdict."""
+        """Record that a run ended with an error instead of a verdict."""
         run = self._runs[index]
         run.suite = _failed(run, why)
         self._write_junit()
@@ -333,7 +333,7 @@ def _weaker(faults: str, results: Results) -> list[str]:
 
 
 def _document(record: RunRecord, results: Results, outcome: Outcome, folder: Run) -> dict[str, Any]:
-    """Return what `--json` prints of a run."""
+    """Return the JSON object that `--json` prints for a run."""
     return {
         "test": record.spec.directory_name,
         "seed": record.spec.seed,

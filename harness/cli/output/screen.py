@@ -60,7 +60,7 @@ def _number(variable: str) -> int:
 def wrapped(text: str, indent: int = 0, stream: TextIO | None = None) -> list[str]:
     """Split text into rows at spaces. A word that is longer than a row, such as a path, stays whole
     so that it can be copied."""
-    from rich.console import Console  # here, because piped output does not need it
+    from rich.console import Console  # imported lazily: piped output does not need it
     from rich.text import Text
 
     width = max(MIN_TEXT_WIDTH, min(MAX_WIDTH, size(stream).columns) - indent)
@@ -148,7 +148,7 @@ class Lasting:
         return Lasting(found) if name == "buffer" else found
 
     def write(self, text: str) -> int:
-        if text != "":  # click writes this to learn about the stream, and ignores errors then
+        if text != "":  # click probes streams with an empty write, and ignores errors
             with self._going_on():
                 self._stream.write(text)
         return len(text)

@@ -48,7 +48,7 @@ class LiveLine:
         self._text = self._prefix = ""
         self._detail: Callable[[], str] = str
         self._lock = threading.Lock()
-        # Neither an Event nor time.sleep works while a simulation runs, which has its own time.
+        # A running simulation replaces the clock, so neither Event nor time.sleep works here.
         self._running = threading.Lock()
         self._running.acquire()
         threading.Thread(target=self._count, daemon=True).start()
