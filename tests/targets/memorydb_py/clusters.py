@@ -1,4 +1,4 @@
-"""Several shards in the simulation, and what moves slots between them."""
+"""A simulated multi-shard cluster with helpers for slot migration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an audit finds out about nodes and snapshots that do not have the data of the log."""
+"""Tests that an audit reports nodes and snapshots whose data differs from the log."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ def test_the_keys_of_a_snapshot_are_compared_with_the_log_up_to_its_position() -
 
 
 @pytest.mark.usefixtures("two_polls")
-def test_as_much_is_told_as_fits_into_a_line() -> None:
+def test_difference_report_fits_on_one_line() -> None:
     shard = Shard(*(f"SET {'k' * 99}{i} {'v' * 500}{i}" for i in range(40)))
     for i in range(40):
         shard.only("n1", f"SET {'k' * 99}{i} {'v' * 500}x")
@@ -132,7 +132,7 @@ def test_as_much_is_told_as_fits_into_a_line() -> None:
 
 
 @pytest.mark.usefixtures("two_polls")
-def test_a_node_that_agrees_at_last_is_not_accused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_that_converges_late_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """A key expires on it before the log is read for the last time."""
     shard = Shard("SET a 1", "SET b 1")
     shard.write("DEL a", "n1")
@@ -149,7 +149,7 @@ def test_a_node_that_agrees_at_last_is_not_accused(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.usefixtures("two_polls")
-def test_a_node_that_does_not_show_its_keys_is_accused_by_its_digest(
+def test_node_that_refuses_key_listing_is_reported_by_digest(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def refuse(node: str, among: Collection[bytes] | None = None) -> Held:

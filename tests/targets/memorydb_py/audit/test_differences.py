@@ -1,4 +1,4 @@
-"""Which keys differ between a log and what somebody has of it, and how that is told."""
+"""Tests finding and describing keys that differ between the log and a copy of the data."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ def told(held: PythonEngine, logged: PythonEngine) -> list[tuple[str, str, str]]
         ([(b"SET", b"k", b"")], ["SET k \u202e"], 'string ""', r'string "\u202e"'),
     ],
 )  # fmt: skip
-def test_a_key_that_differs_is_told_with_both_values(
+def test_differing_key_is_reported_with_both_values(
     held: list[str], logged: list[str], here: str, there: str
 ) -> None:
     same = "SET other 1"
     assert told(engine(same, *held), engine(*logged, same)) == [("k", here, there)]
 
 
-def test_what_no_read_shows_is_told_by_its_digest() -> None:
+def test_difference_invisible_to_reads_is_reported_by_digest() -> None:
     one, other = (engine("XADD k 1-0 a b", f"XGROUP CREATE k g {at}") for at in ("0", "1-0"))
     ((key, here, there),) = told(one, other)
     assert key == "k"

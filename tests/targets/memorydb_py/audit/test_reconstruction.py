@@ -1,4 +1,4 @@
-"""What the logs of two shards say of the keys that moved between them."""
+"""Tests reconstructing slot migrations from the logs of two shards."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def log_of(*made: Sequence[Sequence[bytes]] | entries.Control) -> list[Batch]:
     ]
 
 
-def test_the_keys_that_a_move_gives_are_those_that_it_takes() -> None:
+def test_migration_exports_and_imports_the_same_keys() -> None:
     write, again, elsewhere = [b"INCR", b"{a}"], [b"APPEND", b"{a}", b"0"], [b"SET", b"b", b"1"]
     slot = f"{slot_of(b'a')}-{slot_of(b'a')}"
     engine = PythonEngine()
@@ -51,7 +51,7 @@ def test_the_keys_that_a_move_gives_are_those_that_it_takes() -> None:
         assert taken((True, [copied]), *wrong)["m"] != given["m"]
 
 
-def test_a_flush_must_not_spare_the_keys_that_are_coming() -> None:
+def test_flush_that_misses_importing_keys_is_reported() -> None:
     flush, begin = [[b"FLUSHALL"]], entries.Import("m", "s1", 2, "0-10")
 
     def told(*log) -> list[str]:
@@ -64,7 +64,7 @@ def test_a_flush_must_not_spare_the_keys_that_are_coming() -> None:
     assert told(begin, flush, entries.Drop("m")) == []
 
 
-def test_an_aborted_move_gives_nothing() -> None:
+def test_aborted_migration_exports_no_keys() -> None:
     log = log_of([[b"SET", b"a", b"1"]], entries.Export("m", "s2", "0-16383"), entries.Abort("m"))
     assert replayed(log).given == {"m": None}
 
@@ -78,7 +78,9 @@ def test_an_aborted_move_gives_nothing() -> None:
         ({}, ""),
     ],
 )
-def test_moves_that_change_keys_are_told(given: dict[str, str | None], changed: str) -> None:
+def test_migrations_that_change_keys_are_reported(
+    given: dict[str, str | None], changed: str
+) -> None:
     """The log of a source that was read too early does not have the end of the move."""
     found = changed_by_moves({"s1": Replayed(given=given), "s2": Replayed(taken={"m": "e"})})
     assert found["s1"] == []

@@ -12,8 +12,9 @@ EVERY = (*CHANGES, "names", "size", "read")
 
 
 class FailingDisk:
-    """Passes calls on to a simulated disk. Of those in `kinds` the `first`-th fails, and `count` in
-    all."""
+    """Wraps a simulated disk and fails `count` consecutive calls, starting at call number `first`.
+    Only the operations named in `kinds` count.
+    """
 
     def __init__(
         self, disk: Any, first: int, count: int, error: int, kinds: Collection[str] = EVERY

@@ -1,4 +1,4 @@
-"""Who may use the log: whoever opens a connection must prove that it knows the secret."""
+"""Tests that connections to the log must authenticate with the shared secret."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ async def stranger_with_proof(az: str, name: str) -> Stranger:
     return talk
 
 
-def test_who_knows_the_secret_may_use_the_log() -> None:
+def test_client_with_secret_can_use_log() -> None:
     async def scenario(logs: Guarded) -> None:
         member = await logs.member("member", SECRET)
         await member.append(Id(0, 0), Batch(1, 1, 1, b"one"))
@@ -103,7 +103,7 @@ def test_who_knows_the_secret_may_use_the_log() -> None:
     Guarded(1, users=0).run(scenario)
 
 
-def test_who_does_not_may_not() -> None:
+def test_client_with_wrong_secret_is_rejected() -> None:
     async def scenario(logs: Guarded) -> None:
         member = await logs.member("member", SECRET)
         other = await logs.member("other", b"a guess")
@@ -125,7 +125,7 @@ UNASKED: list[Message] = [
 
 
 @pytest.mark.parametrize("message", UNASKED, ids=lambda m: type(m).__name__)
-def test_a_stranger_is_disconnected_at_its_first_message(message: Message) -> None:
+def test_unauthenticated_peer_is_disconnected_at_first_message(message: Message) -> None:
     async def scenario(logs: Guarded) -> None:
         member = await logs.member("member", SECRET)
         await member.append(Id(0, 0), Batch(1, 1, 1, b"one"))
@@ -143,7 +143,7 @@ def test_a_stranger_is_disconnected_at_its_first_message(message: Message) -> No
     Guarded(3, users=0).run(scenario)
 
 
-def test_a_stranger_that_says_nothing_or_too_much_is_disconnected() -> None:
+def test_silent_or_flooding_unauthenticated_peer_is_disconnected() -> None:
     async def scenario(logs: Guarded) -> None:
         await logs.member("member", SECRET)
         await asyncio.sleep(0.1)
@@ -185,7 +185,7 @@ class FalseAz(Stranger):
         asyncio.get_running_loop().call_later(0.05, self.send, Proof(b"a guess"))
 
 
-def test_a_false_az_is_told_nothing() -> None:
+def test_impostor_az_receives_no_log_data() -> None:
     async def scenario(logs: Guarded) -> None:
         member = await logs.member("member", SECRET)
         await asyncio.sleep(0.1)
@@ -208,7 +208,7 @@ def test_a_false_az_is_told_nothing() -> None:
     Guarded(7, users=0).run(scenario)
 
 
-def test_an_az_speaks_for_itself_alone() -> None:
+def test_az_cannot_impersonate_another_az() -> None:
     """Messages between AZs are accepted from an AZ, in its own name."""
 
     async def scenario(logs: Guarded) -> None:

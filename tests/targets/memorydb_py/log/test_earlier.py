@@ -1,4 +1,6 @@
-"""What an AZ finds in its folder when it starts is opened, or refused in a line and left alone."""
+"""Tests starting a log replica (AZ) on existing files: it opens them, or reports a one-line error
+and leaves them unchanged.
+"""
 
 from __future__ import annotations
 
@@ -94,7 +96,7 @@ REFUSED: dict[str, tuple[Mapping[str, bytes], str, str]] = {
 
 @pytest.mark.parametrize("create", [False, True])
 @pytest.mark.parametrize("case", REFUSED)
-def test_what_cannot_be_read_is_refused_in_a_line_and_left_alone(case: str, create: bool) -> None:
+def test_unreadable_store_is_refused_and_left_unchanged(case: str, create: bool) -> None:
     files, log, reason = REFUSED[case]
     lines, then, exits = started(files, log, create=create)
     assert len(lines) == 1
@@ -109,7 +111,7 @@ def test_an_az_whose_logs_have_other_names_says_so() -> None:
     assert (len(lines), len(then), exits) == (1, 2, [1])
 
 
-def test_a_wiped_store_to_which_nobody_has_spoken_gives_way_to_format_1() -> None:
+def test_unused_wiped_store_is_replaced_by_format_1_log() -> None:
     """8f14c01 did not look for format 1, and left such a store beside it."""
     lines, files, exits = started(OLD | {"s1-meta": meta(incarnation=77, term=0)})
     assert any("7 records" in line for line in lines)
@@ -172,7 +174,7 @@ def test_metadata_keep_their_format_at_the_same_place() -> None:
     assert msgspec.msgpack.decode(files["s1-meta"][4:])[:6] == [None] * 5 + [3]
 
 
-def test_who_waits_for_azs_that_have_data_says_so_once() -> None:
+def test_empty_az_logs_once_that_it_waits_for_peers() -> None:
     """Three AZs without data, none of which was to create a log."""
     logs = Logs(0, users=1)
 
@@ -190,7 +192,7 @@ def test_who_waits_for_azs_that_have_data_says_so_once() -> None:
     assert "that have the data of s1 (reached: az1, az2, az3)" in said[-1]
 
 
-def test_a_disk_that_fails_while_it_is_opened_ends_the_az_with_a_line() -> None:
+def test_disk_failure_on_open_exits_with_one_line_error() -> None:
     logs = Logs(0)
 
     async def scenario(_: Logs) -> None:

@@ -252,7 +252,7 @@ def start(files: Mapping[str, bytes], first: int, *, create: bool, kinds: Sequen
 @pytest.mark.parametrize("kinds", [CHANGES, EVERY], ids=["changes", "all"])
 @pytest.mark.parametrize("create", [False, True])
 @pytest.mark.parametrize("files", [{}, STORE, OLD], ids=["empty", "a log", "format 1"])
-def test_a_start_whose_disk_fails_ends_with_a_line(
+def test_disk_failure_at_startup_exits_with_one_line_error(
     files: Mapping[str, bytes], create: bool, kinds: Sequence[str]
 ) -> None:
     steps = next(n for n in itertools.count(1) if start(files, n, create=create, kinds=kinds))
@@ -286,7 +286,7 @@ class Unsteady(Logs):
     ids=["changes", "truncate", "rename"],
 )
 @pytest.mark.parametrize("seed", seeds(1))
-def test_azs_go_on_when_their_disks_do(seed: int, kinds: Sequence[str], most: int) -> None:
+def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: int) -> None:
     """Only a failed fsync ends one; no acknowledged entry is lost, and none is there twice."""
     logs = Unsteady(seed, kinds, most)
 

@@ -31,7 +31,12 @@ from tests.targets.memorydb_py.mutants import Mutant
 
 
 class Case(NamedTuple):
-    """`changes`: (method, expression, what replaces it) each. `sentence`: the beginning of it."""
+    """A source mutation that violates an invariant.
+
+    Attributes:
+        changes: Tuples of (method, expression, replacement).
+        sentence: The start of the expected error message.
+    """
 
     changes: Sequence[tuple[str, str, str]]
     sentence: str
@@ -190,7 +195,7 @@ def test_the_scripted_faults_break_no_invariant(seed: int, monkeypatch: pytest.M
     assert "an AZ refused its vote" in reached
 
 
-def test_a_trim_beyond_what_is_committed_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_trim_beyond_commit_index_violates_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
     change(monkeypatch, "Store._begin_later",
            "min(index.index_of(n + 1) - 1, self.durable, commit)",
            "min(index.index_of(n + 1) - 1, self.durable)")  # fmt: skip

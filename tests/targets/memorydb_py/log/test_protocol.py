@@ -397,7 +397,7 @@ def test_garbage_closes_only_its_own_connection() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_what_is_lost_one_way_is_not_waited_for(seed: int) -> None:
+def test_client_recovers_quickly_after_one_way_packet_loss(seed: int) -> None:
     """Most segments from a client to the AZs are lost, and none in the other direction. After
     healing the client is answered within a second, without waiting for TCP to retransmit. Found in
     the cell `set, all`, seed 62083."""

@@ -1,4 +1,6 @@
-"""While many write, one AZ gets records together: that saves work, and hardly delays a commit."""
+"""Tests that under load the leader batches records for one follower, with little effect on commit
+latency.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ def followers(logs):
 
 @pytest.mark.parametrize(("payload", "fewest", "most"), [(BUSY, 100, 150), (b"x", 200, 200)],
                          ids=["many write", "few write"])  # fmt: skip
-def test_both_others_get_every_record_soon_and_one_in_few_writes(
+def test_followers_get_all_records_and_one_is_batched_under_load(
     payload, fewest, most, monkeypatch
 ):
     writes, records, append = Counter(), Counter(), Store.append

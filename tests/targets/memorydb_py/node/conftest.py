@@ -1,4 +1,4 @@
-"""What every test of a node watches for."""
+"""Fails any node test that leaves an exception unretrieved."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Users: what a live Redis 7.0 allows, and that nothing goes round it."""
+"""Tests ACL enforcement against a live Redis 7.0."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ DIALOGUE = """
 
 
 @pytest.mark.real
-def test_a_dialogue_is_as_with_redis(port):
+def test_acl_session_replies_match_redis(port):
     lines = [shlex.split(line) for line in DIALOGUE.strip().split("\n")]
     redis = Redis(port)
     redis.call("ACL", "DELUSER", "u")

@@ -63,14 +63,14 @@ def test_a_bad_file_changes_nothing(file):
     with_file(file).run(scenario)
 
 
-def test_without_a_file_it_is_an_error():
+def test_acl_load_without_file_is_an_error():
     async def scenario(shards):
         assert "--acl-file" in str(await (await shards.to_primary()).ask("ACL LOAD"))
 
     Shards(1, nodes=1).run(scenario)
 
 
-def test_it_never_opens_a_node_to_everybody(file):
+def test_acl_load_never_removes_required_authentication(file):
     async def exposed(shards):
         talk = await shards.connect(await shards.primary(), "AUTH same pw")
         file.text = USERS
@@ -98,7 +98,7 @@ def test_a_revoked_user_stays_revoked_after_a_failover(file):
     with_file(file, nodes=2, options=SHORT).run(scenario)
 
 
-def test_a_caller_that_it_removes_gets_the_reply_of_its_transaction(file):
+def test_user_removed_by_own_acl_load_gets_exec_reply(file):
     async def scenario(shards):
         talk = await shards.connect(await shards.primary(), "AUTH gone pw")
         file.text = FEWER
@@ -140,7 +140,7 @@ def observed(port, path):
 @pytest.mark.parametrize(
     ("answers_as", "version"), [("redis-7.0", "redis-7.0"), soak("valkey-8.0", "valkey-9.1")]
 )
-def test_it_treats_files_and_connections_as_a_live_server_does(tmp_path, answers_as, version):
+def test_acl_load_matches_live_server(tmp_path, answers_as, version):
     path = tmp_path / "users.acl"
     path.write_text(USERS)
     with redis_server(tmp_path, "--aclfile", str(path), version=version) as port:

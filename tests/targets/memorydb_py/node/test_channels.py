@@ -74,7 +74,7 @@ def test_a_resp2_subscriber_may_only_use_pubsub_commands() -> None:
     Shards(51).run(scenario)
 
 
-def test_nothing_that_is_not_committed_is_heard() -> None:
+def test_uncommitted_messages_are_not_delivered() -> None:
     """A primary is deposed while it has uncommitted messages."""
 
     async def scenario(shards: Shards) -> None:
@@ -95,7 +95,7 @@ def test_nothing_that_is_not_committed_is_heard() -> None:
     Shards(52, options=SHORT).run(scenario)
 
 
-def test_who_listens_at_a_node_that_is_rebuilt_misses_nothing_and_hears_nothing_twice() -> None:
+def test_subscriber_gets_each_message_once_across_node_rebuild() -> None:
     """A deposed primary takes what it had delivered from the log again, and what it had not."""
 
     async def scenario(shards: Shards) -> None:
@@ -117,7 +117,7 @@ def test_who_listens_at_a_node_that_is_rebuilt_misses_nothing_and_hears_nothing_
     Shards(55, options=SHORT).run(scenario)
 
 
-def test_who_listens_at_a_node_that_starts_misses_nothing_without_knowing_it() -> None:
+def test_subscriber_on_starting_node_misses_no_message_silently() -> None:
     """A node delivers nothing that the log had when it first reached it."""
 
     async def scenario(shards: Shards) -> None:

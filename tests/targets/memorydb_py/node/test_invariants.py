@@ -1,4 +1,4 @@
-"""A node that finds one of its own rules broken ends, and says which."""
+"""Tests that a node exits and names the invariant when it detects a violation."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def commits_late(tracker: Tracker) -> Any:
     ],
     ids=["reply", "tracker", "lease", "commit"],
 )  # fmt: skip
-def test_a_broken_rule_ends_the_node_with_its_sentence(
+def test_invariant_violation_stops_node_with_message(
     part: Callable[[Node], Any], method: str, broken: Callable[[Any], Any], sentence: str
 ) -> None:
     async def scenario(shards: Shards) -> None:

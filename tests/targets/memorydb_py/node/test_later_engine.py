@@ -20,7 +20,9 @@ from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, Shards
 
 
 class LaterEngine:
-    """Answers after `delay_s`, or fails once with `error`. `most`: of calls at the same time."""
+    """An engine that replies after `delay_s`, or fails once with `error`. `most` records the peak
+    number of concurrent calls.
+    """
 
     def __init__(self) -> None:
         self.inner = PythonEngine(sharded=True)

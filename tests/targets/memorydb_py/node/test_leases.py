@@ -153,7 +153,7 @@ def test_a_definite_error_means_that_nothing_was_done(seed: int) -> None:
     Shards(f"24/{seed}", options=SHORT).run(scenario)
 
 
-def test_what_queued_while_a_primary_was_stopped_is_not_answered_from_the_past() -> None:
+def test_requests_queued_during_primary_pause_get_no_stale_reply() -> None:
     """The lease is checked after a request was received and before it is executed, so requests
     queued during a pause get no stale reply."""
 
@@ -320,7 +320,7 @@ def test_backoff_is_longer_than_the_lease_however_clocks_err() -> None:
 
 
 @pytest.mark.parametrize("fresh", [False, True])
-def test_who_has_observed_nothing_waits_a_whole_backoff(fresh: bool) -> None:
+def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
     """A replica campaigns only a full backoff after the last renewal that it observed, or after its
     own start; the clocks drift by nearly the maximum allowed, in opposite directions."""
 
@@ -397,7 +397,7 @@ def test_a_replica_that_starts_while_the_primary_is_silent_waits_too() -> None:
     Shards(29, options=SHORT).run(scenario)
 
 
-def test_only_who_has_applied_the_tail_campaigns() -> None:
+def test_only_caught_up_replica_campaigns() -> None:
     """A replica that has received the last entries but not applied them does not campaign."""
 
     async def scenario(shards: Shards) -> None:
@@ -456,7 +456,7 @@ def test_of_five_that_campaign_at_once_one_leads(monkeypatch: pytest.MonkeyPatch
     Shards(31, nodes=5, options=SHORT).run(scenario)
 
 
-def test_wall_clocks_say_nothing_about_leases() -> None:
+def test_wall_clock_jumps_do_not_affect_leases() -> None:
     """Wall clock jumps of an hour, on the primary or a replica, change nothing."""
 
     async def scenario(shards: Shards) -> None:
@@ -499,7 +499,7 @@ def test_one_fresh_node_brings_everything_back(nodes: int) -> None:
     Shards(33, nodes=nodes, options=SHORT).run(scenario)
 
 
-def test_a_hand_over_loses_nothing_and_takes_no_backoff() -> None:
+def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
     """The old primary stops serving before it appends its release; the named successor campaigns
     without a backoff."""
 
@@ -576,7 +576,7 @@ def test_shutdown_waits_a_bounded_time_for_the_log() -> None:
     Shards(36, options=LONG | {"lease-ms": "9000", "backoff-ms": "9100"}).run(scenario)
 
 
-def test_who_has_not_seen_a_renewal_is_refused() -> None:
+def test_candidate_that_missed_a_renewal_is_refused() -> None:
     """Renewals are entries: a campaign that names an earlier entry is refused."""
 
     async def scenario(shards: Shards) -> None:
@@ -600,7 +600,7 @@ def test_who_has_not_seen_a_renewal_is_refused() -> None:
     Shards(36, options=SHORT).run(scenario)
 
 
-def test_a_log_that_nobody_reaches_makes_the_shard_wait_and_no_more() -> None:
+def test_shard_recovers_without_loss_after_log_outage() -> None:
     """While no node reaches the log the shard is unavailable; it recovers by itself and has lost
     nothing."""
 

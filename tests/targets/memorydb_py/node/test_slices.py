@@ -1,4 +1,4 @@
-"""One client takes neither the time of the others nor the lease."""
+"""Tests time slicing: a busy client must not starve other clients or lease renewal."""
 
 from __future__ import annotations
 
@@ -55,8 +55,8 @@ def test_a_long_pipeline_delays_nobody(command: str) -> None:
     Shards("pipeline", options=SHORT, delays=FIXED).run(scenario)
 
 
-def test_a_pipeline_puts_no_more_into_the_log_than_it_soon_takes() -> None:
-    """A renewal waits behind it, and came when the lease had ended."""
+def test_pipeline_log_backlog_is_bounded() -> None:
+    """A lease renewal queues behind the backlog and must commit before the lease expires."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -75,8 +75,8 @@ def test_a_pipeline_puts_no_more_into_the_log_than_it_soon_takes() -> None:
     Shards("slow log", options=SHORT, delays=slow).run(scenario)
 
 
-def test_who_writes_without_a_pause_keeps_nobody_from_writing() -> None:
-    """Of two clients that wait for the log, the one with a pipeline was always the first again."""
+def test_continuous_writer_does_not_starve_other_writers() -> None:
+    """When two clients wait for the log, the pipelining client must not always resume first."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -273,7 +273,7 @@ def test_a_script_that_can_not_take_long_waits_for_no_lease() -> None:
     Shards("brief").run(scenario)
 
 
-def test_nodes_of_the_version_before_long_leases_promise_none() -> None:
+def test_version_1_nodes_request_no_long_leases() -> None:
     """Replicas of version 1 do not read for how long a lease is renewed."""
 
     async def scenario(shards: Shards) -> None:
@@ -312,7 +312,7 @@ def test_the_first_lease_is_as_long_as_its_own_node_says() -> None:
 
 
 @pytest.mark.parametrize("ppm", [soak(0), 190_000])
-def test_a_shorter_promise_binds_before_it_is_sent(ppm: int) -> None:
+def test_shorter_lease_applies_before_renewal_is_sent(ppm: int) -> None:
     """A replica that has observed a short renewal waits no longer than for that one, even if the
     primary has not learned of its commit."""
 

@@ -318,7 +318,7 @@ def test_reads_without_a_key_wait_for_everything(read: str) -> None:
         ("COPY {t}clean {t}b", b"1"),
     ],
 )
-def test_that_a_key_is_gone_waits_too(write: str, reply: bytes | None) -> None:
+def test_read_of_deleted_key_waits_for_commit(write: str, reply: bytes | None) -> None:
     """Reads of a key whose deletion is uncommitted wait for it."""
 
     async def scenario(shards: Shards) -> None:
@@ -411,7 +411,7 @@ def test_scripts_wait_for_the_keys_that_they_looked_at() -> None:
     Shards(10).run(scenario)
 
 
-def test_who_is_woken_waits_for_both_writes() -> None:
+def test_unblocked_client_waits_for_push_and_pop_to_commit() -> None:
     """A blocked client's reply waits for the write that woke it and for its own effect, in this
     order in the log."""
 
@@ -451,7 +451,7 @@ def test_other_work_goes_on_while_writes_wait() -> None:
     Shards(12, delays=FIXED).run(scenario)
 
 
-def test_what_waits_is_bounded_and_no_reply_comes_early() -> None:
+def test_writes_beyond_max_waiting_get_tryagain() -> None:
     """Beyond `max-waiting` a write gets TRYAGAIN and is not executed."""
 
     async def scenario(shards: Shards) -> None:
