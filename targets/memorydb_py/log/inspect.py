@@ -51,42 +51,42 @@ class _Talk:
 @contextlib.asynccontextmanager
 async def _talking(name: str, address: Address, secret: bytes) -> AsyncIterator[_Talk]:
     """Connect to an AZ and authenticate both ends with the log's shared secret."""
-    talk = _Talk(*await asyncio.open_connection(*address))
+    connection = _Talk(*await asyncio.open_connection(*address))
     try:
-        challenge = await talk.receive()
+        challenge = await connection.receive()
         if not isinstance(challenge, Challenge):
             raise OSError(f"{address[0]}:{address[1]} is not a transaction log replica")
         # The nonce is derived, not random, so that simulated runs are reproducible byte for byte.
         nonces = challenge.nonce, hashlib.blake2b(challenge.nonce, digest_size=16).digest()
-        talk.send(opening(secret, name, *nonces))
-        if await talk.receive() != accepting(secret, name, *nonces):
+        connection.send(opening(secret, name, *nonces))
+        if await connection.receive() != accepting(secret, name, *nonces):
             raise OSError(
                 f"{address[0]}:{address[1]} is not {name}, or uses a different shared secret"
             )
-        yield talk
+        yield connection
     finally:
-        talk.close()
+        connection.close()
 
 
-async def _status(talk: _Talk, log: str) -> Status:
-    talk.send(StatusRequest(log))
+async def _status(connection: _Talk, log: str) -> Status:
+    connection.send(StatusRequest(log))
     while True:
-        message = await talk.receive()
+        message = await connection.receive()
         if isinstance(message, Status):
             return message
 
 
 async def is_member(name: str, address: Address, secret: bytes = b"", log: str = FIRST) -> bool:
     """Return whether an AZ is a voting member of a log. Raises as `_Talk` does."""
-    async with asyncio.timeout(TIMEOUT_S), _talking(name, address, secret) as talk:
-        return (await _status(talk, log)).member
+    async with asyncio.timeout(TIMEOUT_S), _talking(name, address, secret) as connection:
+        return (await _status(connection, log)).member
 
 
 async def create(name: str, address: Address, secret: bytes, log: str) -> None:
     """Make an AZ an original member of a new log. Raises as `_Talk` does."""
-    async with asyncio.timeout(TIMEOUT_S), _talking(name, address, secret) as talk:
-        talk.send(Create(log))
-        while not isinstance(await talk.receive(), Status):
+    async with asyncio.timeout(TIMEOUT_S), _talking(name, address, secret) as connection:
+        connection.send(Create(log))
+        while not isinstance(await connection.receive(), Status):
             pass
 
 
@@ -105,21 +105,21 @@ async def read_from(
     the start position, which is later than `after` if entries were trimmed. Batches delivered
     before a failure are valid. Raises as `_Talk` does.
     """
-    async with asyncio.timeout(timeout_s), _talking(name, address, secret) as talk:
-        status = await _status(talk, log)
+    async with asyncio.timeout(timeout_s), _talking(name, address, secret) as connection:
+        status = await _status(connection, log)
         trimmed = status.trimmed
         at = max(after, trimmed)
         take(at, ())
-        talk.send(Hello("onlooker", log))
-        talk.send(Follow(1, at))
+        connection.send(Hello("onlooker", log))
+        connection.send(Follow(1, at))
         while at < status.commit:
-            message = await talk.receive()
+            message = await connection.receive()
             if isinstance(message, Entries):
                 take(at, [Batch(r.epoch, r.first, r.last, r.payload) for r in message.records])
                 at = message.records[-1].last
             elif isinstance(message, Trimmed):  # since its status was read
                 at = trimmed = message.n
-                talk.send(Follow(1, at))
+                connection.send(Follow(1, at))
     return trimmed
 
 
@@ -173,7 +173,7 @@ class NewLogs:
         """Create a log; raises `Unreachable` if fewer AZs than a majority answer."""
         self._lacking += [(az, log) for az in self._azs]
         await self.complete()
-        if 2 * sum(its == log for _, its in self._lacking) > len(self._azs):
+        if 2 * sum(pending_log == log for _, pending_log in self._lacking) > len(self._azs):
             self._lacking = [each for each in self._lacking if each[1] != log]
             raise Unreachable(
                 f"could not create the transaction log of {log} on a majority of the log replicas"

@@ -241,7 +241,7 @@ class Applied(msgspec.Struct, frozen=True, array_like=True, tag=17):
 
 
 class Positions(msgspec.Struct, frozen=True, array_like=True, tag=18):
-    """The n that nodes have applied; `GONE` for one that has disconnected."""
+    """The last log position that each node has applied, or -1 if it has disconnected."""
 
     by_node: dict[str, int]
 

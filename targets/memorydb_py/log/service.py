@@ -230,8 +230,8 @@ class Service:
         return connection.heard if connection is not None and connection.open else 0.0
 
     def arriving(self, name: str) -> float:
-        its = (each for each, az in self._peers.items() if az == name and each.is_receiving)
-        return max((each.heard for each in its), default=0.0)
+        receiving = (each for each, az in self._peers.items() if az == name and each.is_receiving)
+        return max((each.heard for each in receiving), default=0.0)
 
     # --- incoming connections
 
@@ -324,9 +324,11 @@ class Service:
                     if pings and now - connection.heard > SILENCE_S:
                         connection.abort()
             before = now
-            was, fresh = fresh, self._replica.terms.is_fresh
+            was_fresh, fresh = fresh, self._replica.terms.is_fresh
             for connection in (*self._nodes, *self._peers):
-                if connection.idle or fresh != was:  # any other message also serves as a heartbeat
+                if (
+                    connection.idle or fresh != was_fresh
+                ):  # any other message also serves as a heartbeat
                     connection.send(Beat(fresh))
                 connection.idle = True
             for connection in self._nodes:  # resume streams that a full socket had paused

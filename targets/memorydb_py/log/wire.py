@@ -138,7 +138,7 @@ class Connection(asyncio.Protocol):
                 and not buffer
                 and len(data) == 4 + int.from_bytes(data[:4], "big")
             ):
-                self.receiver.received(self, _decoder.decode(memoryview(data)[4:]))  # usually
+                self.receiver.received(self, _decoder.decode(memoryview(data)[4:]))  # fast path
                 return
             buffer += data
             size = len(buffer)

@@ -77,8 +77,8 @@ class Activity:
         self._slow_ns = NEVER_NS if slow_us < 0 else slow_us * 1000
         self._spike_ns = spike_ms * 1_000_000 or NEVER_NS
         self.long_ns = min(self._slow_ns, self._spike_ns)
-        most = settings.slowlog_max_len
-        self.slow = deque(list(self.slow)[:most], maxlen=most)
+        max_len = settings.slowlog_max_len
+        self.slow = deque(list(self.slow)[:max_len], maxlen=max_len)
 
     def ran(
         self, session: Connection, spec: CommandSpec[Any], command: Command, began: int, reply: Any
@@ -137,8 +137,8 @@ class Activity:
 def _redacted(name: str, command: Command) -> Sequence[bytes]:
     """Return a command's arguments with passwords redacted."""
     if name in ("AUTH", "ACL|SETUSER"):
-        shown = name.count("|") + 1
-        return [*command[:shown], *[REDACTED] * (len(command) - shown)]
+        name_length = name.count("|") + 1
+        return [*command[:name_length], *[REDACTED] * (len(command) - name_length)]
     if name not in ("HELLO", "CONFIG|SET"):
         return command
     before, count = (b"AUTH", 2) if name == "HELLO" else (b"REQUIREPASS", 1)
@@ -147,13 +147,13 @@ def _redacted(name: str, command: Command) -> Sequence[bytes]:
 
 
 def _shortened(command: Sequence[bytes]) -> list[bytes]:
-    kept = command if len(command) <= WORDS_MAX else command[: WORDS_MAX - 1]
+    logged_args = command if len(command) <= WORDS_MAX else command[: WORDS_MAX - 1]
     words = [
         word[:WORD_BYTES_MAX] + b"... (%d more bytes)" % (len(word) - WORD_BYTES_MAX)
         if len(word) > WORD_BYTES_MAX
         else word
-        for word in kept
+        for word in logged_args
     ]
-    if len(kept) < len(command):
-        words.append(b"... (%d more arguments)" % (len(command) - len(kept)))
+    if len(logged_args) < len(command):
+        words.append(b"... (%d more arguments)" % (len(command) - len(logged_args)))
     return words

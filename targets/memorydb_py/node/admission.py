@@ -249,9 +249,9 @@ class Admission:
 
     def out_of_memory(self, spec: CommandSpec[Any]) -> Error | None:
         """Return OOM for a `denyoom` command while the primary exceeds `maxmemory`."""
-        most = self._node.settings.maxmemory
-        grows = most and self.serving and "denyoom" in spec.flags
-        return OOM if grows and self._node.context.usage().memory > most else None
+        limit = self._node.settings.maxmemory
+        grows = limit and self.serving and "denyoom" in spec.flags
+        return OOM if grows and self._node.context.usage().memory > limit else None
 
     def refuse(
         self, session: Connection, command: Command, error: Error, reply: Error | None = None
@@ -306,20 +306,22 @@ class Admission:
 
     def overloaded(self) -> Error | None:
         """Return TRYAGAIN while `max_waiting` replies or uncommitted entries wait for the log."""
-        most = self._node.settings.max_waiting
-        if self.serving and (self._node.waiting_replies() >= most or self._tracker.waiting >= most):
+        limit = self._node.settings.max_waiting
+        if self.serving and (
+            self._node.waiting_replies() >= limit or self._tracker.waiting >= limit
+        ):
             sometimes("a command was refused, as too much waited for the log")
             return TRYAGAIN
         return None
 
     def _too_big(self, commands: Sequence[Command]) -> Error | None:
         """Return an error if the entry of these commands might exceed `max_record_bytes`."""
-        most = self._node.settings.max_record_bytes
+        limit = self._node.settings.max_record_bytes
         size = sum(len(word) for command in commands for word in command)
-        if size <= most:
+        if size <= limit:
             return None
         sometimes("a command was refused, as its entry would be too big")
-        return Error(f"ERR a record of {size} bytes is more than max-record-bytes {most}")
+        return Error(f"ERR a record of {size} bytes is more than max-record-bytes {limit}")
 
     def refusal_of_all(
         self, session: Connection, commands: Sequence[Command], watched: Sequence[bytes]

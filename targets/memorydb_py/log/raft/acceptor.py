@@ -132,9 +132,9 @@ class Acceptor:
 
     def synced(self) -> None:
         """Acknowledge the records that have become durable."""
-        waits = self._unanswered
-        if waits is not None and waits.term == self._terms.current:
-            self._acknowledge(waits.match, waits.round, waits.reply)
+        pending = self._unanswered
+        if pending is not None and pending.term == self._terms.current:
+            self._acknowledge(pending.match, pending.round, pending.reply)
 
     def _acknowledge(self, match: int, round: int, reply: Reply) -> None:
         """Acknowledge the durable part of the leader's records now, the rest when it is durable."""

@@ -26,11 +26,12 @@ APPEND_BYTES_MAX = 1 << 20
 UNANSWERED_BYTES_MAX = 8 << 20
 # Records above this size can take longer to replicate than a heartbeat interval.
 BIG_BYTES = 1 << 20
-LONG_BYTES = 32 << 10  # messages above this size can do the same on a slow link
+LONG_BYTES = 32 << 10  # larger messages can delay heartbeats on a slow link
 COMMIT_DELAY_S = 0.001  # how long a new commit index waits to piggyback on a record
-# The same delay after a record of this size, which indicates heavy write load.
+# A record of at least BUSY_BYTES indicates heavy write load. The commit index then waits
+# BUSY_DELAY_S for a record to piggyback on.
 BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008
-THRIFT_S = 0.02  # how long such records may go to the fastest follower only
+THRIFT_S = 0.02  # how long only the fastest follower gets records under load
 UNKNOWN_INCARNATION = -1  # until the AZ first replies to this leader
 
 

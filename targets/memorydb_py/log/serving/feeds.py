@@ -40,13 +40,13 @@ class Feeds:
     def __contains__(self, connection: Connection) -> bool:
         return connection in self._feeds
 
-    def follow(self, connection: Connection, ask: Follow) -> None:
-        feed = self._feeds[connection] = Feed(ask.number, ask.after)
-        if ask.after < self._store.base.last:
+    def follow(self, connection: Connection, request: Follow) -> None:
+        feed = self._feeds[connection] = Feed(request.number, request.after)
+        if request.after < self._store.base.last:
             self._end(connection, feed)
             return
         # Records that are not committed may still be truncated.
-        feed.next = min(self._store.index.index_of(ask.after + 1), self._commit.index + 1)
+        feed.next = min(self._store.index.index_of(request.after + 1), self._commit.index + 1)
         self._send(connection, feed)
 
     def unfollow(self, connection: Connection) -> None:

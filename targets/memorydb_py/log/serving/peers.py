@@ -31,8 +31,10 @@ class Registry:
         """
         node = self._nodes.pop(connection, None)
         if node is not None:
-            anew = [other for other in self._nodes.values() if other.name == node.name]
-            self._tell_others(connection, Told(anew) if anew else Told([], [node.name]))
+            reconnected = [other for other in self._nodes.values() if other.name == node.name]
+            self._tell_others(
+                connection, Told(reconnected) if reconnected else Told([], [node.name])
+            )
 
     def publish(self, connection: Connection, message: Published) -> None:
         """Relay pub/sub messages to the nodes of other shards."""

@@ -38,52 +38,54 @@ class Proposals:
         self._accepted: dict[Connection, deque[tuple[int, int]]] = {}  # (index, number)
         self._conflicts: list[Conflict] = []
 
-    def propose(self, connection: Connection, ask: Propose) -> None:
+    def propose(self, connection: Connection, proposal: Propose) -> None:
         terms = self._replica.terms
-        if not terms.leads or ask.term != terms.current:
+        if not terms.leads or proposal.term != terms.current:
             return  # the node knows, or is about to learn, that this AZ does not lead
         last = self._store.index.last_id
-        if ask.first > last.n + 1:
+        if proposal.first > last.n + 1:
             # The client itself refuses what follows a refused proposal.
             if all(conflict.connection is not connection for conflict in self._conflicts):
                 sometimes("an append came before the one that it follows")
-                connection.send(Gap(ask.number))
-        elif ask.first <= last.n:
-            self._again(connection, ask)
-        elif last != Id(ask.after_epoch, ask.first - 1) or not may_follow(ask, last.epoch):
-            self._contradicts(connection, ask, last.n)
+                connection.send(Gap(proposal.number))
+        elif proposal.first <= last.n:
+            self._again(connection, proposal)
+        elif last != Id(proposal.after_epoch, proposal.first - 1) or not may_follow(
+            proposal, last.epoch
+        ):
+            self._contradicts(connection, proposal, last.n)
         else:
-            batch = Batch(ask.epoch, ask.first, ask.last, ask.payload)
+            batch = Batch(proposal.epoch, proposal.first, proposal.last, proposal.payload)
             index = self._replica.leader.propose(batch)
             if index is not None:
-                self._accept(connection, ask, index)
+                self._accept(connection, proposal, index)
 
-    def _accept(self, connection: Connection, ask: Propose, index: int) -> None:
-        self._accepted.setdefault(connection, deque()).append((index, ask.number))
+    def _accept(self, connection: Connection, proposal: Propose, index: int) -> None:
+        self._accepted.setdefault(connection, deque()).append((index, proposal.number))
 
-    def _again(self, connection: Connection, ask: Propose) -> None:
+    def _again(self, connection: Connection, proposal: Propose) -> None:
         """Handle a proposal for positions that are taken: either a retry or a conflict."""
         store = self._store
-        index = store.index.index_of(ask.last)
+        index = store.index.index_of(proposal.last)
         while index <= store.last:
             record = store.record(index)
-            if record.kind == ENTRIES or record.last > ask.last:
+            if record.kind == ENTRIES or record.last > proposal.last:
                 break
             index += 1
         found = store.record(index) if index <= store.last else None
         same = found is not None and (found.epoch, found.first, found.last, found.payload) == (
-            ask.epoch, ask.first, ask.last, ask.payload,
+            proposal.epoch, proposal.first, proposal.last, proposal.payload,
         )  # fmt: skip
         if same:
             sometimes("an append was sent again, and was in the log")
-            self._accept(connection, ask, index)
+            self._accept(connection, proposal, index)
             self.acknowledge(connection, self._replica.commit.index)
         else:
-            self._contradicts(connection, ask, ask.first)
+            self._contradicts(connection, proposal, proposal.first)
 
-    def _contradicts(self, connection: Connection, ask: Propose, n: int) -> None:
+    def _contradicts(self, connection: Connection, proposal: Propose, n: int) -> None:
         sometimes("an append contradicted what the log had")
-        self._conflicts.append(Conflict(n, ask.number, connection))
+        self._conflicts.append(Conflict(n, proposal.number, connection))
         self.refuse()
 
     def acknowledge(self, connection: Connection, commit: int) -> None:
@@ -115,12 +117,12 @@ class Proposals:
         self._conflicts = [each for each in self._conflicts if each.connection is not connection]
 
 
-def may_follow(ask: Propose, epoch: int) -> bool:
+def may_follow(proposal: Propose, epoch: int) -> bool:
     """Return whether a proposal may follow an entry of `epoch`.
 
     It must have the same epoch, or be a leadership entry, which starts a new epoch.
     """
-    return ask.epoch == epoch or ask.epoch == ask.first == ask.last
+    return proposal.epoch == epoch or proposal.epoch == proposal.first == proposal.last
 
 
 # Linearizable reads of the log's tail (section 6.4 of the Raft dissertation). A leader may have
@@ -156,11 +158,11 @@ class Tails:
             return
         round = leader.ask_round() if any(q.round == 0 for q in self._questions) else 0
         waiting = []
-        for asked, number, connection in self._questions:
-            if asked and leader.confirmed(asked):
+        for read_round, number, connection in self._questions:
+            if read_round and leader.confirmed(read_round):
                 connection.send(Tail(number, *self._replica.commit.id))
             else:
-                waiting.append(Question(asked or round, number, connection))
+                waiting.append(Question(read_round or round, number, connection))
         self._questions = waiting
 
     def forget(self) -> None:

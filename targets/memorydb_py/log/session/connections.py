@@ -85,11 +85,11 @@ class Connections:
 
     async def _check(self) -> None:
         """Periodically switch away from a stale AZ, and log a long absence of a leader once."""
-        unled = 0
+        leaderless_checks = 0
         while True:
             await asyncio.sleep(CHECK_S)
-            unled = unled + 1 if self._requests.leader is None else 0
-            if unled == UNLED_CHECKS:
+            leaderless_checks = leaderless_checks + 1 if self._requests.leader is None else 0
+            if leaderless_checks == UNLED_CHECKS:
                 self._tell_who_is_missing()
             self._following.check()
 

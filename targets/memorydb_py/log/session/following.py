@@ -28,11 +28,11 @@ class Following:
         self._numbers = numbers
         self._deliver: Callable[[Batch], None] | None = None
         self._on_trimmed: Callable[[int], None] | None = None
-        self._number = 0  # of the present `Follow`, 0 if there is none
+        self._number = 0  # number of the current `Follow` request, or 0
         self._received = 0  # n of the last entry delivered
         self._has_delivered = False  # if not, the first batch may begin before the next entry
         self._reported = 0  # the last value of `applied` that was reported
-        self._wanted = 0  # the n that a client of another node waits for
+        self._wanted = 0  # the log position that a WAIT on another node needs
 
     def follow(
         self, after: int, deliver: Callable[[Batch], None], trimmed: Callable[[int], None]
@@ -55,16 +55,16 @@ class Following:
 
     def choose(self) -> None:
         """Follow the nearest AZ that is connected and fresh."""
-        able = next((az for az in self._azs if az.up and az.fresh), None)
-        if self._deliver is None or able is None or able is self.az:
+        nearest = next((az for az in self._azs if az.up and az.fresh), None)
+        if self._deliver is None or nearest is None or nearest is self.az:
             return
         if self.az is not None:
             sometimes("a node went over to another AZ to follow the log")
             self.az.send(Unfollow())
-        self.az = able
+        self.az = nearest
         self._number = next(self._numbers)
-        able.send(Follow(self._number, self._received))
-        able.send(Applied(self.applied))
+        nearest.send(Follow(self._number, self._received))
+        nearest.send(Applied(self.applied))
 
     def note_fresh(self, az: Az, fresh: bool) -> None:
         recovered, az.fresh = fresh and not az.fresh, fresh

@@ -56,7 +56,7 @@ class NodeDirectory:
 
     def _hear(self, nodes: Sequence[NodeInfo]) -> None:
         if self._heard is not None:
-            self._heard(nodes, dict.fromkeys(n for its in self._others.values() for n in its))
+            self._heard(nodes, dict.fromkeys(n for names in self._others.values() for n in names))
 
 
 class NodePositions:

@@ -49,10 +49,10 @@ class Selector:
         self._commands: set[bytes] = set()  # also as `SELECT|0`, with a first argument
 
     def copy(self) -> Selector:
-        made = Selector(self._table)
-        made.keys, made.channels, made.rules = {**self.keys}, {**self.channels}, [*self.rules]
-        made._commands, made._has_all_keys = {*self._commands}, self._has_all_keys
-        return made
+        clone = Selector(self._table)
+        clone.keys, clone.channels, clone.rules = {**self.keys}, {**self.channels}, [*self.rules]
+        clone._commands, clone._has_all_keys = {*self._commands}, self._has_all_keys
+        return clone
 
     @property
     def allows_all(self) -> bool:
@@ -143,7 +143,7 @@ class Selector:
             return Denial("command", name.lower())
         for key, flags in () if self._has_all_keys else key_flags(spec, command):
             needed = {"R" if flag == "access" else "W" for flag in flags[1:]}
-            if not any(needed <= its and matches(key, p) for p, its in self.keys.items()):
+            if not any(needed <= granted and matches(key, p) for p, granted in self.keys.items()):
                 return Denial("key", key)
         for channel in _channels_of(spec.name, command):
             if not self.allows_channel(channel, is_pattern=spec.name == "PSUBSCRIBE"):

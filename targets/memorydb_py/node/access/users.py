@@ -47,8 +47,8 @@ class User:
             try:
                 trial._apply(rule)
             except ValueError as e:
-                shown = printable(rule[:1] + b"..." if rule[:1] in (b">", b"<") else rule)
-                raise ValueError(f"Error in ACL SETUSER modifier '{shown}': {e}") from None
+                redacted = printable(rule[:1] + b"..." if rule[:1] in (b">", b"<") else rule)
+                raise ValueError(f"Error in ACL SETUSER modifier '{redacted}': {e}") from None
         trial.allows_all = trial.selectors[0].allows_all
         vars(self).update(vars(trial))
 
@@ -86,9 +86,9 @@ class User:
             raise ValueError("The password you are trying to remove from the user does not exist")
 
     def accepts(self, password: bytes) -> bool:
-        given = _hashed(password)
+        digest = _hashed(password)
         return self.on and (
-            self.nopass or any(hmac.compare_digest(given, p) for p in self.passwords)
+            self.nopass or any(hmac.compare_digest(digest, p) for p in self.passwords)
         )
 
     def denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
@@ -115,19 +115,19 @@ class User:
 
 
 def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield rules; those between parentheses as one."""
-    begun: list[bytes] = []
+    """Yield ACL rules, joining the arguments of a parenthesized selector into one rule."""
+    group: list[bytes] = []
     for rule in rules:
-        if begun or rule[:1] == b"(":
-            begun.append(rule)
+        if group or rule[:1] == b"(":
+            group.append(rule)
             if rule[-1:] == b")":
-                yield b" ".join(begun)
-                begun = []
+                yield b" ".join(group)
+                group = []
         else:
             yield rule
-    if begun:
+    if group:
         raise ValueError(
-            f"Unmatched parenthesis in acl selector starting at '{printable(begun[0])}'."
+            f"Unmatched parenthesis in acl selector starting at '{printable(group[0])}'."
         )
 
 

@@ -16,7 +16,7 @@ COMMANDS: Commands = Commands()
 _SLOWLOG = "admin loading stale"
 _ADMIN = "admin noscript loading stale"
 _WRONG_COUNT = "ERR count should be greater than or equal to -1"
-BAR = 40  # characters of the longest
+BAR = 40  # width of the longest bar, in characters
 
 add_container(COMMANDS, "SLOWLOG")
 add_container(COMMANDS, "LATENCY")
