@@ -1,4 +1,4 @@
-"""Processes of the reference that are started by hand: what they refuse, and in which words."""
+"""Tests the startup errors of manually started processes of the reference implementation."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_a_process_with_invalid_arguments_exits_without_a_traceback(tmp_path: Pa
          "expected HOST:PORT"),
     ],
 )  # fmt: skip
-def test_what_is_not_safe_is_refused_in_one_line(
+def test_unsafe_configuration_is_refused_with_one_line_error(
     argv: list[str], reason: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert reason in refusal(capsys, *argv)
@@ -132,7 +132,7 @@ NEEDS = {"az": "--dir", "snapshotter": "--snapshots", "objects": "--snapshots"} 
         soak("objects", "full", "No space left on device"),
     ],
 )
-def test_a_folder_that_takes_no_writes_ends_a_process_with_a_line(
+def test_unwritable_directory_exits_with_one_line_error(
     role: str,
     state: str,
     reason: str,
@@ -154,7 +154,7 @@ def test_a_folder_that_takes_no_writes_ends_a_process_with_a_line(
 
 
 @pytest.mark.real
-def test_a_node_without_its_snapshots_ends_with_a_line(
+def test_node_missing_snapshots_exits_with_one_line_error(
     tmp_path: Path, mounted: Callable[[str], Path], azs: list[str]
 ) -> None:
     """It would take the shard for a new one."""
@@ -167,9 +167,7 @@ def test_a_node_without_its_snapshots_ends_with_a_line(
 
 @pytest.mark.real
 @pytest.mark.parametrize("role", ["node", "az", "objects"])
-def test_a_port_in_use_ends_a_process_with_a_line(
-    role: str, tmp_path: Path, azs: list[str]
-) -> None:
+def test_port_in_use_exits_with_one_line_error(role: str, tmp_path: Path, azs: list[str]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         folders = ["--dir", str(tmp_path), "--snapshots", str(tmp_path / "objects")]
@@ -180,7 +178,7 @@ def test_a_port_in_use_ends_a_process_with_a_line(
 
 
 @pytest.mark.real
-def test_with_secrets_other_machines_may_reach_it(tmp_path: Path) -> None:
+def test_remote_access_is_allowed_when_secrets_are_set(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("shared\n")
     ports = Ports()
     address = f"0.0.0.0:{ports.take()}"

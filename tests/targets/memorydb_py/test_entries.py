@@ -12,7 +12,7 @@ from targets.memorydb_py.log.interface import Batch
 from tests.targets.memorydb_py.shards import SHORT, Shards
 
 
-def test_effects_and_leadership_go_over() -> None:
+def test_effect_and_leadership_entries_round_trip() -> None:
     effects = [[(b"SET", b"a", b"1"), (b"DEL", b"b")], [], [(b"PUBLISH", b"c", b"m")]]
     decoded = entries.decode(entries.encode(effects))
     assert decoded == [[list(command) for command in entry] for entry in effects]
@@ -48,12 +48,12 @@ def test_version_1_did_not_say_how_long_a_lease_is() -> None:
         msgspec.msgpack.encode({"a": 1}),
     ],
 )
-def test_what_is_no_entry_is_not_decoded(payload: bytes) -> None:
+def test_malformed_entry_is_rejected(payload: bytes) -> None:
     with pytest.raises(entries.Undecodable, match="cannot decode a log entry"):
         entries.decode(payload)
 
 
-def test_an_entry_that_can_not_be_decoded_ends_the_process_with_a_line() -> None:
+def test_undecodable_entry_exits_with_one_line_error() -> None:
     """To go on without it would lose what it holds."""
 
     async def story(shards: Shards) -> None:

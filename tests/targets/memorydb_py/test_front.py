@@ -1,4 +1,4 @@
-"""The native front of a real node, beside a node that serves its clients in Python alone."""
+"""Compares a real node's native fast path with a node that serves clients in pure Python."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def played(port, seed, protocol):
         return replies.result(30).partition(b"begin")[2]
 
 
-def test_the_front_answers_as_python_does(tmp_path):
+def test_fast_path_replies_match_python(tmp_path):
     found = []
     for option in ("native-front=1", "native-front=0"):
         with node(tmp_path / option, option) as server, server.client() as client:
@@ -136,7 +136,7 @@ def is_quiet(connection):
         connection._socket.settimeout(10)
 
 
-def test_the_front_shows_nothing_before_its_commit(resting, server):
+def test_fast_path_hides_uncommitted_writes(resting, server):
     writer, reader, other = resting(server, 3)
     for az in server.processes[:3]:
         az.send_signal(signal.SIGSTOP)
@@ -153,7 +153,7 @@ def test_the_front_shows_nothing_before_its_commit(resting, server):
     assert reader.read() == b"$1\r\n1\r\n"
 
 
-def test_the_front_answers_nothing_without_the_lease_and_drops_what_it_holds(resting, tmp_path):
+def test_fast_path_stops_replying_and_drops_held_replies_without_lease(resting, tmp_path):
     with node(tmp_path, "lease-ms=1000", "backoff-ms=1100") as server:
         writer, reader = resting(server, 2)
         for az in server.processes[:3]:
@@ -189,7 +189,7 @@ def test_one_reply_beyond_the_limit_of_a_client_ends_its_connection(resting, ser
     wait_until(lambda: b"connected_clients:1\r" in operator.call("INFO", "clients"))
 
 
-def test_a_node_with_clients_ends_without_a_word_of_the_core(resting, tmp_path):
+def test_shutdown_with_clients_prints_no_native_core_output(resting, tmp_path):
     with node(tmp_path) as server:
         resting(server, 2)
         server.processes[-1].terminate()
@@ -212,7 +212,7 @@ def test_above_maxmemory_nothing_grows_but_a_script_that_has_begun_to_write(rest
     assert client.call("SET", "a", "3") == b"+OK\r\n"
 
 
-def test_the_front_heeds_users_pauses_monitors_and_scripts(resting, tmp_path):
+def test_fast_path_respects_acls_pauses_monitors_and_scripts(resting, tmp_path):
     with node(tmp_path, "busy-reply-threshold=50") as server:
         operator, client, monitor = resting(server, 3)
         operator.call("ACL", "SETUSER", "default", "-get")
@@ -246,7 +246,7 @@ def test_a_client_that_does_not_read_gets_everything_later_and_holds_up_nobody(r
         time.sleep(0.01)
 
 
-def test_sets_that_arrive_together_do_all_that_each_would(resting, tmp_path):
+def test_batched_sets_have_same_effects_as_individual_sets(resting, tmp_path):
     """They are one entry. Watchers, caches, times to live and the last of two must not notice."""
     with node(tmp_path) as server:
         watcher, cache, *writers = resting(server, 102)

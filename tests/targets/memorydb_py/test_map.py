@@ -1,4 +1,4 @@
-"""The map of the source in docs/memorydb.md names what there is."""
+"""Tests that the source map in docs/memorydb.md matches the files on disk."""
 
 from __future__ import annotations
 

@@ -14,6 +14,6 @@ from tests.targets.memorydb_py.recipes import RECIPES, Recipe, play
 
 
 @pytest.mark.parametrize("recipe", RECIPES, ids=lambda r: r.__name__)
-def test_on_the_reference(tmp_path: Path, recipe: Recipe) -> None:
+def test_reference_survives_redis_anomaly_scenario(tmp_path: Path, recipe: Recipe) -> None:
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path, seed=1))
     env.run(play(env, MemoryDB(env, TargetOptions(timeout_s=5.0)), recipe))

@@ -56,7 +56,7 @@ def played(
     return pipeline.judge(run)
 
 
-def test_a_hand_over_to_the_only_node_of_a_shard_does_nothing(tmp_path: Path) -> None:
+def test_planned_failover_in_single_node_shard_does_nothing(tmp_path: Path) -> None:
     """The nemesis may aim at a node just before it becomes the primary."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=1, run_dir=tmp_path, seed=1))
     target = MemoryDB(env, TargetOptions())
@@ -97,7 +97,7 @@ def test_a_hand_over_while_a_node_is_stopped(tmp_path: Path, nodes: int, victim:
 
 
 @pytest.mark.parametrize("seed", seeds(20))
-def test_no_other_fault_is_drawn_for_a_primary_that_hands_over(tmp_path: Path, seed: int) -> None:
+def test_no_other_fault_targets_primary_during_planned_failover(tmp_path: Path, seed: int) -> None:
     """If a cycle contains a failover, its other faults are not drawn for the primary (ed77409)."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
     system = System(env, MemoryDB(env, TargetOptions()))
@@ -142,7 +142,7 @@ def test_settling_waits_for_an_az_that_was_just_started(tmp_path: Path) -> None:
 # --- a status request to an AZ that installs a base
 
 
-def test_an_az_answers_while_it_takes_a_base() -> None:
+def test_az_responds_while_installing_log_base() -> None:
     """Everything up to the base is committed, even if the AZ has received no commit index that
     high.
 

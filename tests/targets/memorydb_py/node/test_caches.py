@@ -1,4 +1,4 @@
-"""CLIENT TRACKING: a cache never has what a committed write has replaced."""
+"""Tests CLIENT TRACKING: client caches never retain a value that a committed write has replaced."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_caches_are_emptied_before_another_shard_serves():
     Cluster(3).run(scenario)
 
 
-def test_a_replica_tells_of_writes_and_of_keys_that_expire():
+def test_replica_sends_invalidations_for_writes_and_expiry():
     async def scenario(shards):
         writer = await shards.to_primary()
         reader = await tracking(shards, (await shards.replicas())[0], "READONLY", options="BCAST")
@@ -90,7 +90,7 @@ def test_what_a_transaction_reads_after_its_own_write_is_tracked_with_noloop():
 
 
 @pytest.mark.parametrize("seed", seeds(2))
-def test_after_any_reply_a_cache_has_nothing_that_was_replaced_before_its_command(seed):
+def test_invalidations_for_earlier_writes_precede_each_reply(seed):
     """Reads and writes of each way overlap. Values grow, so a smaller one is an older one."""
     rng, keys = random.Random(seed), ["{t}a", "{t}b", "{t}c"]
     acknowledged = dict.fromkeys(keys, 0)
@@ -132,7 +132,7 @@ def test_a_key_that_the_table_has_no_room_for_is_invalidated_after_its_value():
     Shards(6, options={**SHORT, "tracking-table-max-keys": "1"}).run(scenario)
 
 
-def test_an_exception_from_caching_ends_with_a_command_that_is_refused():
+def test_refused_command_resets_client_caching_override():
     async def scenario(shards):
         reader = await tracking(shards, await shards.primary(), options="OPTOUT")
         await reader.asks("CLIENT CACHING NO", "GET", "GET a")

@@ -1,4 +1,4 @@
-"""What a node tells of its commands: statistics, SLOWLOG, MONITOR, notifications; CLIENT PAUSE."""
+"""Tests command statistics, SLOWLOG, MONITOR, keyspace notifications and CLIENT PAUSE."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_no_password_is_in_the_slow_log_or_at_a_monitor():
     Shards(2, nodes=1, options={**LONG, "slowlog-log-slower-than": "0"}).run(scenario)
 
 
-def test_a_long_script_is_a_spike():
+def test_long_script_is_recorded_as_latency_spike():
     async def scenario(shards):
         talk = await shards.to_primary()
         await talk.asks("CONFIG SET latency-monitor-threshold 1", ("EVAL", "for i=1,2e6 do end", 0))

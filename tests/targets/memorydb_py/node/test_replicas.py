@@ -197,7 +197,7 @@ def test_a_key_that_was_absent_does_not_come_back() -> None:
     Shards(39, options=SHORT).run(scenario)
 
 
-def test_a_primary_deletes_what_has_expired_by_itself() -> None:
+def test_primary_deletes_expired_keys_in_background() -> None:
     """The primary deletes expired keys in the background; replicas follow the log."""
 
     async def scenario(shards: Shards) -> None:
@@ -233,7 +233,7 @@ def test_time_stands_still_in_transactions_and_scripts() -> None:
     Shards(41).run(scenario)
 
 
-def test_a_watch_on_a_replica_sees_what_the_log_brings() -> None:
+def test_watch_on_replica_detects_replicated_writes() -> None:
     """A replica's WATCH notices changes applied from the log, also after the replica became the
     primary."""
 

@@ -47,7 +47,7 @@ def test_a_snapshot_without_functions_has_the_format_that_earlier_releases_read(
     assert b"memorydb-format\xc0\x02" in snapshot.assemble(b"\xff", (1, 1), 0, None, 3, b"").file
 
 
-def test_what_shows_a_library_waits_for_its_commit_and_a_failover_may_lose_it():
+def test_function_library_is_hidden_until_commit_and_may_be_lost_in_failover():
     async def scenario(shards):
         primary = await shards.primary()
         loader, *others = [await shards.connect(primary) for _ in range(4)]
@@ -64,7 +64,7 @@ def test_what_shows_a_library_waits_for_its_commit_and_a_failover_may_lose_it():
     Shards(2, options=SHORT).run(scenario)
 
 
-def test_a_node_that_older_ones_may_follow_loads_no_functions():
+def test_function_load_requires_engine_version_4():
     async def scenario(shards):
         assert "engine-version 4" in str(await (await shards.to_primary()).ask(LOAD))
 
@@ -160,7 +160,7 @@ def test_a_script_that_has_only_met_an_expired_key_can_be_killed():
     Shards(8, options=LONG | SOON).run(scenario)
 
 
-def test_a_client_that_goes_during_its_transaction_leaves_nothing():
+def test_disconnect_during_transaction_leaves_no_client_state():
     async def scenario(shards):
         caller, talk = await shards.to_primary(), await shards.to_primary()
         caller.send("MULTI", ENDLESS, "CLIENT TRACKING ON", "SUBSCRIBE news", "EXEC")

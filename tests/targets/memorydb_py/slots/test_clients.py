@@ -1,4 +1,4 @@
-"""Third-party cluster clients while slots move: their users notice nothing but the time."""
+"""Tests that slot migration affects only the latency of third-party cluster clients."""
 
 from __future__ import annotations
 
@@ -63,14 +63,16 @@ async def redis_py(at: Address, moving: Moving, moves: int) -> None:
 
 @pytest.mark.real
 @pytest.mark.parametrize("moves", [4, soak(60)])
-def test_redis_py(nothing_left: Path, moves: int) -> None:
+def test_redis_py_works_during_slot_migration(nothing_left: Path, moves: int) -> None:
     assert while_slots_move(nothing_left, partial(redis_py, moves=moves)) >= moves
 
 
 @pytest.mark.real
 @pytest.mark.soak
 @pytest.mark.parametrize("library", ["ioredis", "redis"])
-def test_clients_of_node(nothing_left: Path, tmp_path: Path, library: str) -> None:
+def test_nodejs_clients_work_during_slot_migration(
+    nothing_left: Path, tmp_path: Path, library: str
+) -> None:
     npm = shutil.which("npm")
     if npm is None:
         pytest.skip("npm is not installed")

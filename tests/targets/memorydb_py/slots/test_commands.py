@@ -46,7 +46,7 @@ def free_port() -> str:
 
 
 @pytest.mark.real
-def test_moves_are_asked_for_as_in_valkey(tmp_path: Path) -> None:
+def test_migrateslots_replies_match_valkey(tmp_path: Path) -> None:
     lines = [line.strip() for line in REFUSED.strip().splitlines()]
     ours: list[str] = []
     fields: list[set[str]] = []

@@ -74,7 +74,9 @@ CASES = [
 
 @pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize(("step", "way", "whose"), CASES)
-def test_a_move_is_completed_or_taken_back(step: str, way: str, whose: str, seed: int) -> None:
+def test_migration_completes_or_rolls_back_after_crash(
+    step: str, way: str, whose: str, seed: int
+) -> None:
     async def scenario(cluster: Cluster) -> None:
         keys = keys_in(*SLOTS, CLIENTS)
         filler = keys_in(*SLOTS, amount(100, 300), "filler")

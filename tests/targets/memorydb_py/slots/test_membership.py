@@ -1,4 +1,4 @@
-"""What nodes tell about each other: all shards, nodes that end, and slots that are handed over."""
+"""Tests the cluster topology that nodes report, including stopped nodes and migrating slots."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ async def nodes_in_slots(talk: Any) -> set[bytes]:
     return {node[0] for entry in await talk.ask("CLUSTER SLOTS") for node in entry[2:]}
 
 
-def test_a_node_that_has_ended_is_left_out_and_can_be_forgotten() -> None:
+def test_stopped_node_is_omitted_and_can_be_forgotten() -> None:
     async def scenario(cluster: Cluster) -> None:
         primary, other = await cluster.primary_of("s1"), await cluster.primary_of("s2")
         (replica,) = (n for n in cluster.nodes_of("s1") if n != primary)
@@ -47,7 +47,7 @@ def test_a_node_that_has_ended_is_left_out_and_can_be_forgotten() -> None:
     Cluster(3).run(scenario)
 
 
-def test_what_is_published_reaches_the_listeners_of_all_shards_once() -> None:
+def test_published_message_reaches_subscribers_on_all_shards_once() -> None:
     async def scenario(cluster: Cluster) -> None:
         listeners = [await cluster.connect(name) for name in cluster.names]
         for talk in listeners:
@@ -65,7 +65,7 @@ def test_what_is_published_reaches_the_listeners_of_all_shards_once() -> None:
     Cluster(4).run(scenario)
 
 
-def test_while_slots_are_handed_over_clients_are_never_sent_in_a_circle() -> None:
+def test_slot_transfer_causes_no_redirect_loop() -> None:
     """Nodes said MOVED to themselves, CLUSTERDOWN, or left slots out of CLUSTER SLOTS: clients of
     Node.js gave up, or sent writes twice."""
 

@@ -1,4 +1,4 @@
-"""The slots of a shard against a plain account of them, slot by slot."""
+"""Compares a shard's slot ownership with a simple per-slot model."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ steps = st.tuples(st.sampled_from(["add", "remove", "note"]), st.lists(ranges(),
 
 @settings(max_examples=amount(25))
 @given(st.lists(steps, max_size=6), st.lists(ranges(), min_size=1, max_size=2))
-def test_it_owns_what_it_took_and_did_not_give_away(steps, asked):
+def test_shard_owns_slots_imported_and_not_exported(steps, asked):
     slots, owned, moves = Ownership(), set(), {}
     for step, its in steps:
         getattr(slots, step)(its)
@@ -57,7 +57,7 @@ def test_it_owns_what_it_took_and_did_not_give_away(steps, asked):
     assert from_text(to_text(slots.ranges)) == list(slots.ranges)
 
 
-def test_what_a_log_says_replaces_what_was_known():
+def test_ownership_from_log_replaces_previous_ownership():
     slots = Ownership()
     assert not slots.known
     assert not slots.whole

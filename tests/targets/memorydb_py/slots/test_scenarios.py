@@ -27,7 +27,7 @@ async def fill(cluster: Cluster, keys: list[str], value: str = "old") -> Client:
     return client
 
 
-def test_two_moves_to_one_shard_begin_one_after_the_other() -> None:
+def test_two_migrations_to_one_shard_start_sequentially() -> None:
     """The second one was committed because the target followed the log for the first one."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -89,7 +89,7 @@ def test_a_move_is_taken_over_once(seed: int) -> None:
     Cluster(seed).run(scenario)
 
 
-def test_an_old_announcement_begins_no_move() -> None:
+def test_stale_announcement_starts_no_migration() -> None:
     """A replica heard of a move, and was cut off while the slots moved there and back. Then it
     became the primary, and took them over by the old entries."""
 
@@ -123,7 +123,7 @@ def test_an_old_announcement_begins_no_move() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(2))
-def test_a_successor_finds_commit(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+def test_new_primary_finds_migration_commit(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """The target's primary dies when it has noted the batch that ends with `Commit`, and not `Own`:
     its successor went on after that batch, and waited for ever."""
     whole = Imports._receive
@@ -161,7 +161,7 @@ def test_a_successor_finds_commit(monkeypatch: pytest.MonkeyPatch, seed: int) ->
     Cluster(seed).run(scenario)
 
 
-def test_whoever_waits_for_a_slot_hears_that_it_moved() -> None:
+def test_client_waiting_on_migrated_slot_is_redirected() -> None:
     """Clients that are blocked on a replica, or listen to a shard channel, waited for ever."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -198,7 +198,7 @@ def test_keys_that_have_moved_are_not_seen_at_the_source() -> None:
     Cluster(1).run(scenario)
 
 
-def test_a_primary_that_tells_what_is_never_committed_is_not_believed_for_ever() -> None:
+def test_uncommitted_report_from_primary_is_eventually_discarded() -> None:
     """It told of an entry later than those of its successor, which nobody listened to."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -380,7 +380,7 @@ def test_slots_do_not_move_to_a_shard_of_an_older_engine_version() -> None:
     Cluster(1).run(scenario)
 
 
-def test_a_hand_over_that_does_not_end_disturbs_no_other_one() -> None:
+def test_stuck_slot_transfer_does_not_block_another() -> None:
     """While one move waited for its new owner, clients of all others got CLUSTERDOWN."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -423,7 +423,7 @@ def test_the_slots_of_a_shard_without_a_primary_keep_their_nodes() -> None:
     Cluster(1).run(scenario)
 
 
-def test_flushall_deletes_the_keys_that_are_about_to_come() -> None:
+def test_flushall_deletes_keys_being_imported() -> None:
     """FLUSHALL to every primary left them there: one had them not yet, the other no longer."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -450,7 +450,7 @@ def test_flushall_deletes_the_keys_that_are_about_to_come() -> None:
 
 
 @pytest.mark.parametrize("written", [False, True])
-def test_a_key_that_no_entry_can_hold_does_not_move(written: bool) -> None:
+def test_key_too_large_for_a_log_entry_is_not_migrated(written: bool) -> None:
     """A key that has grown beyond `max-record-bytes` by small writes became one entry of the log.
     `written`: the first write to it after the move has begun copies it."""
 

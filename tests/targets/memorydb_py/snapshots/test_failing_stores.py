@@ -1,4 +1,6 @@
-"""Stores and disks that fail at any one step: nothing half-written is listed, or left for good."""
+"""Tests that a store or disk failure at any step leaves no partial object listed or permanently on
+disk.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +79,7 @@ def test_a_disk_that_fails_once(tmp_path: Path, step: int) -> None:
     asyncio.run(scenario())
 
 
-def test_what_an_earlier_life_has_left_is_deleted(tmp_path: Path) -> None:
+def test_leftovers_of_previous_process_are_deleted(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(OLD)
     (tmp_path / "a.1.part").write_bytes(NEW[:10])
     store = OnDisk(RealDisk(tmp_path))

@@ -1,4 +1,4 @@
-"""Objects that another process serves."""
+"""Tests the object store that a separate process serves over the network."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_objects_are_put_listed_read_and_deleted(tmp_path):
     served(tmp_path, use)
 
 
-def test_who_does_not_know_the_secret_gets_nothing(tmp_path):
+def test_client_without_secret_is_rejected(tmp_path):
     async def use(address, objects):
         objects["a"] = b"one"
         stranger = RemoteStore(lambda: address, b"wrong")

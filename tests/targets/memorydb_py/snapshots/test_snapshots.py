@@ -64,7 +64,7 @@ async def snapshots(shards: Shards, least: int) -> list[str]:
     return sorted(objects.objects)
 
 
-def test_whatever_the_position_a_snapshot_and_the_rest_make_the_whole() -> None:
+def test_snapshot_at_any_position_plus_log_suffix_restores_all_data() -> None:
     """A snapshot restored at any position, plus a replay of the entries after it, equals a replay
     of the whole log."""
 
@@ -232,7 +232,7 @@ def test_a_snapshot_that_is_wrong_is_found_by_the_logs_checksum(what: str) -> No
     Shards(63, options=SHORT, objects=MemoryStore()).run(scenario)
 
 
-def test_a_snapshot_is_rehearsed_before_it_is_offered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_is_test_restored_before_publication(monkeypatch: pytest.MonkeyPatch) -> None:
     """A snapshot that fails its verification against the log is not stored."""
     from targets.memorydb_py.snapshots import snapshotter
 

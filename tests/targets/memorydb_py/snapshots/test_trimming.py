@@ -137,9 +137,7 @@ def test_what_is_not_committed_is_not_trimmed() -> None:
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize("power_losses", [0, 8])
 @pytest.mark.parametrize("how", ["dead", "wiped", "alone"])
-def test_an_az_that_lacks_what_was_trimmed_begins_after_it(
-    how: str, power_losses: int, seed: int
-) -> None:
+def test_lagging_az_resumes_after_trim_point(how: str, power_losses: int, seed: int) -> None:
     """An AZ that was down, was wiped, or led on in isolation begins after the leader's base;
     entries that only it has are discarded."""
 
@@ -193,7 +191,7 @@ def test_an_az_that_lacks_what_was_trimmed_begins_after_it(
 
 
 @pytest.mark.parametrize("seed", seeds(8, 40))
-def test_a_base_replaces_all_that_contradicts_it(
+def test_installed_log_base_replaces_conflicting_records(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     """Installing a base discards conflicting records, those after it included, whenever power is
@@ -246,7 +244,7 @@ def test_a_base_replaces_all_that_contradicts_it(
 
 
 @pytest.mark.parametrize("seed", seeds(4, 24))
-def test_power_is_lost_while_it_is_trimmed(seed: int) -> None:
+def test_log_survives_power_loss_during_trim(seed: int) -> None:
     """No entry after the trimmed position is lost, whenever power fails."""
 
     async def scenario(logs: Logs) -> None:
@@ -306,7 +304,7 @@ def test_an_append_that_was_trimmed_unacknowledged_is_refused() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(1, 16))
-def test_any_faults_while_it_is_trimmed(seed: int) -> None:
+def test_log_survives_random_faults_during_trim(seed: int) -> None:
     """AZs are lost one at a time, in every way; each copy of the log still has every acknowledged
     entry after its beginning."""
     rng = random.Random(f"{seed}/trims")
@@ -355,7 +353,7 @@ async def trimmed_shard(shards: Shards, every: int = 100) -> list[str]:
     return await snapshots(shards, 2)
 
 
-def test_the_second_newest_snapshot_can_always_be_gone_on_from() -> None:
+def test_second_newest_snapshot_remains_usable_for_recovery() -> None:
     """The log is never trimmed past the second-newest verified snapshot, so it can be used if the
     newest is damaged."""
 
@@ -456,7 +454,7 @@ def test_a_node_that_lacks_a_snapshot_says_so_once_and_waits_for_it() -> None:
     Shards(78, options=SHORT, objects=MemoryStore()).run(scenario)
 
 
-def test_a_snapshot_of_a_later_release_is_left_for_an_older_one_or_ends_the_node() -> None:
+def test_newer_format_snapshot_causes_fallback_or_exit() -> None:
     async def scenario(shards: Shards) -> None:
         *_, older, newer = await trimmed_shard(shards)
         objects = shards.objects
