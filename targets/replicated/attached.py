@@ -84,12 +84,12 @@ class AttachedServers:
             s.name: s.primary for s in self._known.current.shards if s.primary is not None
         }
         if not self._known.current.primaries:
-            asked = await asyncio.gather(
+            replies = await asyncio.gather(
                 *(replication_info(self._control, n) for n in self._env.nodes)
             )
             followed = dict.fromkeys(
                 shown((info["master_host"], int(info["master_port"])))
-                for info in asked
+                for info in replies
                 if "master_host" in info
             )
             them = (
@@ -197,8 +197,8 @@ class AttachedServers:
 
     async def _query_claims(self) -> Callable[[], Sequence[Sequence[Claim]]]:
         """Query which nodes claim to be primaries; see `Refreshed`."""
-        asked = await asyncio.gather(*map(self._claim, self._env.nodes))
-        return partial(self._follow, {each.node: each for each in asked if each is not None})
+        replies = await asyncio.gather(*map(self._claim, self._env.nodes))
+        return partial(self._follow, {each.node: each for each in replies if each is not None})
 
     def _follow(self, claims: Mapping[str, Claim]) -> Sequence[Sequence[Claim]]:
         """Follow the newest primary of each shard; return the claims by shard."""

@@ -56,8 +56,8 @@ class Balancer:
             "listen primary", "bind {}:{}".format(*env.control_address(PROCESS)),
         ]  # fmt: skip
         if self._kind == "role":
-            asks = _exchange(("INFO", "replication"), "string role:master")
-            lines += ["option tcp-check", *login, *asks]
+            probe = _exchange(("INFO", "replication"), "string role:master")
+            lines += ["option tcp-check", *login, *probe]
             lines += [f"server {node} {_shown(at[node])} {CHECK}" for node in env.nodes]
         else:
             lines += self._by_sentinels(at, sentinels, name, login)
@@ -69,20 +69,20 @@ class Balancer:
     def _by_sentinels(
         self, at: Mapping[str, Address], sentinels: Sequence[str], name: str, login: list[str]
     ) -> list[str]:
-        nodes, most = self._env.nodes, len(sentinels) // 2 + 1
+        nodes, quorum = self._env.nodes, len(sentinels) // 2 + 1
         lines = [
             "option tcp-check",
             *login,
             *_exchange(("INFO", "replication"), "string role:master"),
         ]
-        lines += [f"use-server {node} if {{ nbsrv(named-{node}) ge {most} }}" for node in nodes]
+        lines += [f"use-server {node} if {{ nbsrv(named-{node}) ge {quorum} }}" for node in nodes]
         closes = "on-marked-down shutdown-sessions"
         lines += [f"server {n} {_shown(at[n])} weight 0 {CHECK} {closes}" for n in nodes]
         for node in nodes:
             host, port = self._env.address(node, seen_from=node)
             reply = (encode(host.encode()) + encode(b"%d" % port)).hex()
-            asks = _exchange(("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name), f"binary {reply}")
-            lines += [f"backend named-{node}", "option tcp-check", *login, *asks]
+            probe = _exchange(("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name), f"binary {reply}")
+            lines += [f"backend named-{node}", "option tcp-check", *login, *probe]
             lines += [f"server {each} {_shown(at[each])} {CHECK}" for each in sentinels]
         return lines
 

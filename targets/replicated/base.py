@@ -152,10 +152,10 @@ class ReplicatedDatabase(RedisDatabase):
             return False
         acknowledged = [int(offset) for _, _, offset in role[2]]
         # Attached servers may use chained replication.
-        least = 0
+        min_acks = 0
         if self.starter is not None:
-            least = 1 if self.chained else len(shard.nodes) - 1
-        return len(acknowledged) >= least and all(acknowledged)
+            min_acks = 1 if self.chained else len(shard.nodes) - 1
+        return len(acknowledged) >= min_acks and all(acknowledged)
 
     def _note_version(self, info: Mapping[str, str]) -> None:
         """Take the version from the reply to INFO, if it was not known before."""

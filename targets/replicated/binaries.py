@@ -23,8 +23,8 @@ class Binaries:
 
     def __init__(self, given: str | None, later: str, nodes: Sequence[str], find: Find) -> None:
         by_node = _by_node(given, nodes) if given is not None and "=" in given else {}
-        usual = find(None if by_node else given) if len(by_node) < len(nodes) else None
-        self._of = {node: find(by_node[node]) if node in by_node else usual for node in nodes}
+        default = find(None if by_node else given) if len(by_node) < len(nodes) else None
+        self._of = {node: find(by_node[node]) if node in by_node else default for node in nodes}
         self._later = [find(path) for path in later.split(",") if path]
 
     def of(self, node: str) -> PurePath:

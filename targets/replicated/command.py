@@ -149,8 +149,8 @@ class Commanded(OperatorFailover):
 
     def _note_version(self, info: Mapping[str, str]) -> None:
         """Append the version to the name, if the server reports one."""
-        told = [text for field, text in info.items() if field.endswith("_version")]
-        self.version = " ".join([self.name, *told[:1]])
+        versions = [text for field, text in info.items() if field.endswith("_version")]
+        self.version = " ".join([self.name, *versions[:1]])
 
     def describe(self) -> TargetInfo:
         return TargetInfo(target=self.name, version=self.version, binary=self.name)

@@ -49,9 +49,9 @@ class Member(NamedTuple):
         return self.id == self.primary and self.linked and not {"fail", "fail?"} & set(self.flags)
 
 
-def members(said: str, *, by_name: bool = False) -> Iterator[Member]:
+def members(reply: str, *, by_name: bool = False) -> Iterator[Member]:
     """Parse CLUSTER NODES. With `by_name`, prefer announced host names, which TLS verifies."""
-    for line in said.splitlines():
+    for line in reply.splitlines():
         id, at, flags, primary, _, _, epoch, link, *slots = line.split()
         address, _, bus = at.partition("@")
         host, _, port = address.rpartition(":")
@@ -158,10 +158,10 @@ def _refuse_another_primary(
     After a failover, two Sentinels may briefly disagree on its address.
     """
     try:
-        told = list(map(fields_of, asker(other, login)("SENTINEL", "MASTERS")))
+        primaries = list(map(fields_of, asker(other, login)("SENTINEL", "MASTERS")))
     except Unreachable:
         return  # a Sentinel that is down is waited for
-    for each in told:
+    for each in primaries:
         same = [each.get(name) == its.get(name) for name in ("runid", "port")]
         if each["name"] == its["name"] and any(same):
             return
@@ -249,29 +249,29 @@ _REPLICA = re.compile(r"slave\d+")
 def with_replicas(given: Sequence[Address], credentials: Credentials) -> list[Address]:
     """Return the addresses of servers, and of those that replicate from them, directly or not."""
     found = {address: _info(address, credentials) for address in given}
-    runs = {said["run_id"] for said in found.values() if "run_id" in said}
+    runs = {info["run_id"] for info in found.values() if "run_id" in info}
     queue = list(found)
     while queue:
-        of = queue.pop(0)
-        for address in replicas_of(found[of]):
-            said = {} if address in found else _info(address, credentials)
-            same = said.get("master_replid", "") == found[of].get("master_replid")
-            if said.get("role") != "slave" or not same or said.get("run_id") in runs:
+        upstream = queue.pop(0)
+        for address in replicas_of(found[upstream]):
+            info = {} if address in found else _info(address, credentials)
+            same = info.get("master_replid", "") == found[upstream].get("master_replid")
+            if info.get("role") != "slave" or not same or info.get("run_id") in runs:
                 continue  # a duplicate, or an unrelated server at that address
-            echo(f"also testing {shown(address)}, a replica of {shown(of)}", err=True)
-            found[address] = said
-            runs.add(said.get("run_id", ""))
+            echo(f"also testing {shown(address)}, a replica of {shown(upstream)}", err=True)
+            found[address] = info
+            runs.add(info.get("run_id", ""))
             queue.append(address)
     return list(found)
 
 
-def replicas_of(said: Said) -> Iterator[Address]:
+def replicas_of(info: Said) -> Iterator[Address]:
     """Yield the addresses of a server's replicas, skipping stream consumers without a port."""
-    for name, text in said.items():
+    for name, text in info.items():
         if _REPLICA.fullmatch(name):
-            its = dict(part.partition("=")[::2] for part in text.split(","))
-            if its.get("state") == "online" and its.get("port", "0") != "0":
-                yield its["ip"], int(its["port"])
+            replica = dict(part.partition("=")[::2] for part in text.split(","))
+            if replica.get("state") == "online" and replica.get("port", "0") != "0":
+                yield replica["ip"], int(replica["port"])
 
 
 def unlooked(said: Mapping[str, Said], addresses: Mapping[str, Address]) -> dict[Address, str]:
@@ -282,12 +282,14 @@ def unlooked(said: Mapping[str, Said], addresses: Mapping[str, Address]) -> dict
         addresses: The nodes' addresses for the harness, which may differ from the listed ones.
     """
     known = set(addresses.values())
-    left = {a: node for node, its in said.items() for a in replicas_of(its) if a not in known}
-    listed = {a for its in said.values() for a in replicas_of(its)}
-    histories = {its.get("master_replid") for its in said.values() if its.get("role") == "master"}
-    for node, its in said.items():
-        follows = its.get("master_host", ""), int(its.get("master_port", 0))
-        linked = its.get("master_link_status") == "up" and its.get("master_replid") in histories
+    left = {a: node for node, info in said.items() for a in replicas_of(info) if a not in known}
+    listed = {a for info in said.values() for a in replicas_of(info)}
+    histories = {
+        info.get("master_replid") for info in said.values() if info.get("role") == "master"
+    }
+    for node, info in said.items():
+        follows = info.get("master_host", ""), int(info.get("master_port", 0))
+        linked = info.get("master_link_status") == "up" and info.get("master_replid") in histories
         if linked and follows not in left and addresses[node] not in listed and left:
             left.pop(_likeliest(left, addresses[node]))
     return left

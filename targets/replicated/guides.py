@@ -128,7 +128,7 @@ class ClusterGuide:
         self._ask_last(node)  # a partitioned node still believes that it owns the slot
 
     def redirected(self, error: rx.AskError) -> str | None:
-        address = error.host, error.port  # of a replica that was not listed, perhaps
+        address = error.host, error.port  # may belong to a replica that was not listed
         node = self._at.get(address) or self._node_at(address)
         if node is not None and isinstance(error, rx.MovedError) and self._owners:
             self._owners[error.slot_id] = node
@@ -140,10 +140,10 @@ class ClusterGuide:
         self._nodes.append(node)
 
     async def _ask_all(self) -> None:
-        """Ask one node after the other, until one answers."""
+        """Reload the slot map from the first node that returns a usable CLUSTER SLOTS reply."""
         for node in list(self._nodes):
-            said = await self._questions.ask(node, partial(self._ask, node))
-            slots = None if said is None else self._read(said)
+            reply = await self._questions.ask(node, partial(self._ask, node))
+            slots = None if reply is None else self._read(reply)
             if slots is not None:
                 self._owners, self._stale = slots, False
                 return
@@ -161,12 +161,12 @@ class ClusterGuide:
         finally:
             await connection.close()
 
-    def _read(self, said: Sequence[Any]) -> list[str | None] | None:
+    def _read(self, reply: Sequence[Any]) -> list[str | None] | None:
         """Parse CLUSTER SLOTS into the owner of each slot; None if no slot has a known owner."""
         owners: list[str | None] = [None] * SLOTS
-        for first, last, *its in said:
-            for host, port, id, *_ in its:
+        for first, last, *servers in reply:
+            for host, port, id, *_ in servers:
                 if str(id) in self._ids:
                     self._at[str(host), int(port)] = self._ids[str(id)]
-            owners[first : last + 1] = [self._ids.get(str(its[0][2]))] * (last + 1 - first)
+            owners[first : last + 1] = [self._ids.get(str(servers[0][2]))] * (last + 1 - first)
         return owners if any(owners) else None  # a node outside any cluster lists no owners

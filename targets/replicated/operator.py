@@ -66,7 +66,7 @@ class OperatorFailover(ReplicatedDatabase):
         try:
             offset = await self._make_primary(node)
         except EnvironmentFailed:
-            if self.starter is not None:  # else clients may have found it already
+            if self.starter is not None:  # on attached servers, clients may already use it
                 await self.repoint([node])
             raise
         self._record_promotion(shard, node)

@@ -43,7 +43,7 @@ BY_FAULT: Final[Mapping[str, Promise]] = {
     "rewrite": Promise(
         "a rewrite of the append-only file loses no data, even if it is interrupted"
     ),
-    # These end no process and promote no replica, so the guarantee for their kind does not apply.
+    # These faults only stall a server, so the guarantees about restarts and failovers do not apply.
     "pause": _STALLED,
     "client-pause": _STALLED,
     "debug-sleep": _STALLED,

@@ -75,9 +75,9 @@ class Lineage:
 
     def __init__(self) -> None:
         self._id: str | None = None
-        self._node: str | None = None  # that has it
+        self._node: str | None = None  # the node with that replication id
         self._continued: dict[str, None] = {}  # ids that a promotion has replaced
-        self._left: dict[str, None] = {}  # ids that clients left although nothing continues them
+        self._left: dict[str, None] = {}  # ids abandoned without a promotion
         self._waited = 0
 
     def promoted(self, node: str) -> None:
@@ -90,13 +90,13 @@ class Lineage:
         for claim in claims:
             if any(claim.id and claim.id == other.second_id for other in claims):
                 self._continued.setdefault(claim.id)
-        able = [claim for claim in claims if claim.id not in self._continued]
-        fresh = [claim for claim in able if claim.id not in self._left]
-        if able and not fresh:
+        eligible = [claim for claim in claims if claim.id not in self._continued]
+        fresh = [claim for claim in eligible if claim.id not in self._left]
+        if eligible and not fresh:
             self._waited += 1
             if self._waited < PATIENCE:
                 return None
-            fresh = able
+            fresh = eligible
         self._waited = 0
         if not fresh:
             return None

@@ -112,10 +112,10 @@ class Sentinel(Vanilla):
         self._balancer: Balancer | None = None
         super().__init__(env, replace(options, options=given))
         self._name, self._running = NAME, dict[str, Address]()
-        self._login = self.options.credentials  # at the Sentinels
+        self._login = self.options.credentials  # credentials for the Sentinels
         self._watching = False  # whether the Sentinels run
         self._questions: dict[str, Questions] = {}  # clients' discovery queries, by host
-        self._epoch = 0  # of the newest configuration that one of them knows
+        self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
         self._configured: set[str] = set()  # processes whose configuration file exists
         self._asked = Refreshed(env, self._ask_sentinels, ASK_EVERY_NS)
@@ -184,7 +184,7 @@ class Sentinel(Vanilla):
 
     @property
     def failover_ms(self) -> int:
-        """Sentinels vote, and one promotes a replica, within about two seconds."""
+        """The expected failover time: failure detection, plus about 2 s to vote and promote."""
         return self._own["down-after-milliseconds"] + 2000
 
     @property
@@ -247,7 +247,7 @@ class Sentinel(Vanilla):
         return "\n".join(lines) + "\n"
 
     async def start(self) -> None:
-        await super().start()  # Sentinels find replicas that follow the primary soonest
+        await super().start()  # servers first, so that Sentinels find the replicas at once
         if self.starter is not None:
             for sentinel in self.sentinels:
                 await self.starter.start(self.spec(sentinel))
@@ -306,10 +306,10 @@ class Sentinel(Vanilla):
         return await super()._has_expected_role(node)
 
     async def roles(self) -> list[NodeRole]:
-        told = await super().roles()
+        node_roles = await super().roles()
         return [
             structs.replace(each, epoch=self._epoch) if each.node == self.primary_of(each.node)
-            else each for each in told
+            else each for each in node_roles
         ]  # fmt: skip
 
     # --- the topology reported by the Sentinels
@@ -347,8 +347,8 @@ class Sentinel(Vanilla):
                 await connection.open()
                 return await connection.call(*command)
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
-            had_none = isinstance(e, ConnectFailed | rx.ResponseError)
-            kind = NotDone if had_none else EnvironmentFailed
+            had_no_effect = isinstance(e, ConnectFailed | rx.ResponseError)
+            kind = NotDone if had_no_effect else EnvironmentFailed
             raise kind(f"{command[0]} failed on {sentinel}: {e}") from e
         finally:
             await connection.close()
@@ -372,7 +372,7 @@ class Sentinel(Vanilla):
         """
         replies = await asyncio.gather(*map(self._seen_by, self.sentinels))
 
-        def keep() -> None:
+        def apply_reports() -> None:
             for sentinel, reply in zip(self.sentinels, replies, strict=True):
                 if reply is not None:
                     self._reports[sentinel] = reply
@@ -385,7 +385,7 @@ class Sentinel(Vanilla):
             if node is not None and node != shard.primary:
                 self._known.set_primary(shard, node)
 
-        return keep
+        return apply_reports
 
     def _recency(self, report: Mapping[str, str]) -> tuple[int, bool, bool]:
         """Return a key that orders reports from oldest to newest. The leader of a failover reports
@@ -406,8 +406,8 @@ class Sentinel(Vanilla):
         def open_to(sentinel: str) -> RedisConnection:
             return self._open_to_sentinel(sentinel, client_host)
 
-        asked = self._questions.setdefault(client_host, Questions())
-        return SentinelGuide(self._name, self.sentinels, open_to, self._node_at, asked)
+        queries = self._questions.setdefault(client_host, Questions())
+        return SentinelGuide(self._name, self.sentinels, open_to, self._node_at, queries)
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
         return {"of_primary": not readonly}  # a Sentinel may not know yet that it was replaced
@@ -450,7 +450,7 @@ class Sentinel(Vanilla):
         await self._finish_role_change(node)
 
     async def repoint(self, nodes: Collection[str]) -> list[str]:
-        """Do nothing: the Sentinels do it."""
+        """Send no command, because the Sentinels point replicas at the new primary."""
         for node in nodes:
             self._unconfirmed.pop(node, None)
         return []

@@ -366,9 +366,9 @@ class Redis(Vanilla):
         self._unconfirmed.pop(old, None)
         self._record_promotion(shard, node)
         await self.repoint(shard.nodes)  # also the old primary, over the link that faults affect
-        its = await replication_info(self.control, node)
-        return {"old": old, "new": node, "new_offset": its.get("second_repl_offset"),
-                "continues": its.get("master_replid2")}  # fmt: skip
+        node_info = await replication_info(self.control, node)
+        return {"old": old, "new": node, "new_offset": node_info.get("second_repl_offset"),
+                "continues": node_info.get("master_replid2")}  # fmt: skip
 
 
 class Valkey(Redis):

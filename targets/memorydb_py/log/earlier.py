@@ -51,12 +51,12 @@ async def take_over(host: Host, logs: Sequence[str], *, create: bool) -> None:
 
 async def _take_over_format_1(host: Host, logs: Sequence[str], old: list[str]) -> None:
     disk, first = host.disk, Share(host, FIRST).disk
-    new_format_files = [name for name in first.names() if name == META or "damaged-" in name]
-    if new_format_files and not _is_idle(first):
+    newer = [name for name in first.names() if name == META or "damaged-" in name]
+    if newer and not _is_idle(first):
         if _is_idle(disk):
             return
         host.log(
-            f"log: ignoring {old[0]} from an earlier release, because {FIRST}-{new_format_files[0]} exists; "
+            f"log: ignoring {old[0]} from an earlier release, because {FIRST}-{newer[0]} exists; "
             f"to open the older log, move all {FIRST}-* files out of this directory"
         )
         return
@@ -77,7 +77,7 @@ async def _take_over_format_1(host: Host, logs: Sequence[str], old: list[str]) -
             f"{META} is from an earlier release, whose log is now named {FIRST}; add --shard "
             f"{FIRST}"
         )
-    if new_format_files:
+    if newer:
         for name in filter(is_of_a_store, first.names()):
             first.remove(name)
         await disk.fsync_dir()
@@ -106,10 +106,10 @@ def _is_idle(disk: Disk) -> bool:
 def _check_names(names: Sequence[str], logs: Sequence[str]) -> None:
     """Raise `Unreadable` if the directory contains logs, but none of `logs`."""
     end = f"-{META}"
-    existing_logs = [name.removesuffix(end) for name in names if name.endswith(end)]
-    existing_logs = [log for log in existing_logs if not log.endswith("-damaged")]
-    if existing_logs and not any(log in existing_logs for log in logs):
+    found = [name.removesuffix(end) for name in names if name.endswith(end)]
+    found = [log for log in found if not log.endswith("-damaged")]
+    if found and not any(log in found for log in logs):
         raise Unreadable(
-            f"the directory contains the log of {', '.join(existing_logs)}, not of {', '.join(logs)}; use "
-            f"--shard {existing_logs[0]} or another --dir"
+            f"the directory contains the log of {', '.join(found)}, not of {', '.join(logs)}; use "
+            f"--shard {found[0]} or another --dir"
         )

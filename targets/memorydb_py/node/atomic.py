@@ -78,8 +78,8 @@ class Atomic:
         error = node.admission.refusal_of_all(session, commands, watched)
         if error is not None:
             sometimes("EXEC refused a transaction as a whole")
-            told = error if error.code == "MOVED" else discarded(error)
-            node.admission.refuse(session, (b"EXEC",), error, told)
+            exec_error = error if error.code == "MOVED" else discarded(error)
+            node.admission.refuse(session, (b"EXEC",), error, exec_error)
         elif touched:
             sometimes("WATCH ended a transaction")
             session.reply(NIL_ARRAY, self._tracker.position(watched))

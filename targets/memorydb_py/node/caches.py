@@ -94,8 +94,8 @@ class Caches:
             sometimes("clients were told to forget their caches, as the node may miss writes")
             self._held = self._authority()
             self._forget_all()
-        most = self._node.settings.tracking_table_max_keys
-        for _ in range(min(len(self.readers) - most, FORGOTTEN_AT_ONCE) if most else 0):
+        max_keys = self._node.settings.tracking_table_max_keys
+        for _ in range(min(len(self.readers) - max_keys, FORGOTTEN_AT_ONCE) if max_keys else 0):
             self._invalidate(next(iter(self.readers)), None)
 
     def wrote(self, writer: Connection | None, outcome: Outcome) -> None:
@@ -136,12 +136,12 @@ class Caches:
         if tracking.owed is not None:
             tracking.owed.append(keys)
             return
-        told = self._node.sessions.get(tracking.redirect) if tracking.redirect else session
-        if told is None or (told.closing and told is not session):
+        recipient = self._node.sessions.get(tracking.redirect) if tracking.redirect else session
+        if recipient is None or (recipient.closing and recipient is not session):
             tracking.broken = True
             if session.protocol == 3:
                 session.push(Push([b"tracking-redir-broken", tracking.redirect]))
-        elif told.protocol == 3:
-            told.push(Push([b"invalidate", keys]))
-        elif told.subscriptions and told is not session:
-            told.push(Push([b"message", CHANNEL, keys]))
+        elif recipient.protocol == 3:
+            recipient.push(Push([b"invalidate", keys]))
+        elif recipient.subscriptions and recipient is not session:
+            recipient.push(Push([b"message", CHANNEL, keys]))

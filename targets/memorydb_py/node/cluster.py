@@ -117,10 +117,12 @@ class Cluster:
         before, now = self._spans, asyncio.get_running_loop().time()
         self._spans = []
         for first, end in pairwise(sorted(edges | {span.first for span in before})):
-            was = before[bisect_right(before, first, key=attrgetter("first")) - 1]
+            old_span = before[bisect_right(before, first, key=attrgetter("first")) - 1]
             owner = self._owners[first]
-            since = None if owner else now if was.unowned_since is None else was.unowned_since
-            span = _Span(first, end - 1, owner or was.last_owner, since)
+            since = (
+                None if owner else now if old_span.unowned_since is None else old_span.unowned_since
+            )
+            span = _Span(first, end - 1, owner or old_span.last_owner, since)
             if self._spans and self._spans[-1][2:] == span[2:]:
                 span = span._replace(first=self._spans.pop().first)
             self._spans.append(span)
@@ -134,7 +136,7 @@ class Cluster:
 
     def nodes_of(self, shard: str) -> list[str]:
         """Return the names of a shard's nodes."""
-        return sorted(name for name, its in self._shard_of.items() if its == shard)
+        return sorted(name for name, node_shard in self._shard_of.items() if node_shard == shard)
 
     def shard_of(self, node: str) -> str:
         """Return the name of the shard that a node belongs to."""

@@ -92,8 +92,8 @@ class Election:
     def knows_leader(self) -> bool:
         """Whether another node was observed as the primary within the backoff."""
         age = self._host.lease_ns() - self._observed
-        most = self._settings.backoff_of(self._promised_ms) * MS
-        return self.leader not in (None, self._host.name) and age < most
+        backoff_ns = self._settings.backoff_of(self._promised_ms) * MS
+        return self.leader not in (None, self._host.name) and age < backoff_ns
 
     # --- a campaign
 
@@ -122,7 +122,7 @@ class Election:
         if tail != progress.id or applied != tail or progress.generation != generation:
             sometimes("a replica campaigned before it had applied the last entries")
             return None  # there are new entries, to be applied first
-        asked = self._host.lease_ns()
+        requested_ns = self._host.lease_ns()
         nonce = self._host.rng.getrandbits(62)
         version, lease_ms = self._settings.engine_version, self._settings.lease_ms
         entry = entries.Leader(self._host.name, nonce, version, lease_ms, first_slots)
@@ -138,4 +138,4 @@ class Election:
         if progress.generation != generation or progress.n > batch.last:
             sometimes("an election was won, and lost at once")
             return None  # another node is the primary already
-        return Won(batch, asked)
+        return Won(batch, requested_ns)

@@ -136,10 +136,10 @@ class Settings:
             raise ValueError(f"answers-as={self.answers_as}: expected {' or '.join(VERSIONS)}")
         drift = self.drift_percent / 100
         longest = self.lease_ms / (1 - drift) + MARGIN_MS
-        least = math.ceil(longest * (1 + drift))
-        if self.backoff_ms < least:
+        low = math.ceil(longest * (1 + drift))
+        if self.backoff_ms < low:
             raise ValueError(
-                f"backoff-ms={self.backoff_ms}: must be at least {least} with "
+                f"backoff-ms={self.backoff_ms}: must be at least {low} with "
                 f"lease-ms={self.lease_ms} and drift-percent={self.drift_percent}, or two "
                 "primaries could hold a lease at once"
             )
@@ -161,7 +161,7 @@ def _number(name: str, text: str) -> int:
             return size_of(text.lower())
         except ValueError as e:
             raise ValueError(f"maxmemory: {e}") from e
-    least, most = _BOUNDS.get(name, (1, 2**40))
-    if not text.removeprefix("-").isdecimal() or len(text) > 20 or not least <= int(text) <= most:
-        raise ValueError(f"{name}={text}: expected a whole number between {least} and {most}")
+    low, high = _BOUNDS.get(name, (1, 2**40))
+    if not text.removeprefix("-").isdecimal() or len(text) > 20 or not low <= int(text) <= high:
+        raise ValueError(f"{name}={text}: expected a whole number between {low} and {high}")
     return int(text)

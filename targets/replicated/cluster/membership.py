@@ -131,7 +131,7 @@ class Membership:
     async def join(self, node: str, shard: str | None) -> str:
         """Add a running, empty node to a shard, or for None to a new shard. Return the shard."""
         if shard is None:
-            # If it imported a slot before it knew the owner, it would never learn the owner.
+            # A node that imports a slot before it knows the slot's owner never learns the owner.
             ready = self.sees_whole_cluster
         else:
             primary = self._view.primary_of_shard(shard)
@@ -167,7 +167,8 @@ class Membership:
         primary = self._view.primary_of_shard(shard)
         primary_id = next(id for id, known in self._view.ids.items() if known == primary)
         await self._control.ask(node, "CLUSTER", "REPLICATE", primary_id)
-        # If it were promoted before the next poll, its old shard would seem to gain the slots.
+        # Update the topology now: if the node were promoted before the next poll, its old shard
+        # would seem to gain the slots.
         self._known.current = with_moved(self._known.current, {node: shard})
         self._view.invalidate(node)
         await self._view.polling.now()
@@ -182,8 +183,8 @@ class Membership:
         for shard in self._known.current.shards:
             primary = self._view.reports.get(shard.primary or "")
             for node in shard.replicas:
-                its = self._view.reports.get(node)
-                if primary is None or its is None or its.slots or its.id != its.primary:
+                report = self._view.reports.get(node)
+                if primary is None or report is None or report.slots or report.id != report.primary:
                     continue
                 await self._control.ask(node, "FLUSHALL")
                 await self._replicate(node, primary.id)

@@ -57,13 +57,13 @@ class AtomicMoves:
         how = ("MIGRATION", "STATUS", "ALL") if self._imports else ("GETSLOTMIGRATIONS",)
         jobs = await self._control.ask(node, "CLUSTER", *how)
         found = [dict(zip(job[::2], job[1::2], strict=True)) for job in jobs]
-        return [f"{its.get('slot_ranges') or its.get('slots')} at {node}"
-                for its in found if not _has_ended(its)]  # fmt: skip
+        return [f"{migration.get('slot_ranges') or migration.get('slots')} at {node}"
+                for migration in found if not _has_ended(migration)]  # fmt: skip
 
 
-def _has_ended(its: Mapping[str, Any]) -> bool:
-    again = its["state"] == "failed" and its.get("operation") == "import"
-    return its["state"] in _ENDED and not again
+def _has_ended(migration: Mapping[str, Any]) -> bool:
+    will_retry = migration["state"] == "failed" and migration.get("operation") == "import"
+    return migration["state"] in _ENDED and not will_retry
 
 
 SLOTS_AT_ONCE, LANES, KEYS_AT_ONCE, MIGRATE_MS = 500, 10, 100, 2000
@@ -140,14 +140,14 @@ class Moves:
         return [what for what in self._classic if what not in self._refused]
 
     async def _move(self, what: str, slots: range, source: str, target: str) -> None:
-        left = slots
-        while left:
-            at_once = SLOTS_FIRST if left == slots else SLOTS_AT_ONCE
-            some = left if self._abandons else left[:at_once]
-            left = left[len(some) :]
+        remaining = slots
+        while remaining:
+            batch_size = SLOTS_FIRST if remaining == slots else SLOTS_AT_ONCE
+            batch = remaining if self._abandons else remaining[:batch_size]
+            remaining = remaining[len(batch) :]
             while True:
                 try:  # with whatever nodes are the primaries now
-                    await self._move_some(some, await self._node(source), await self._node(target))
+                    await self._move_some(batch, await self._node(source), await self._node(target))
                     self._refused.pop(what, None)
                     break
                 except EnvironmentFailed as e:
@@ -156,11 +156,11 @@ class Moves:
                         self._refused[what] = None  # a refusal, not a timeout
                     await asyncio.sleep(TRY_S)
 
-    async def _move_some(self, some: range, from_: tuple[str, str], to: tuple[str, str]) -> None:
+    async def _move_some(self, batch: range, from_: tuple[str, str], to: tuple[str, str]) -> None:
         """Migrate the slots that the source still owns, in the order documented for SETSLOT."""
         (source, source_id), (target, target_id) = from_, to
         own = await self._agreed(from_, to)
-        slots = [slot for slot in some if any(first <= slot <= last for first, last in own)]
+        slots = [slot for slot in batch if any(first <= slot <= last for first, last in own)]
         await self._set(target, slots, "IMPORTING", source_id)
         await self._set(source, slots, "MIGRATING", target_id)
         if self._abandons:
@@ -168,8 +168,8 @@ class Moves:
             await self._set(target, slots, "STABLE")
             await self._set(source, slots, "STABLE")
             return
-        asked = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
-        counts = await self._control.ask_all(source, *asked) if asked else []
+        commands = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
+        counts = await self._control.ask_all(source, *commands) if commands else []
         for slot, count in zip(slots, counts, strict=True):
             if count:
                 await self._migrate(slot, source, target)
@@ -207,9 +207,9 @@ class Moves:
     async def assign(self, node: str, slots: Sequence[int], owner_id: str) -> None:
         """Mark slots as stable on a node and set their owner. Raises `EnvironmentFailed`."""
         for start in range(0, len(slots), SLOTS_AT_ONCE):
-            some = slots[start : start + SLOTS_AT_ONCE]
-            await self._set(node, some, "STABLE")
-            await self._set(node, some, "NODE", owner_id)
+            batch = slots[start : start + SLOTS_AT_ONCE]
+            await self._set(node, batch, "STABLE")
+            await self._set(node, batch, "NODE", owner_id)
 
     async def gather(self, slot: int, source: str, owner: tuple[str, str]) -> None:
         """Move a slot's stray keys from `source` to its `owner`, a (node, id) pair.

@@ -74,16 +74,16 @@ class SlotRepairs:
         owners = _owners(last.values())
         unknown = {}
         for node in primaries:
-            heard = {member.id for member in views[node] if member.serves}
-            told = {slot: its.id for slot, its in _owners(views[node]).items()}
-            wrong = (n for n, its in owners.items() if its.id in heard and told.get(n) != its.id)
+            serving = {member.id for member in views[node] if member.serves}
+            seen_owners = {slot: m.id for slot, m in _owners(views[node]).items()}
+            wrong = (n for n, m in owners.items() if m.id in serving and seen_owners.get(n) != m.id)
             unknown[node] = self._due(before, node, frozenset(wrong))
         answered, self._answered = self._answered, all(views.values())
         for node, due in unknown.items():
             if due:
                 await self._tell(node, due, {slot: owners[slot].id for slot in due})
         if lost and answered and self._answered:
-            await self._give(lost, {node: its.id for node, its in primaries.items()})
+            await self._give(lost, {node: m.id for node, m in primaries.items()})
         while self._strays:
             await self._gather(*self._strays[-1], primaries)
             self._strays.pop()
@@ -108,25 +108,27 @@ class SlotRepairs:
 
         `ids` has the cluster ids of the primaries. Raises `EnvironmentFailed`.
         """
-        asked = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
+        commands = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
         counts = {
-            node: dict(zip(slots, await self._control.ask_all(node, *asked), strict=True))
+            node: dict(zip(slots, await self._control.ask_all(node, *commands), strict=True))
             for node in ids
         }
-        given: dict[str, list[int]] = {}
+        slots_by_owner: dict[str, list[int]] = {}
         for slot in slots:
             last = next((s.primary for s in self._topology().shards if s.serves(slot)), None)
             owner = max(ids, key=lambda node: (counts[node][slot], node == last))
-            given.setdefault(owner, []).append(slot)
+            slots_by_owner.setdefault(owner, []).append(slot)
             self._strays += [(slot, node) for node in ids if node != owner and counts[node][slot]]
-        for owner, its in given.items():
-            self._note(None, its, owner)  # record first, because the repair may fail halfway
-            await self._moves.assign(owner, its, ids[owner])
+        for owner, owned_slots in slots_by_owner.items():
+            self._note(
+                None, owned_slots, owner
+            )  # record first, because the repair may fail halfway
+            await self._moves.assign(owner, owned_slots, ids[owner])
             await self._control.ask(owner, "CLUSTER", "BUMPEPOCH")
 
     async def _gather(self, slot: int, node: str, primaries: Mapping[str, Member]) -> None:
         """Move a slot's stray keys from a node to the owner. Raises `EnvironmentFailed`."""
-        owner = next((n for n, its in primaries.items() if slot in _slots([its])), None)
+        owner = next((n for n, member in primaries.items() if slot in _slots([member])), None)
         if owner is None:
             raise EnvironmentFailed(f"no reachable primary owns slot {slot}")
         if owner != node:
@@ -142,8 +144,8 @@ class SlotRepairs:
             await self._moves.assign(node, [n for n in slots if owners[n] == owner], owner)
 
 
-def _is_primary(its: Member) -> bool:
-    return its.id == its.primary
+def _is_primary(member: Member) -> bool:
+    return member.id == member.primary
 
 
 def _own(view: Sequence[Member]) -> Member:
@@ -152,12 +154,12 @@ def _own(view: Sequence[Member]) -> Member:
 
 def _slots(members: Iterable[Member]) -> frozenset[int]:
     """Return the slots that belong to any of some members."""
-    return frozenset(n for its in members for a, b in its.slots for n in range(a, b + 1))
+    return frozenset(n for member in members for a, b in member.slots for n in range(a, b + 1))
 
 
 def _owners(members: Iterable[Member]) -> dict[int, Member]:
-    """Return the owner of each slot; of several that claim one, that of the newest epoch."""
+    """Return the owner of each slot. If several nodes claim a slot, the newest epoch wins."""
     found: dict[int, Member] = {}
-    for its in sorted(members, key=lambda member: member.epoch):
-        found.update(dict.fromkeys(_slots([its]), its))
+    for claimant in sorted(members, key=lambda member: member.epoch):
+        found.update(dict.fromkeys(_slots([claimant]), claimant))
     return found

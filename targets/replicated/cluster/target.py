@@ -231,7 +231,7 @@ class Cluster(Vanilla):
         for node, home in self._members.former_shards.items():
             if (
                 self._known.current.of_node(node) is None
-            ):  # it could not come back while there were faults
+            ):  # faults prevented the node from rejoining
                 await self.join(node, home)
         for node in self.env.nodes:
             await self.control.wait(
@@ -259,11 +259,11 @@ class Cluster(Vanilla):
         return await super()._has_expected_role(node)
 
     async def roles(self) -> list[NodeRole]:
-        told = await super().roles()
-        asked = await asyncio.gather(*(self._view.report_of(each.node) for each in told))
+        node_roles = await super().roles()
+        reports = await asyncio.gather(*(self._view.report_of(each.node) for each in node_roles))
         return [
             each if member is None else structs.replace(each, epoch=member.epoch)
-            for each, member in zip(told, asked, strict=True)
+            for each, member in zip(node_roles, reports, strict=True)
         ]
 
     async def doubts(self) -> list[str]:
@@ -300,8 +300,8 @@ class Cluster(Vanilla):
         def open_to(node: str) -> RedisConnection:
             return self.open_to(node, client_host)
 
-        asked = self._questions.setdefault(client_host, Questions())
-        return ClusterGuide(self.env.nodes, open_to, self._view.ids, self._node_at, asked)
+        queries = self._questions.setdefault(client_host, Questions())
+        return ClusterGuide(self.env.nodes, open_to, self._view.ids, self._node_at, queries)
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
         return {"readonly": readonly}
@@ -364,9 +364,9 @@ class Cluster(Vanilla):
         return self._moves.unfinished()
 
     async def owners(self, node: str) -> list[tuple[int, int, str]]:
-        said = await self.control.ask(node, "CLUSTER", "SLOTS")
+        reply = await self.control.ask(node, "CLUSTER", "SLOTS")
         found: list[tuple[int, int, str]] = []
-        for first, last, primary, *_ in sorted(said):
+        for first, last, primary, *_ in sorted(reply):
             shard = self._known.current.of_node(self._view.ids.get(str(primary[2]), ""))
             name = "?" if shard is None else shard.name
             if found and found[-1][2] == name and found[-1][1] == int(first) - 1:
@@ -376,8 +376,8 @@ class Cluster(Vanilla):
         return found
 
     async def keys_in(self, node: str, slots: Sequence[int]) -> int:
-        asked = [await self.control.ask(node, "CLUSTER", "COUNTKEYSINSLOT", n) for n in slots]
-        return sum(map(int, asked))
+        counts = [await self.control.ask(node, "CLUSTER", "COUNTKEYSINSLOT", n) for n in slots]
+        return sum(map(int, counts))
 
 
 def _with_bus(target: str, env: Environment) -> HasNamedPorts:

@@ -44,7 +44,7 @@ class ClusterView:
         return self._known.current
 
     def primary_of_shard(self, shard: str) -> str:
-        """Raises `EnvironmentFailed` if the primary is unknown."""
+        """Return a shard's primary. Raises `EnvironmentFailed` if the primary is unknown."""
         found = self.topology().shard_named(shard)
         if found is None or found.primary is None:
             raise EnvironmentFailed(f"the primary of shard {shard} is unknown")
@@ -126,12 +126,12 @@ def as_told(before: Topology, members: Mapping[str, Member]) -> Topology:
     ]
     primaries: dict[str, str | None] = {s.name: s.primary for s in before.shards}
     for _, node in sorted(claims):
-        its = before.of_node(node)
-        if its is None:
+        home_shard = before.of_node(node)
+        if home_shard is None:
             continue
-        primaries[its.name] = node
+        primaries[home_shard.name] = node
         for first, last in members[node].slots:
-            owners[first : last + 1] = [its.name] * (last + 1 - first)
+            owners[first : last + 1] = [home_shard.name] * (last + 1 - first)
     ranges = _ranges(owners)
     now = tuple(
         replace(s, primary=primaries[s.name], slots=ranges.get(s.name, ())) for s in before.shards
@@ -143,7 +143,7 @@ def _followed(before: Topology, members: Mapping[str, Member]) -> Topology:
     """Return the topology with each replica in the shard of its primary."""
     by_id = {member.id: node for node, member in members.items()}
     homes = {node: shard.name for shard in before.shards for node in shard.nodes}
-    moved: dict[str, str] = {}  # where to, by node
+    moved: dict[str, str] = {}  # the new shard of each moved node
     for node, home in homes.items():
         follows = by_id.get(members[node].primary) if node in members else None
         if follows is not None and homes.get(follows, home) != home:

@@ -163,11 +163,11 @@ def _psync(node: Node, session: ReplicaSession, command: Command) -> None:
 
 @COMMANDS.command("INFO", -1)
 def _info(node: Node, session: ReplicaSession, command: Command) -> None:
-    said = node.replication()
+    replication_info = node.replication()
     lines = ["# Server", "redis_version:7.0.0", "redis_mode:standalone", "# Replication",
-             f"role:{said['role']}", f"connected_slaves:{len(node.primary.feeds)}",
-             f"master_replid:{said['master_replid']}",
-             f"master_repl_offset:{said['master_repl_offset']}"]  # fmt: skip
+             f"role:{replication_info['role']}", f"connected_slaves:{len(node.primary.feeds)}",
+             f"master_replid:{replication_info['master_replid']}",
+             f"master_repl_offset:{replication_info['master_repl_offset']}"]  # fmt: skip
     session.reply("\r\n".join([*lines, ""]).encode(), node.position())
 
 

@@ -246,12 +246,12 @@ class Primary:
         now = asyncio.get_running_loop().time()
         host = session.transport.get_extra_info("peername")[0]
         feed = ReplicaState(session, (host, session.listening_port), now)
-        kept = node.stream.since(stream_id, offset)
+        backlog = node.stream.since(stream_id, offset)
         self.feeds[session.number] = feed
-        if kept is not None:
+        if backlog is not None:
             sometimes("a replica continued where it was")
             node.host.log(f"partial resynchronization of {host} from {offset}")
-            return f"+CONTINUE {node.stream.id}\r\n".encode() + kept
+            return f"+CONTINUE {node.stream.id}\r\n".encode() + backlog
         if offset > 1:
             sometimes("a replica with data got all data anew")
         node.host.log(f"full resynchronization of {host} at {node.stream.offset}")

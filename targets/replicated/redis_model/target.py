@@ -106,8 +106,12 @@ class RedisModel(OperatorFailover):
 
     def remedies(self, faults: Collection[str]) -> list[str]:
         """Return advice on reducing data loss, including on power failure."""
-        its = self._settings
-        lazy = its.appendonly and its.appendfsync != "always" and {"power", "power-all"} & {*faults}
+        config = self._settings
+        lazy = (
+            config.appendonly
+            and config.appendfsync != "always"
+            and {"power", "power-all"} & {*faults}
+        )
         return [*([SYNCED] if lazy else []), *super().remedies(faults)]
 
     def spec(self, node: str) -> ProcessSpec:

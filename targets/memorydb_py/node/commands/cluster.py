@@ -61,10 +61,10 @@ def _getkeysinslot(node: Node, session: Connection, command: Command) -> None:
     """<slot> <count>: return at most <count> keys of a slot."""
 
     def some(keys: Iterator[bytes]) -> list[bytes]:
-        most = integer(command[3])
-        if most < 0:
+        max_keys = integer(command[3])
+        if max_keys < 0:
             raise Error(NO_SLOT_OR_NUMBER)
-        return list(islice(keys, most))
+        return list(islice(keys, max_keys))
 
     _reply_of_keys(node, session, command, some, NO_SLOT_OR_NUMBER)
 
@@ -164,9 +164,9 @@ def _nodes(node: Node) -> Any:
         host, port = node.cluster.addresses[name]
         flags = "master" if name == leader else "slave"
         flags = f"myself,{flags}" if name == node.host.name else flags
-        there = node.cluster.is_connected(name)
-        state = "connected" if there else "disconnected"
-        flags = flags if there else f"{flags},fail"
+        connected = node.cluster.is_connected(name)
+        state = "connected" if connected else "disconnected"
+        flags = flags if connected else f"{flags},fail"
         primary = "-" if name == leader or leader is None else node_id(leader).decode()
         its = [f" {a}-{b}" if a < b else f" {a}" for a, b, owner in ranges if owner == shard]
         slots = "".join(its) if name == leader else ""

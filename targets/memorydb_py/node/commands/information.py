@@ -28,10 +28,10 @@ def compatible(node: Node) -> str:
 def information(node: Node, sections: Sequence[str]) -> str:
     """Return the text of these sections of INFO, or of the usual ones if none is given."""
     everything = "all" in sections or "everything" in sections
-    usual = not sections or "default" in sections
+    wants_defaults = not sections or "default" in sections
     parts = []
     for name, lines in _SECTIONS.items():
-        if everything or name in sections or (usual and name not in _ON_REQUEST):
+        if everything or name in sections or (wants_defaults and name not in _ON_REQUEST):
             fields = [f"{key}:{value}" for key, value in lines(node).items()]
             parts.append("\r\n".join([f"# {name.capitalize()}", *fields, ""]))
     return "\r\n".join(parts)

@@ -64,7 +64,7 @@ def _slowlog_reset(node: Node, session: Connection, command: Command) -> None:
 def _latest(node: Node, session: Connection, command: Command) -> None:
     """Return the last sample of each event, and its longest."""
     spikes = node.activity.spikes
-    session.reply([[name, *its.samples[-1], its.most_ms] for name, its in spikes.items()])
+    session.reply([[name, *event.samples[-1], event.most_ms] for name, event in spikes.items()])
 
 
 @COMMANDS.command("LATENCY|HISTORY", 3, _ADMIN)
@@ -99,9 +99,9 @@ def _graph(node: Node, session: Connection, command: Command) -> bytes:
 def _doctor(node: Node, session: Connection, command: Command) -> None:
     """Return the samples in words."""
     lines = [
-        f"{name.decode()}: {len(its.samples)} latency spikes, the longest of {its.most_ms} ms. "
+        f"{name.decode()}: {len(event.samples)} latency spikes, the longest of {event.most_ms} ms. "
         "SLOWLOG GET names slow commands.\n"
-        for name, its in node.activity.spikes.items()
+        for name, event in node.activity.spikes.items()
     ]
     off = not node.settings.latency_monitor_threshold
     none = "Latency is not monitored: set latency-monitor-threshold.\n" if off else "No spikes.\n"

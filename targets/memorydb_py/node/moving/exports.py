@@ -125,7 +125,7 @@ class Exports:
     def _abort(self, move: str, state: State, why: str) -> None:
         sometimes("a move of slots was aborted by its source")
         del self.under_way[move]
-        self._big = {key: its for key, its in self._big.items() if its != move}
+        self._big = {key: key_move for key, key_move in self._big.items() if key_move != move}
         self._work.note(entries.Abort(move))
         job = self._jobs.named(move)
         assert job is not None, "a primary knows the moves that it has begun"
@@ -229,14 +229,14 @@ class Exports:
 
     def _copy(self, move: str, keys: Iterable[bytes]) -> None:
         """Append keys as they are now. Raises `TooBig`."""
-        engine, most = self._node.engine, self._node.settings.max_record_bytes
+        engine, max_bytes = self._node.engine, self._node.settings.max_record_bytes
         assert isinstance(engine, Movable)
         commands: list[Command] = []
         size = 0
         for key in keys:
             command = engine.recreated(key)
             length = sum(map(len, command))
-            if length > most:
+            if length > max_bytes:
                 raise TooBig(f"{printable(key)} has {length} bytes, more than max-record-bytes")
             commands.append(command)
             size += length

@@ -70,7 +70,7 @@ class Mover:
     async def run(self) -> None:
         """Begin and continue moves while this node is the primary. Never returns."""
         loop, node = asyncio.get_running_loop(), self._node
-        told = loop.time()
+        announced_at = loop.time()
         while True:
             await asyncio.sleep(LOOK_S)
             node.routing.give_up()
@@ -78,8 +78,8 @@ class Mover:
                 continue
             self._look()
             # Announcements can be lost or describe uncommitted entries, so repeat them.
-            if len(node.cluster.shards) > 1 and loop.time() - told > TELL_S:
-                told = loop.time()
+            if len(node.cluster.shards) > 1 and loop.time() - announced_at > TELL_S:
+                announced_at = loop.time()
                 node.news.learned()
 
     def _look(self) -> None:
@@ -99,9 +99,9 @@ class Mover:
             for move, target, slots, began in source.exports:
                 if target == node.context.shard and self._may_import(move, from_text(slots)):
                     self._work.note(entries.Import(move, source.shard, began, slots))
-        for move, its in list(moves.incoming.items()):
+        for move, incoming in list(moves.incoming.items()):
             if move not in self._work:
-                self._work.start(move, partial(self._imports.take_over, move, its))
+                self._work.start(move, partial(self._imports.take_over, move, incoming))
 
     def _may_import(self, move: str, slots: Sequence[Range]) -> bool:
         """Return whether an announced migration may start. The announcement may be stale.
