@@ -30,7 +30,7 @@ _CHOSEN: Final = frozenset(RANDOM) - {"SPOP", "XADD", *COUNTING} | {
     "ZREMRANGEBYLEX", "KEYS", "DBSIZE", "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT",
     "HPERSIST", "HSETEX", "HGETEX",
 }  # fmt: skip
-# The same with one of these words.
+# Commands that are nondeterministic only with one of the listed options.
 _CHOSEN_WITH: Final[Mapping[str, frozenset[str]]] = {
     "SORT": frozenset({"BY", "GET", "ALPHA"}),
     "SORT_RO": frozenset({"BY", "GET", "ALPHA"}),

@@ -45,7 +45,7 @@ def modelled_commands(version: Version) -> Commands:
     for name, arity, flags, since in _DECLARED:
         if version.since(since):
             declared.command(name, arity, flags, ONE)(_not_executed)
-    # These three are executed by `model_transfers`.
+    # These three commands are executed by `Transfers`.
     declared.command("MOVE", 3, "write", ONE)(_not_executed)
     declared.command("(RECEIVE)", 3, "write", (2, 2, 1))(_not_executed)
     declared.command("(EXCHANGE)", -3, "write", (3, -1, 1))(_not_executed)

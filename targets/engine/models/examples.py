@@ -1,4 +1,4 @@
-"""Values of every type, in which the model of commands looks what these may reply."""
+"""Sample values of every data type, used to find the kinds of reply that a command can have."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from targets.engine.datatypes import streams
 from targets.engine.values import FIRST_ID, Group, Hash, Pending, Set, SortedSet, Stream, Value
 
 PENDING_MS: Final = 1_700_000_000_000  # when entries of streams were delivered
-# What examples contain: texts that workloads use, too, so that commands find them.
+# The samples use the same names as the workloads, so that generated commands match them.
 _GROUPS: Final = (b"g", b"h", b"i")
 MEMBERS: Final = (b"a", b"b", b"c", b"1", b"2", b"", b"3.5")
 

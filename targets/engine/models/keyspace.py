@@ -1,13 +1,12 @@
-"""Keys as far as the commands of an application tell, changed in place.
+"""A mutable model of a database, built by replaying an application's commands.
 
-A search for linearizations goes back to earlier states, so `CommandModel` copies what a command
-changes, and hashes it. Most histories need no search: here a command costs what it costs a server,
-however long its list is. The search executes its steps in such a keyspace, too, of copies, so that
-both know the same rules.
+A linearizability search backtracks, so `CommandModel` copies and hashes changed values. Most
+histories need no search, and updating in place makes a command as cheap as on a server. The search
+runs its steps in a keyspace of copies, so both use the same rules.
 
-What a server may choose, and what nobody saw, is not guessed: then a key is `unknown`, which every
-reply fits, until a command fixes it whole. So are keys that may have had a value before the
-recording began, and those that a command changes which this engine lacks.
+After an unobserved nondeterministic effect or an unsupported command, a key is `unknown`: any reply
+is accepted until a command determines its whole value. Keys that may predate the recording are also
+unknown.
 """
 
 from __future__ import annotations
@@ -85,13 +84,21 @@ class ScriptRun(NamedTuple):
 
 
 class Keyspace:
-    """`state`: the keys and their values; `unknown`: those that may hold anything. `watches`: the
-    keys of each WATCH, by its number; `broken`: those of which a key has changed since. `written`:
-    the keys that changed; `used`: those that scripts have used without naming them, with
-    what they held before; who calls `execute` empties it. `reasons`: by key the last command that
-    could not be followed. `lapsed`: how many have expired. `clustered`: a node lists only its own
-    keys. `shared`: there may be keys that no operation has used. `has_unnamed_keys`: so may
-    there be since an operation that could not be followed."""
+    """The model's database, which executes recorded operations and checks their replies.
+
+    Attributes:
+        state: The keys and their values.
+        unknown: Keys that may have any value.
+        watches: The keys of each WATCH, by its number.
+        broken: The WATCHes invalidated by a write.
+        written: The keys that changed.
+        used: Previous values of undeclared keys that scripts used. The caller clears it.
+        reasons: For each key, the last command that could not be modelled.
+        lapsed: The number of expired keys.
+        clustered: Whether a node lists only its own keys.
+        shared: Whether keys may exist that no operation has used.
+        has_unnamed_keys: Whether an unmodelled operation may have created such keys.
+    """
 
     def __init__(
         self,
@@ -101,7 +108,7 @@ class Keyspace:
         watches: Iterable[Watch] = (),
         broken: Iterable[str] = (),
     ) -> None:
-        """`slack_ms`: by how much clocks may err."""
+        """Create an empty keyspace. `slack_ms` is the tolerated clock error."""
         self.state = State(sharded=True, version=version)
         self.unknown = set(unknown)
         self.watches = dict(watches)
@@ -185,8 +192,9 @@ class Keyspace:
         return found
 
     def expire(self, keys: Iterable[bytes]) -> None:
-        """Take some keys to have expired. It is no change for who watches them: they may have
-        expired before."""
+        """Remove expired keys. WATCHes stay valid, because the keys may have expired before
+        them.
+        """
         for key in keys:
             if key in self.state.values:
                 self.state.drop(key)
@@ -194,8 +202,9 @@ class Keyspace:
                 self.lapsed += 1
 
     def forget(self, keys: Iterable[bytes], why: str = "") -> None:
-        """Take some keys to hold anything from now on; nobody knows whether they changed. `why`:
-        the command that can't be followed."""
+        """Mark the values of keys as unknown. `why` names the command that could not be
+        modelled.
+        """
         for key in keys:
             if why:
                 self.reasons[key] = why
@@ -222,7 +231,7 @@ class Keyspace:
     # --- listings
 
     def listed(self, words: Any, seen: Any) -> list[tuple[bytes, bool]]:
-        """Return (key, whether a listing has it) for keys that it should not have, or should."""
+        """Return (key, is listed) for each key that a listing wrongly includes or omits."""
         if words[0] not in LISTINGS or is_error(seen):
             return []
         found = differences(words, seen, self.state.values, self.unknown)
@@ -237,8 +246,10 @@ class Keyspace:
         return not self.has_unnamed_keys and (not self.shared or key in self.written)
 
     def counts(self, seen: int, unsure: Collection[bytes]) -> bool:
-        """Return whether there may be so many keys. `unsure`: those that may exist, or not. Expired
-        ones count until the server removes them."""
+        """Return whether the database can have `seen` keys.
+
+        The keys in `unsure` may or may not exist. Expired keys count until the server removes them.
+        """
         values, ends = self.state.values, self.state.expires
         if seen == len(values) or self.clustered or self.shared or self.has_unnamed_keys:
             return True
@@ -252,24 +263,26 @@ class Keyspace:
     # --- saving and restoring keys
 
     def copy(self, key: bytes) -> Copy:
-        """Return what a key holds, to be put back."""
+        """Return a snapshot of a key for `restore_keys`."""
         value = self.state.values.get(key)
         kept = None if value is None else copied(value)
         return Copy(kept, self.state.expires.get(key), key in self.unknown)
 
     def until(self, key: bytes) -> int:
-        """Return until when a key stays at least, if nobody changes it."""
+        """Return the earliest time at which a key can expire."""
         end = self.state.expires.get(key, NEVER_MS)
         return end.earliest if isinstance(end, Deadline) else end
 
     def lifetime(self, key: bytes) -> int:
-        """Return like `until`, but 0 for an absent key, and no limit if it may have no TTL."""
+        """Return a key's earliest expiry time: 0 if it is absent, NEVER_MS if it may have no
+        TTL.
+        """
         if key not in self.state.values and key not in self.unknown:
             return 0
         return NEVER_MS if self.state.expires.get(key, 0) >= NEVER_MS else self.until(key)
 
     def put_back(self, copies: Mapping[bytes, Copy]) -> None:
-        """Let keys hold again what they held."""
+        """Restore keys from their snapshots."""
         state = self.state
         for key, (value, end, unknown) in copies.items():
             if key in state.values:
@@ -398,7 +411,7 @@ class Keyspace:
     # --- what has changed
 
     def wrote(self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()) -> None:
-        """Note which keys were written; `same`: those that did not change for who watches them."""
+        """Record writes to keys and invalidate their WATCHes, except for the keys in `same`."""
         ends = self.state.expires
         for key in keys:
             end = ends.get(key)
@@ -414,7 +427,7 @@ class Keyspace:
         self.break_watches([key for key in keys if key not in same] if same else keys)
 
     def break_watches(self, keys: Collection[bytes]) -> None:
-        """Note that some keys have surely changed for who watches them."""
+        """Invalidate every WATCH on any of the keys."""
         if self.watches:
             for number in [n for n, its in self.watches.items() if not its.isdisjoint(keys)]:
                 del self.watches[number]

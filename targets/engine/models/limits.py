@@ -39,8 +39,10 @@ def is_left_out(name: str, version: Version) -> bool:
 
 
 def depends_on_release(name: str, words: Sequence[Any], fits: bool, version: Version) -> bool:
-    """Return whether a version answers otherwise than the model, in some or all of its releases.
-    `fits`: the command has a right number of words."""
+    """Return whether some patch release of a version replies differently from the model.
+
+    `fits` is whether the command has a valid number of arguments.
+    """
     if version.number < (7, 0):
         if name in ("LPOP", "RPOP"):
             return list(words[2:]) == ["0"]  # some do not look at the key then
@@ -60,7 +62,7 @@ def has_several_outcomes(name: str, words: Sequence[Any]) -> bool:
     if name.startswith("SORT") and "ALPHA" in words and {"LIMIT", "STORE"} & capitals(words):
         return True  # it may depend on the server's locale, see `reply_of`
     if name.startswith("GEO") and "COUNT" in words and _stores(name, words):
-        return True  # of places that are equally near it stores any
+        return True  # the server breaks ties in distance arbitrarily
     if name.startswith("GEO") and "inf" in words:
         return True
     if "BLOCK" in words and (name == "XREADGROUP" or "$" in words):

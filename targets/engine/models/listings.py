@@ -1,8 +1,7 @@
-"""What a listing of keys shows of single ones, beside those that a model holds.
+"""Compares the replies of KEYS, RANDOMKEY and full SCAN iterations with the model's keys.
 
-KEYS, RANDOMKEY and a whole iteration with SCAN each tell of many keys whether they exist. Few of
-these differ from what the model holds, and only these are a question: whether a read of that one
-key could have said so at that time.
+Only the few keys that differ need a further check: whether a read of that key could have had the
+same result at that time.
 """
 
 from __future__ import annotations
@@ -21,8 +20,7 @@ _SPECIAL: Final = re.compile(rb"[*?\\\[]")
 def differences(
     words: Sequence[Any], seen: Any, held: Iterable[bytes], unknown: Collection[bytes]
 ) -> Iterator[tuple[bytes, bool]]:
-    """Yield (key, whether the reply has it) for keys of which a listing says something else than is
-    held. `unknown`: keys of which nobody knows whether they exist."""
+    """Yield (key, is listed) where a listing disagrees with `held`, ignoring `unknown` keys."""
     if words[0] == "RANDOMKEY":
         certain = next(iter(held), None) if seen is None else None
         if certain is not None:

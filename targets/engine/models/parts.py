@@ -1,7 +1,6 @@
-"""In which parts two values of a key differ: elements, fields, members, entries.
+"""Compares two values of a key by element, field, member or stream entry.
 
-A write mostly changes a part of a key, and the next one another part, or the same again. So what is
-left of the first one is told by parts.
+Most writes change only part of a value, so this shows how much of a write survives later writes.
 """
 
 from __future__ import annotations
@@ -26,9 +25,12 @@ _COUNTERS: Final = "counters"  # of a stream: what XSETID sets
 def differences(
     before: Value | None, after: Value | None, ends: tuple[int | None, int | None]
 ) -> Differences:
-    """Return by part how often a list has it more than before; of other values (what it was, what
-    it is), None where there is none. The part None is the order of a list, if that alone differs.
-    `ends`: when the key expired before, and expires now."""
+    """Return the differences between two values, by part.
+
+    A list element maps to the change in its count. Other parts map to (old, new), with None for
+    absent. The part None is a list's order, if only the order differs. `ends` holds the old and new
+    expiry times.
+    """
     old, new = _parts(before), _parts(after)
     found: Differences = {}
     if old or new:
@@ -72,8 +74,7 @@ def _parts(value: Value | None) -> Mapping[Any, Hashable]:
 
 
 def _more(before: Iterable[bytes], after: Iterable[bytes]) -> Mapping[bytes, int]:
-    """Return of which elements there are more than before, or fewer. Most commands add some at an
-    end, or take them there: then the rest is only compared."""
+    """Return the change in each element's count, with a fast path for pushes and pops."""
     old, new = list(before), list(after)
     short, long = (old, new) if len(old) < len(new) else (new, old)
     more = len(long) - len(short)

@@ -1,4 +1,4 @@
-"""What the rules for single commands (`model_expiry`, `model_streams`) need of a keyspace."""
+"""The keyspace interface used by per-command rules, such as those for expiry and streams."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Sent(NamedTuple):
 
 
 class Keyspace(Protocol):
-    """See `model_keyspace.Keyspace`."""
+    """The members of `keyspace.Keyspace` that per-command rules may use."""
 
     state: State
     unknown: set[bytes]

@@ -1,9 +1,8 @@
-"""A model of a server for the commands that an application sent: of any kind, on any keys.
+"""A server model for arbitrary commands recorded from an application.
 
-`CommandModel` judges commands that the harness draws, and so leaves out what is hard to follow.
-Here nobody asks: what can't be followed makes the keys that it may have changed unknown, until a
-command fixes them whole (`model_keyspace`). An expiry is no operation of its own: where a key may
-have expired, both states are possible, which saves an operation for each time to live.
+Unlike `CommandModel`, it cannot exclude commands that are hard to model. Such a command makes its
+keys unknown until their whole values are determined again. Expiry is not a separate operation: if a
+key may have expired, both states are possible.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ Watched = tuple[tuple[Watch, ...], tuple[str, ...]]  # those in force, and those
 
 
 class Known(NamedTuple):
-    """A state: see `Keyspace`. `unknown`, `broken`: sorted, as `watches` are."""
+    """An immutable state of a `Keyspace`. `unknown`, `watches` and `broken` are sorted."""
 
     items: Items = ()
     unknown: tuple[bytes, ...] = ()
@@ -184,25 +183,26 @@ class RecordedCommands(EngineModel):
         return tuple(keys_named(find(self._commands, command), command) or ())
 
     def served(self, f: str, words: Sequence[Any], seen: Any) -> Any:
-        """Return what a command does that waited for several keys, on the one that served it; None
-        if it is no such command, or none did."""
+        """Reduce a blocking multi-key command to the key that served it, or return None."""
         return served(words, seen) if f in ("read", "write") else None
 
     def given(self, f: str, words: Sequence[Any]) -> Iterable[Given]:
-        """Return what an operation may store, see `model_values`."""
+        """Return (key, values) for everything that an operation may store."""
         return given(f, words, self.use_of)
 
     def shown(self, words: Sequence[Any], seen: Any) -> Iterable[tuple[bytes, str]]:
-        """Return (key, value) of what a reply shows as it was stored."""
+        """Return (key, value) for each stored value that a reply contains verbatim."""
         return shown(words, seen)
 
     def bound(self, f: str, value: Any, *, known: bool) -> list[tuple[bytes, ...]]:
-        """Return the keys of an operation, those together that it can't be told apart for."""
+        """Return an operation's keys in groups that must be checked together."""
         return [keys for keys, *_ in self._elements(f, value, known)]
 
     def within(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
-        """Return (f, value) of what an operation does to some keys, at one moment; None if nothing.
-        It must not bind them to others."""
+        """Return (f, value) of an operation restricted to `keys`; None if it does not use them.
+
+        The keys must be separable from the operation's other keys.
+        """
         words, seen, *times = value
         if words[0] == "EXEC" and known and seen is None:
             return None
@@ -223,8 +223,10 @@ class RecordedCommands(EngineModel):
     def _elements(
         self, f: str, value: Any, known: bool
     ) -> list[tuple[tuple[bytes, ...], Any, Any]]:
-        """Return (keys, command, reply) of commands on few keys that together are an operation; of
-        those that name keys only, the key in place of a command."""
+        """Split an operation into (keys, command, reply) parts with as few keys as possible.
+
+        For WATCH and unsupported commands, the key takes the place of the command.
+        """
         words, seen = value[:2]
         if f == OTHER:
             return [((bytes_of(key),), key, None) for key in seen or ()]
@@ -255,7 +257,7 @@ class RecordedCommands(EngineModel):
         return Direct(keyspace, self.version)
 
     def state_of(self, kept: Mapping[bytes, Copy], watched: Watched) -> Known:
-        """Return the state in which some keys hold what was kept of them."""
+        """Build an immutable state from key snapshots and WATCHes."""
         items = []
         for key, (value, end, _) in sorted(kept.items()):
             if value is not None:
@@ -265,7 +267,7 @@ class RecordedCommands(EngineModel):
         return Known(tuple(items), unknown, *watched)
 
     def load(self, keyspace: Keyspace, state: Any, keys: Iterable[bytes]) -> None:
-        """Let some keys hold what they hold in a state, or in one of those that are possible."""
+        """Load keys from a state into a keyspace, choosing one alternative of an `AnyOf`."""
         if isinstance(state, AnyOf):
             state = min(state.states, key=repr)
         held = {item.key: item for item in state.items}
@@ -289,8 +291,7 @@ class RecordedCommands(EngineModel):
         return state if max(ends, default=0) < NEVER_MS else None
 
     def differences(self, before: Copy, after: Copy) -> Differences | None:
-        """Return in which parts a key holds something else, see `model_parts`; None if nobody knows
-        what it holds."""
+        """Return the parts in which two snapshots of a key differ; None if `after` is unknown."""
         if after.unknown:
             return None
         return differences(before.value, after.value, (before.end, after.end))
@@ -313,7 +314,7 @@ class RecordedCommands(EngineModel):
         return any(each.unknown for each in alternatives(state))
 
     def width(self, state: Any) -> int:
-        """Return for how many states one stands."""
+        """Return the number of alternatives in a state."""
         return len(state.states) if isinstance(state, AnyOf) else 1
 
     # --- steps
@@ -409,8 +410,7 @@ def _reply_of(words: Sequence[Any], reply: Any) -> Any:
 
 
 def _alone(words: Sequence[Any], seen: Any, *, known: bool) -> list[tuple[tuple[Any, ...], Any]]:
-    """Return a command on several keys as commands on one each, with their replies, if it does
-    nothing else than these."""
+    """Split a multi-key command into equivalent single-key commands and replies, if possible."""
     name, rest = words[0].upper(), words[1:]
     if len(rest) < 2 or name not in _SEVERAL:
         return [(tuple(words), seen)]

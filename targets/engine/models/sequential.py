@@ -86,9 +86,12 @@ _OPTIONS: Final = {"EX": 1000, "PX": 1}
 
 
 class Tried(NamedTuple):
-    """What a command would do in a state. `error`: that with which it is refused, without what it
-    quotes. `effect`: whether it changes something, or returns something that it would not return of
-    absent keys."""
+    """The predicted outcome of a command.
+
+    Attributes:
+        error: Its error message, without quoted arguments.
+        effect: Whether it writes, or replies differently than for absent keys.
+    """
 
     error: str | None
     effect: bool
@@ -169,8 +172,7 @@ class CommandModel(EngineModel):
         return known is not None and not is_left_out(known.name, self.version)
 
     def may_follow(self, words: Sequence[Any], keys: Container[str]) -> bool:
-        """Return what `understands` does, but for a number of arguments, and for options, that the
-        engine may not know."""
+        """Like `understands`, but also accept a wrong arity and options unknown to the engine."""
         command = encoded(words)
         known = find(self._commands, command)
         if known is None or not self.follows(words[:2]):
@@ -231,8 +233,7 @@ class CommandModel(EngineModel):
         return named.intersection(self._call(state, words, (time_ms,)).reads)
 
     def could_answer(self, words: Sequence[Any], seen: Any) -> bool:
-        """Return whether a reply is of a kind that the command may have, with another error or type
-        of value at worst in some states: a reply of no such kind is unlike this model's."""
+        """Return whether the command produces this reply type or error code in any sample state."""
         if words[0] == WATCH:
             words, seen = words[2], seen[0]
         command = encoded(words)
@@ -245,7 +246,7 @@ class CommandModel(EngineModel):
         }
         return kind_of(seen) in kinds
 
-    # --- what is there, as far as those who draw commands know
+    # --- state inspection for command generators
 
     def contents(self, state: Any, key: str, time_ms: int = TIME_MS) -> Contents | None:
         """Return what a key holds in a state; None if it is absent."""
@@ -424,8 +425,9 @@ class CommandModel(EngineModel):
         )
 
     def _as_near(self, state: Any, command: tuple[bytes, ...], reply: Any, seen: Any) -> bool:
-        """Return whether a search has found other places than expected, each as near as the one
-        that was: servers don't say in which order they list those, or which of them COUNT takes."""
+        """Return whether a geo search differs from the expected reply only in equidistant
+        members.
+        """
         at = next((i for i, word in enumerate(command) if word.upper() == b"COUNT"), len(command))
         every = (*command[:at], *command[at + 2 :], b"WITHDIST")
         found = self._executed(self._thawed(state), every, TIME_MS)
@@ -537,7 +539,7 @@ _OF_ALL_GROUPS: Final = frozenset({b"DELREF", b"ACKED", b"XDELEX", b"XACKDEL"})
 
 
 def _alone(words: Sequence[Any]) -> Sequence[Any]:
-    """Return the command that decides what another one names and sets: itself, but for WATCH."""
+    """Return the first command of a watched transaction, or any other command unchanged."""
     return words[2] if words[0] == WATCH else words
 
 

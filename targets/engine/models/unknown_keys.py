@@ -18,7 +18,7 @@ from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
 from targets.engine.models.replies import capitals, is_error, is_shortened
 from targets.engine.protocol import Context
 
-# What fixes a key whole, whatever it held: the key is as after this command on an absent one.
+# Commands that overwrite or delete a key regardless of its previous value.
 _FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
 _BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
 _SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
@@ -74,7 +74,7 @@ def _reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:
 
 
 def _fixes(sent: Sent) -> bool:
-    """Return whether a command has fixed its keys whole, whatever they held."""
+    """Return whether a command replaced or deleted its keys regardless of their values."""
     if is_error(sent.seen):
         return False
     if sent.entry.name == "SETNX":
@@ -85,8 +85,10 @@ def _fixes(sent: Sent) -> bool:
 
 
 def _made_by(name: str, command: tuple[bytes, ...], seen: Any) -> tuple[bytes, ...] | None:
-    """Return the command that makes a key what a reply has shown of it whole, () if it is absent;
-    None if the reply does not tell. A long text is not shown whole."""
+    """Return a command that recreates the value in a reply.
+
+    Return () if the key is absent, and None if the reply does not reveal the whole value.
+    """
     if len(command) < 2 or is_error(seen):
         return None
     key = command[1]

@@ -46,8 +46,7 @@ _ALONE: Final[Mapping[str, Callable[[Words], list[tuple[Any, Words]]]]] = {
 
 
 def alone(words: Sequence[Any]) -> Mapping[str, Words]:
-    """Return a command on each of its keys alone, by the key as replies show it; none if it never
-    waits for several."""
+    """Map each key of a blocking multi-key command to the same command on that key alone."""
     made = _ALONE.get(str(words[0]).upper())
     if made is None:
         return {}
