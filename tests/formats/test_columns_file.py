@@ -1,4 +1,4 @@
-"""The cache of columns: used for the history it was made from, and ignored for any other."""
+"""Tests that the cache of parsed columns is used only for the history it was built from."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _always_kept(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def recorded(path: Path, *ops: tuple) -> Path:
-    """Write a history with a number that is not whole: usual ones need no cache."""
+    """Write a history that contains a float, which makes it eligible for the cache."""
     path.parent.mkdir(exist_ok=True)
     path.unlink(missing_ok=True)
     writer = HistoryWriter(path)
@@ -167,10 +167,10 @@ def test_the_oldest_columns_are_evicted(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("changed", [{"VERSION": 1}, {"VERSION": 99}, {"_code": lambda: "other"}])
-def test_columns_of_another_release_are_made_again(
+def test_cache_of_another_release_is_rebuilt(
     changed: dict, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It may have read the same history otherwise."""
+    """Another release may have parsed the same history differently."""
     path = recorded(tmp_path / "history.jsonl", *GOOD)
     with monkeypatch.context() as other:
         for name, value in changed.items():

@@ -1,4 +1,4 @@
-"""Exported histories: in the shapes of other tools, and judged as the original."""
+"""Tests that exported histories match the formats of other tools and keep their verdict."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from harness.cli import run_command
 from harness.history import HistoryWriter, Op
 from tests.support.exploration import amount
 
-Asked = tuple[str, Any, Any]  # f, the value of the invocation, that of the answer
+Asked = tuple[str, Any, Any]  # (function, invocation value, completion value)
 
 
 def flat(key: int, value: Any) -> Any:
@@ -46,7 +46,7 @@ SET = st.one_of(
 
 
 def steps(reads: st.SearchStrategy[Any], write: str) -> st.SearchStrategy[Asked]:
-    """Transactions that read x or y, and write a value to be numbered."""
+    """Generate transactions on the keys x and y. `histories` fills in the written values."""
     one = st.tuples(st.sampled_from(["r", write]), st.sampled_from(["x", "y"]), reads)
     names = st.sampled_from(["txn", "script", "read"])
     return st.tuples(names, st.lists(one, min_size=1, max_size=3)).map(
@@ -131,7 +131,7 @@ def test_an_exported_history_has_the_same_verdict(
     assert {True, False} <= found
 
 
-# --- the shapes that other tools know, read by a reader of EDN that is not ours
+# --- Compatibility with other tools, checked with a third-party EDN parser
 
 
 def forms(text: str) -> list[dict[str, Any]]:
@@ -164,7 +164,7 @@ OPS = [
 ]
 
 
-def test_registers_have_the_shape_of_those_of_knossos(tmp_path: Path) -> None:
+def test_registers_are_exported_in_knossos_format(tmp_path: Path) -> None:
     found = forms(exported(OPS, tmp_path, "edn").read_text())
     assert [(op[":type"], op[":process"], op[":f"], op[":value"]) for op in found] == [
         (":invoke", 0, ":write", [7, 3]),
@@ -183,7 +183,7 @@ def test_registers_have_the_shape_of_those_of_knossos(tmp_path: Path) -> None:
     assert [op[":index"] for op in found] == list(range(10))
 
 
-def test_transactions_have_the_shape_of_those_of_elle(tmp_path: Path) -> None:
+def test_transactions_are_exported_in_elle_format(tmp_path: Path) -> None:
     asked, seen = [["append", 0, 1], ["r", 1, None]], [["append", 0, 1], ["r", 1, [2, 3]]]
     ops = [Op(0, 1, "invoke", 0, "script", [5, asked]), Op(1, 2, "ok", 0, "script", [5, seen])]
     found = forms(exported(ops, tmp_path, "edn").read_text())
@@ -203,7 +203,7 @@ def test_each_key_gets_a_file_that_is_the_history_of_one_object(tmp_path: Path) 
     assert run_command(["check", "--model", "cas-register", str(keys / "7.edn")]) == 1
 
 
-def test_values_in_a_table_stay_values(tmp_path: Path) -> None:
+def test_csv_export_preserves_values(tmp_path: Path) -> None:
     text = exported(OPS, tmp_path, "csv").read_text()
     rows = list(csv.DictReader(io.StringIO(text)))
     assert [(row["key"], row["value"]) for row in rows if row["type"] == "ok"] == [

@@ -174,7 +174,7 @@ def test_encodings_line_ends_and_quoting_keep_the_verdict(path, syntax, shape, e
 
 
 @pytest.mark.parametrize("suffix", [*SYNTAXES, "log", "txt", "out"])
-def test_the_text_outweighs_a_wrong_suffix(tmp_path, syntax, shape, suffix):
+def test_content_overrides_a_wrong_file_extension(tmp_path, syntax, shape, suffix):
     for _, records, is_valid in cases(shape, 2):
         path = tmp_path / f"history.{suffix}"
         path.write_text(text_of(records, syntax))

@@ -172,7 +172,9 @@ def test_a_log_of_etcd(tmp_path: Path) -> None:
     ]  # fmt: skip
 
 
-def test_a_text_of_keys_and_values(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_key_value_text_format_is_checked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     text = (
         '{:process 0, :type :invoke, :f :append, :key "k", :value "x"}\n'
         '{:process 0, :type :ok, :f :append, :key "k", :value "x"}\n'
@@ -240,7 +242,7 @@ def test_a_missing_file_and_an_unknown_suffix_are_wrong_usage(
     assert "unknown file extension; pass --format" in capsys.readouterr().err
 
 
-# --- the quick reader of EDN, beside the one that knows all of it
+# --- The native EDN parser, compared with the complete Python parser
 
 ATOMS = ("nil", "true", "false", "1", "-7", "0", "1.5", "12N", "007", "3/4", ":a", ":a/b", "word",
          "null", "+x", r"\a", r"\newline", '"a b"', r'"\"\n"', r'"\q"', '"\n"',
@@ -257,7 +259,7 @@ def drawn_edn(rng: random.Random, depth: int = 0) -> str:
     return f"{kind[:-1]}{rng.choice((' ', ', '))[:1].join(inner)}{kind[-1]}"
 
 
-def test_the_quick_reader_of_edn_returns_the_same_or_nothing() -> None:
+def test_native_edn_parser_matches_python_or_declines() -> None:
     rng = random_for(1)
     read = refused = 0
     for _ in range(20_000):
@@ -311,7 +313,7 @@ COMMITTED = """{"type": "ok", "process": 0, "value": [["append", 1, 1]]}
         ("a.txt", "Dear reader,\nthere is no history here.\n", "register", 254),
     ],
 )
-def test_the_text_tells_the_format(
+def test_format_is_detected_from_content(
     tmp_path: Path, name: str, text: str, model: str, code: int
 ) -> None:
     assert run_command(["check", "--model", model, str(written(tmp_path, name, text))]) == code

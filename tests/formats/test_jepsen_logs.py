@@ -1,4 +1,4 @@
-"""What Jepsen prints of a history, and what its checkers do with it before they judge."""
+"""Tests parsing and preprocessing of the histories that Jepsen prints and logs."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ OTHERS = (
 
 
 @pytest.mark.parametrize("form", LOGS)
-def test_a_printed_history_is_judged(tmp_path: Path, form: str) -> None:
+def test_printed_history_is_checked(tmp_path: Path, form: str) -> None:
     text = "".join(f"{LOGS[form].format(line)}\n" for line in STALE.splitlines())
     is_log = "log" in form
     if form == "with spaces":
@@ -110,7 +110,7 @@ COMMITTED = (
 )
 
 
-def test_transactions_without_invocations_are_judged_without_real_time(
+def test_transactions_without_invocations_have_no_real_time_order(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "a.edn"
@@ -137,7 +137,7 @@ def test_a_completion_must_be_that_of_its_invocation(tmp_path: Path) -> None:
         ops(path)
 
 
-def test_another_written_value_is_a_warning(
+def test_write_that_completes_with_a_different_value_warns(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "a.edn"
@@ -202,7 +202,7 @@ def test_json_as_other_programs_write_it(
     assert run_command(["check", "--model", "register", str(path)]) == 0
 
 
-def test_times_as_text_are_times(tmp_path: Path) -> None:
+def test_string_timestamps_are_parsed(tmp_path: Path) -> None:
     path = tmp_path / "a.json"
     line = '{{"process": {0}, "type": "invoke", "f": "read", "time": {1}}}\n'
     for one, other, expected in (

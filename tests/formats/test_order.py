@@ -30,7 +30,7 @@ def check(capsys, *arguments):
 
 @pytest.mark.parametrize("padding", [0, 500])
 def test_calls_that_are_logged_with_their_replies_are_sorted(tmp_path, capsys, padding):
-    """However small the step back is compared with the length of the history."""
+    """Events are sorted even if time goes back only slightly in a long history."""
     events = [*pair(0, "write", 1, 1, 2), *pair(0, "read", 1, 9, 10), *pair(1, "write", 2, 4, 5)]
     for i in range(padding):
         events += pair(0, "write", 3, 20 + 9 * i, 25 + 9 * i)

@@ -1,4 +1,4 @@
-"""Histories that are scanned are those that the readers of their formats read."""
+"""Tests that the native scanner and the Python readers produce the same histories."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ FILES = [
 
 
 def both(path: Path, *, drops_nil: bool) -> tuple[History, Scanned] | None:
-    """Return a history as it is read, and as it is scanned; None for an unusual one."""
+    """Parse a file with the Python reader and the native scanner; None if either declines."""
     try:
         form = format_of(path, None)
         if form.dialect is None:
@@ -85,7 +85,7 @@ def test_the_columns_are_those_of_the_pairs(tmp_path: Path, text: str) -> None:
     "value",
     ["1.5", "01", "[1", "\\u0041", '"\\u0041"', '"\x01"', '{"a":1}]', "nul", "1e3", "", "1}{", "-"],
 )
-def test_what_is_unusual_is_left_to_the_reader(tmp_path: Path, value: str) -> None:
+def test_scanner_declines_unusual_values(tmp_path: Path, value: str) -> None:
     path = tmp_path / "a.jsonl"
     head = '{"index":0,"time":0,"type":"invoke","process":0,"f":"write","value":'
     path.write_text(f"{head}{value}}}\n")
@@ -101,7 +101,7 @@ ODD = {1: "a,1", 2: 'é"\n', 3: True, 4: [], 5: [1, [2]], 6: "", 7: -7, 8: "8]"}
 def test_transactions_have_the_verdicts_of_their_pairs(
     tmp_path: Path, separators: tuple[str, str]
 ) -> None:
-    """Whatever is written, and however the lines are spaced."""
+    """Scanning preserves verdicts for unusual values and any JSON spacing."""
     path = tmp_path / "a.jsonl"
     found = Counter[bool]()
     for seed in seeds(100):
@@ -131,7 +131,7 @@ def odd(op: Op) -> Op:
     return op.completed(op.type, value=[[f, key, replaced(value)] for f, key, value in op.value])
 
 
-def test_a_long_transaction_that_reads_what_it_appended_costs_no_more_than_its_text(
+def test_long_transaction_is_parsed_in_linear_time(
     tmp_path: Path,
 ) -> None:
     """Looking through all of its steps for each read would take a hundred times as long."""

@@ -144,7 +144,7 @@ EVENTS_ALONE = "time,client,type,op,value\n"
 @pytest.mark.parametrize(
     ("text", "model", "code"),
     [
-        # What an error hid, or a compare-and-set did not do, need not have happened.
+        # A write that timed out may not have happened, and a failed CAS has no effect.
         (CLIENTS + "a,write,1,0,5\na,write,2,6,7,timeout\nb,read,1,8,9\n", "register", 0),
         (CLIENTS + "a,write,1,0,5\na,write,2,6,7,0\nb,read,1,8,9\n", "register", 1),
         (CLIENTS + 'a,write,1,0,5\na,cas,"[0, 2]",6,7,,false\nb,read,1,8,9\n', "cas-register", 0),
@@ -157,11 +157,11 @@ EVENTS_ALONE = "time,client,type,op,value\n"
         (CLIENTS + "a,acquire,,0,5\nb,acquire,,8,9\n", "reentrant-lock", 1),
         (CLIENTS + "a,acquire,,0,5\na,acquire,,8,9\n", "reentrant-lock", 0),
         (CLIENTS + "a,acquire,,0,5\nb,acquire,,8,9\n", "all", 1),
-        # Numbers of rows are no operations; a unit is that of all times.
+        # An op_id column is not the operation. The unit of one time column applies to all.
         ("op_id,client,op,value,start_ms,end\n7,a,write,1,0,5\n8,b,read,1,6,7\n", "register", 0),
         ("op_id,client,op,value,start,end_ms\n7,a,write,1,0,5\n8,b,read,,6,7\n", "register", 1),
         ("event_time,client,event,op,value\n1,a,invoke,read,\n2,a,ok,read,1\n", "register", 1),
-        # Steps without sessions, without an end, and rolled back with success.
+        # Transactions with no session, with no commit row, or with a successful rollback.
         ("txn,op,key,value\n1,w,x,1\n1,w,y,1\n2,r,x,1\n2,r,y,\n", "read-atomic", 1),
         (SESSIONS + "1,1,w,x,1\n1,2,r,x,\n1,2,commit\n", "strong-session-serializable", 0),
         (SESSIONS + "1,1,w,x,1\n1,1,commit\n1,2,r,x,\n1,2,commit\n",
@@ -170,12 +170,12 @@ EVENTS_ALONE = "time,client,type,op,value\n"
          "read-committed", 1),
         (SESSIONS + "1,1,w,x,1,timeout\n1,1,commit\n1,2,r,x,\n1,2,commit\n",
          "strong-session-serializable", 0),
-        # Times: what one client did within a tick of the clock, and fractions.
+        # Several operations of one client with the same timestamp, and fractional times.
         (CLIENTS + "a,write,1,5,5\na,write,2,5,5\na,read,1,5,5\n", "register", 1),
         (CLIENTS + "a,write,1,0.1,0.2\nb,read,,0.3,0.4\n", "register", 1),
         (CLIENTS + "a,write,1,2024-05-17 09:30:00.1,2024-05-17 09:30:00.25\n"
          "b,read,,2024-05-17 09:30:00.5,2024-05-17 09:30:00.6\n", "register", 1),
-        # Logs of two clients in one file: what has one time is concurrent. The newest may be first.
+        # Concatenated client logs: equal timestamps are concurrent. Rows may be newest first.
         (EVENTS_ALONE + "1,a,invoke,write,1\n5,a,ok,write,1\n5,a,invoke,write,2\n9,a,ok,write,2\n"
          "2,b,invoke,read,\n5,b,ok,read,2\n", "register", 0),
         (EVENTS_ALONE + "1,a,invoke,write,1\n5,a,ok,write,1\n6,a,invoke,write,2\n9,a,ok,write,2\n"
@@ -209,7 +209,7 @@ def test_a_table_is_read_as_its_writer_meant_it(
         ("time,client,type,op\n2,a,ok,read\n1,b,invoke,read\n3,b,ok,read\n", ":2: process a comp"),
     ],
 )  # fmt: skip
-def test_what_is_missing_in_a_row_is_not_guessed(
+def test_incomplete_row_is_rejected(
     tmp_path: Path, text: str, why: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert judged(tmp_path, text) == 254

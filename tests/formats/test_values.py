@@ -1,4 +1,4 @@
-"""Values of files: what is equal, what is refused, and what an answer may say."""
+"""Tests values in history files: equality, size limits, and matching replies to invocations."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_true_is_not_1_but_equal_to_a_bool_that_a_model_computes() -> None:
     assert str(read[0]) == "true"
 
 
-def test_a_model_takes_the_truth_of_a_file_for_its_own_flag() -> None:
+def test_model_accepts_a_parsed_boolean() -> None:
     state = Set().init()
     assert Set().step(state, "add", (1, Truth.YES), True) == frozenset({1})
 
@@ -153,7 +153,7 @@ HUGE = "1" * 1_000_000
 
 @pytest.mark.parametrize("name", ["a.edn", "a.json", "a.jsonl", "a.csv"])
 @pytest.mark.parametrize("value", [HUGE, "[" * 100_000, '{"a":' * 5_000, f"1e{HUGE}"])
-def test_what_is_past_a_limit_is_refused_in_one_line(
+def test_oversized_value_is_rejected_in_one_line(
     tmp_path: Path, name: str, value: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = register(tmp_path, name, value, "1")
@@ -161,7 +161,7 @@ def test_what_is_past_a_limit_is_refused_in_one_line(
     code = run_command(["check", "--model", "register", str(path)])
     said = capsys.readouterr().err
     assert time.process_time() - began < 5
-    assert code == 254 or (name == "a.csv" and value[0] in "[{")  # a text, there
+    assert code == 254 or (name == "a.csv" and value[0] in "[{")  # CSV treats it as a string
     assert len(said.splitlines()) <= 1
     assert len(said) < 1_000
 
@@ -174,7 +174,7 @@ def test_a_line_of_100_mb_is_refused(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert "a.json:2: the line is longer than the limit of 32 MB" in capsys.readouterr().err
 
 
-# --- answers
+# --- Matching completions to invocations
 
 
 @pytest.mark.parametrize(
@@ -190,7 +190,9 @@ def test_a_line_of_100_mb_is_refused(tmp_path: Path, capsys: pytest.CaptureFixtu
         ("cas", [1, 2], False, "false instead of [1 2]"),
     ],
 )
-def test_an_answer_to_something_else(f: str, asked: Any, value: Any, wrong: str | None) -> None:
+def test_mismatched_completion_is_detected(
+    f: str, asked: Any, value: Any, wrong: str | None
+) -> None:
     assert answer(f, asked, value).wrong == wrong
     assert answer(f, [7, asked], [7, value], keyed=True).wrong == wrong
     assert answer(f, [7, asked], [8, value], keyed=True).wrong == "key 8 instead of 7"
@@ -208,7 +210,7 @@ def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: b
 
 
 @given(VALUES | st.lists(STEP | VALUES), VALUES | st.lists(STEP | VALUES))
-def test_both_ways_through_a_file_compare_alike(asked: Any, value: Any) -> None:
+def test_fast_and_general_readers_agree(asked: Any, value: Any) -> None:
     ops = [{"type": "invoke", "process": 0, "f": "txn", "value": asked},
            {"type": "ok", "process": 0, "f": "txn", "value": value}]  # fmt: skip
     source = Source(Path("a.json"), ops, [1, 2], list(ops[0]))
@@ -221,7 +223,7 @@ def test_both_ways_through_a_file_compare_alike(asked: Any, value: Any) -> None:
     assert quick is None or quick.history == found
 
 
-def test_another_written_value_counts_and_is_told() -> None:
+def test_differing_written_value_is_used_and_reported() -> None:
     assert answer("write", 6, 7) == (7, None, "7 instead of 6")
     assert answer("write", 1, True).differs == "true instead of 1"
     assert answer("write", 1, 1.0).differs is None
@@ -230,7 +232,7 @@ def test_another_written_value_counts_and_is_told() -> None:
     assert answer("read", None, 7).differs is None
 
 
-def test_an_answer_without_a_value_is_one_to_what_was_asked() -> None:
+def test_completion_without_a_value_uses_the_invocation_value() -> None:
     assert answer("write", 6, None).value == 6
     assert answer("write", [1, 6], [1, None], keyed=True).value == [1, 6]
     steps = [["w", 1, 2], ["r", 1, None]]  # nobody knows what it read

@@ -1,4 +1,4 @@
-"""The fault that strikes at points of the code."""
+"""Tests the `ambush` fault, which partitions a node when it reaches a failpoint."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ HANDS_OVER = "a primary handed over"
 
 
 def run(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.Judged, Any]:
-    """Run an ambush that begins just before a hand-over; return its end, too."""
+    """Arm the fault just before a planned failover. Return the checked run and the heal event."""
     plan = folder / f"plan{seed}.json"
     plan.write_bytes(msgspec.json.encode([
         {"at_s": 0.5, "fault": "ambush", "until_s": 1.2, "arguments": {"seed": seed, **ambush}},
@@ -37,7 +37,9 @@ def run(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.Judged, Any]:
 
 
 @pytest.mark.parametrize(("way", "after_ms"), [("in", 0), ("out", 0), ("both", 0), ("in", 50)])
-def test_a_primary_is_cut_off_as_it_hands_over(tmp_path: Path, way: str, after_ms: int) -> None:
+def test_primary_is_partitioned_during_planned_failover(
+    tmp_path: Path, way: str, after_ms: int
+) -> None:
     judged, ended = run(tmp_path, 1, way=way, after_ms=after_ms)
     struck = ended.effect["struck"]
     assert struck["point"] == HANDS_OVER
@@ -56,13 +58,13 @@ def test_a_primary_is_cut_off_as_it_hands_over(tmp_path: Path, way: str, after_m
 
 
 @pytest.mark.parametrize("after_ms", [0, 650], ids=["in time", "healed as it turns"])
-def test_one_that_turns_leaves_no_cut(tmp_path: Path, after_ms: int) -> None:
+def test_partition_that_reverses_direction_is_fully_healed(tmp_path: Path, after_ms: int) -> None:
     judged, ended = run(tmp_path, 1, way="turn", after_ms=after_ms)
     assert ended.effect["struck"]["point"] == HANDS_OVER
     assert judged.results.claims["recovers"].valid is True
 
 
-def test_one_that_meets_nothing_proves_nothing(tmp_path: Path) -> None:
+def test_untriggered_fault_gives_unknown_verdict(tmp_path: Path) -> None:
     judged, ended = run(tmp_path, 1, way="both", after_ms=5000)
     assert not ended.effective
     assert measured(ended.effect) == "no node reached the failpoint"
@@ -70,7 +72,7 @@ def test_one_that_meets_nothing_proves_nothing(tmp_path: Path) -> None:
     assert "ambush" not in likely_cause(judged.recorded, 0, 1150 * MS, None, None).clause
 
 
-def test_it_is_refused_where_no_point_is_heard(tmp_path: Path) -> None:
+def test_fault_is_rejected_without_failpoint_support(tmp_path: Path) -> None:
     for target, environment, why in (
         ("memorydb", "local", "cannot observe failpoints"),
         ("redis-model", "simulated", "has no failpoints"),

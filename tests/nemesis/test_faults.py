@@ -261,14 +261,14 @@ def test_an_unavailable_fault_is_refused_with_a_reason(names, env, target, reaso
     assert reason in str(e.value)
 
 
-def test_a_fault_is_called_as_it_was_registered(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that a plan, and the history of its run, can name it."""
+def test_fault_takes_its_registered_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Plans and histories refer to a fault by its registered name."""
     monkeypatch.setattr(catalogue, "load", lambda group, name: Reset)
     assert Reset.name != "my-reset"
     assert [f.name for f in catalogue.named("my-reset")] == ["my-reset"]
 
 
-def test_servers_of_the_user_get_the_faults_between_clients_and_them() -> None:
+def test_external_servers_support_only_client_network_faults() -> None:
     chosen = chosen_by_name("all", WithFailover(), EXTERNAL)
     assert [f.name for f in chosen] == ["partition", "reset", "slow"]
     context = DrawContext(rng=random.Random(1))
@@ -293,7 +293,7 @@ async def inject(s: System, name: str, drawn: DrawContext | None = None, **given
 
 
 @pytest.mark.parametrize("seed", seeds(30))
-def test_a_drawn_partition_always_cuts_the_primary_from_something(seed: int) -> None:
+def test_random_partition_always_affects_the_primary(seed: int) -> None:
     for primary in ("n1", "n2", "n3"):
         s = system()
         s.target.leads = primary
@@ -562,7 +562,7 @@ def test_a_fault_due_after_the_time_limit_does_not_begin() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(20))
-def test_nobody_is_to_take_over_while_nobody_runs(seed: int) -> None:
+def test_failover_is_not_combined_with_total_power_loss(seed: int) -> None:
     candidates = faults("power-all", "failover", "pause-lease", "partition")
     for i in range(20):
         shuffled = random.Random(f"{seed}/{i}").sample(candidates, len(candidates))
@@ -590,7 +590,7 @@ def test_two_faults_that_stop_processes_are_incompatible() -> None:
 
 
 def test_a_fault_on_the_primary_waits_for_an_election(monkeypatch: pytest.MonkeyPatch) -> None:
-    """While no node is known to be the primary it tries again, for a while."""
+    """The nemesis retries for a limited time while no primary is known."""
     monkeypatch.setattr("harness.nemesis.nemesis.ELECTION_S", 0.3)
 
     async def main() -> None:

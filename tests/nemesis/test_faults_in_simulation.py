@@ -54,7 +54,7 @@ OPERATIONS = [
         "half-open",
     ],
 )
-def test_the_reference_stands_it_and_it_has_effects(
+def test_reference_database_tolerates_effective_faults(
     tmp_path: Path, nemesis: str, seed: int
 ) -> None:
     """The plan leaves two seconds for recovery. After `power-all` that takes about 1.5 s: nodes
@@ -73,9 +73,7 @@ def test_the_reference_stands_it_and_it_has_effects(
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_a_primary_whose_clock_stood_still_reads_old_values_and_is_not_accused(
-    tmp_path: Path, seed: int
-) -> None:
+def test_stale_read_under_clock_freeze_gives_unknown_verdict(tmp_path: Path, seed: int) -> None:
     """Client 2 stays with the frozen primary, which finds its read when it resumes."""
     script = [
         operation(0.1, 2, "read", [0, None]),
@@ -125,7 +123,7 @@ def test_shards_change_while_clients_use_them(tmp_path: Path, name: str, seed: i
         assert ended.error is None
 
 
-def test_damage_that_a_process_does_not_tell_is_a_violation(
+def test_unreported_corruption_is_a_violation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     load = store.Store._load
@@ -149,7 +147,7 @@ def test_damage_that_a_process_does_not_tell_is_a_violation(
 
 def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     async def stay(self, names):
-        """As when the process is killed before it has removed them."""
+        """Keep the segments, as if the process were killed before removing them."""
 
     def oldest(disk):
         name = min(n for n in disk.names() if "segment" in n and "damaged" not in n)
@@ -180,7 +178,7 @@ def test_damage_of_the_last_records_is_noticed(tmp_path: Path, place: int) -> No
     assert healed.what.effect["noticed"]
 
 
-def test_a_negative_part_is_at_the_end_of_the_newest_segment() -> None:
+def test_negative_damage_position_selects_the_newest_segment_tail() -> None:
     names = ["s1-meta", "s1-segment-0-9", "s1-segment-0-10", "s2-segment-0-11"]
     assert newest_segment("s1-segment-0-9", names) == "s1-segment-0-10"
     assert damaged_bit(1000, -1) == (1000 - TAIL_BYTES, 1)

@@ -1,4 +1,4 @@
-"""Which slots a move is aimed at."""
+"""Tests how the `move-slots` fault chooses the slot range to migrate."""
 
 from __future__ import annotations
 

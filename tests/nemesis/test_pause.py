@@ -1,4 +1,4 @@
-"""A node that replies while it is paused was not paused."""
+"""Tests that a pause counts as ineffective if the node replies during it."""
 
 from __future__ import annotations
 

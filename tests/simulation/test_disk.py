@@ -16,7 +16,7 @@ from harness.simulation.disk import SimulatedDisk
 from tests.simulation.worlds import world
 from tests.support.exploration import amount
 
-CUTS = 1000  # of each pattern
+CUTS = 1000  # power cuts per write pattern
 Files = dict[str, bytes]
 
 
@@ -323,7 +323,7 @@ async def one_of_two_fails(disk: SimulatedDisk) -> None:
     )
 
 
-def test_an_fsync_beside_one_that_fails_does_not_claim_to_have_saved_it() -> None:
+def test_fsync_that_overlaps_a_failed_fsync_also_fails() -> None:
     assert set(outcomes(one_of_two_fails, 100)) == {
         (("f", b"a"),),
         (("f", b"a\0"),),

@@ -63,7 +63,7 @@ def test_a_cancelled_timeout_and_wait_for_work() -> None:
 
 
 def instant_order(seed: int) -> list[str]:
-    """Return the order in which machines act whose timers end at the same instant."""
+    """Return the order in which machines run when their timers expire at the same instant."""
     names = [f"m{i}" for i in range(8)]
     w = world(*names, seed=seed)
     seen: list[str] = []
@@ -120,8 +120,8 @@ def test_time_that_stands_still_is_a_livelock() -> None:
         w.run(main())
 
 
-def test_a_process_that_hangs_in_one_call_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that works as long in many steps is not."""
+def test_process_that_hangs_in_one_call_is_terminated(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A process that works equally long in many short steps keeps running."""
     monkeypatch.setattr("harness.simulation.sandbox.HANG_TIMEOUT_S", 0.05)
     w, said = world(), []
     w.on_log = lambda process, text: said.append((process.name, text))

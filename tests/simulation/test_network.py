@@ -15,8 +15,8 @@ from tests.simulation.worlds import Echo, Sink, connect, seconds, server, start,
 from tests.support.exploration import amount
 
 
-def test_a_process_that_keeps_another_busy_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As much traffic of a client ends none."""
+def test_process_that_floods_another_is_terminated(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The same amount of traffic from a client terminates no process."""
     monkeypatch.setattr("harness.simulation.world.STORM_EVENTS_PER_S", 500)
 
     def run(by_client: bool) -> list[str]:
@@ -63,7 +63,7 @@ def test_bytes_arrive_in_order_whatever_the_latency() -> None:
     w.run(main())
 
 
-def test_a_cut_holds_bytes_and_keeps_the_connection() -> None:
+def test_partition_holds_bytes_and_keeps_the_connection() -> None:
     w = world()
     made: list[Echo] = []
 
@@ -120,7 +120,7 @@ def test_the_operator_is_never_cut_off() -> None:
     w.run(main())
 
 
-def test_a_connection_begun_in_a_cut_is_made_after_it() -> None:
+def test_connection_started_during_a_partition_completes_after_it() -> None:
     w = world()
 
     async def main() -> None:
@@ -409,7 +409,7 @@ def test_shapes_delay_throttle_and_lose() -> None:
     st.integers(0, 1000),
 )
 @settings(max_examples=amount(80))
-def test_no_byte_is_lost_doubled_or_moved(steps, seed: int) -> None:
+def test_no_byte_is_lost_duplicated_or_reordered(steps, seed: int) -> None:
     """Whatever the cuts and pauses, in the end the echo equals what was sent."""
     w = world(seed=seed, delays=Delays(slow_per_1024=100))
     made: list[Echo] = []
@@ -693,7 +693,7 @@ def test_held_bytes_of_a_machine_that_loses_power_are_lost() -> None:
     w.run(main())
 
 
-def test_a_slow_world_delivers_much_data_bit_by_bit() -> None:
+def test_slow_network_delivers_large_writes_gradually() -> None:
     w = world(delays=Delays(low_ns=0, high_ns=0, slow_per_1024=0, bytes_per_s=1_000_000))
 
     async def main() -> None:

@@ -61,7 +61,7 @@ def test_a_killed_process_runs_no_cleanup(death: str) -> None:
     assert w.run(main()) == []
 
 
-def test_a_restarted_process_has_the_same_disk_and_another_stream() -> None:
+def test_restarted_process_keeps_its_disk_and_gets_a_new_random_stream() -> None:
     w = world()
     starts: list[tuple[int, float]] = []
 

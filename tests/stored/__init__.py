@@ -10,7 +10,7 @@ LARGE_SAMPLES = Path(
 )
 NO_LARGE_SAMPLES = f"no larger samples in {LARGE_SAMPLES}: set HARNESS_STORED_SAMPLES"
 
-# Of `extractall`: Python 3.11.2 of Debian 12 has no filters.
+# Arguments for `extractall`. Debian 12's Python 3.11.2 has no extraction filters.
 SAFELY = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
 
 

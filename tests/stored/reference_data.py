@@ -53,8 +53,10 @@ def unpacked(release: str, to: Path) -> Path:
 
 
 def digests() -> Generator[tuple[Any, ...], Any, dict[str, str]]:
-    """Yield commands, and be sent their replies in RESP2; return a digest of each key by its name:
-    of type, value and time of expiry, and of the groups of a stream."""
+    """Compute a digest of each key's type, value, expiry time and stream groups.
+
+    The generator yields commands, receives their RESP2 replies, and returns the digests by key.
+    """
     found = {}
     for key in sorted((yield ("KEYS", "*"))):
         kind = yield ("TYPE", key)
@@ -74,8 +76,10 @@ def digests() -> Generator[tuple[Any, ...], Any, dict[str, str]]:
 
 
 class Cluster:
-    """Three AZs, a node and a snapshotter, as a user starts them by hand: their data are in the
-    folders `az1` to `az3` and `objects`, what they print is in `NAME.log`."""
+    """Real processes of the reference database: three log replicas, a node and a snapshotter.
+
+    Their data is in the folders `az1` to `az3` and `objects`, and their output in `NAME.log`.
+    """
 
     def __init__(self, folder: Path, python: str, every: int = EVERY) -> None:
         """`every`: entries between snapshots; 0: there are none."""
@@ -183,7 +187,7 @@ def is_trimmed(folder: Path) -> bool:
 
 
 def make(python: str, archive: Path) -> None:
-    """Make an archive with a release."""
+    """Write sample data with an installed release, and archive it."""
     with tempfile.TemporaryDirectory() as where, tarfile.open(archive, "w:xz", preset=9) as out:
         for state, every in (("whole", 0), ("trimmed", EVERY), ("functions", EVERY)):
             if state == "functions" and any(old in archive.name for old in RELEASES[:2]):

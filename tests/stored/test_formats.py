@@ -1,4 +1,4 @@
-"""Format numbers: a later format than is known is refused in one line, and never misread."""
+"""Tests that files with a newer format version are rejected with a one-line error."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def written(path: Path, **data: object) -> Run:
 
 
 @pytest.mark.parametrize("command", ["check", "report", "replay", "shrink"])
-def test_a_later_run_is_refused_in_one_line(
+def test_run_in_a_newer_format_is_rejected(
     command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = written(tmp_path / "run", format=FORMAT + 1, spec="of another shape")
@@ -37,7 +37,7 @@ def test_a_later_run_is_refused_in_one_line(
     )
 
 
-def test_a_later_run_is_listed_and_says_so(tmp_path: Path) -> None:
+def test_run_in_a_newer_format_is_marked_in_the_listing(tmp_path: Path) -> None:
     written(tmp_path / "a" / "run", format=FORMAT + 1, spec="of another shape")
     (entry,) = entries(tmp_path)
     assert (entry.path, entry.verdict) == ("a/run", "error")
@@ -47,14 +47,14 @@ def test_a_later_run_is_listed_and_says_so(tmp_path: Path) -> None:
 @pytest.mark.parametrize("content", [
     {"format": FORMAT + 1, "environment": 1}, {"format": FORMAT + 1, "plan": [{"new": 1}]},
 ])  # fmt: skip
-def test_a_later_plan_is_refused(content: object, tmp_path: Path) -> None:
+def test_plan_in_a_newer_format_is_rejected(content: object, tmp_path: Path) -> None:
     path = tmp_path / "plan.json"
     path.write_text(json.dumps(content))
     with pytest.raises(UsageError, match="later version of harness"):
         read_plan(path)
 
 
-def test_a_baseline_may_have_its_number(tmp_path: Path) -> None:
+def test_baseline_may_have_a_format_version(tmp_path: Path) -> None:
     path = tmp_path / "known.toml"
     path.write_text('format = 1\n[[known]]\nclaim = "copies"\n')
     assert [known.claim for known in read_baseline(path)] == ["copies"]
@@ -69,14 +69,14 @@ def test_a_baseline_may_have_its_number(tmp_path: Path) -> None:
     {"format": "2"}, {"format": True}, {"format": 0}, {"format": 1}, {"format": 1, "spec": 5},
     {"format": 1, "spec": {"target": "redis", "workload": "set"}}, {"format": FORMAT, "spec": {}},
 ])  # fmt: skip
-def test_what_is_no_record_is_refused_with_its_place(content: dict, tmp_path: Path) -> None:
+def test_malformed_record_is_rejected_with_its_location(content: dict, tmp_path: Path) -> None:
     run = written(tmp_path / "run", **content)
     with pytest.raises(UsageError, match=r"run/test\.json does not describe a run"):
         run.read_record()
 
 
-def test_what_a_run_of_ecc1e04_depends_on_is_where_that_wrote_it(tmp_path: Path) -> None:
-    """In fields of its own, also for classes that are gone."""
+def test_verdict_inputs_are_read_from_legacy_fields(tmp_path: Path) -> None:
+    """Release ecc1e04 used separate fields. They are read even for classes that were removed."""
     spec = {"target": "no:Such", "workload": "no:Such"}
     info = {"target": {"target": "such", "version": "1"}, "environment": {"environment": "local"}}
     wrote = {"promises": ["log"], "minimum": {"read": 5}, "harms": {"no:Fault": ["disks"]}}
@@ -87,7 +87,7 @@ def test_what_a_run_of_ecc1e04_depends_on_is_where_that_wrote_it(tmp_path: Path)
 
 
 def test_events_of_other_tools_stay_as_they_are(tmp_path: Path) -> None:
-    """They may have the names of ours."""
+    """Other tools may use the same event names as the harness."""
     values = ["majority", ["n1", "n2"], {"n1": ["n2"]}, None]
     history = [
         Op(2 * i + j, i, kind, "nemesis", f, value)

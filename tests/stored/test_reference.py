@@ -1,4 +1,4 @@
-"""Data that released servers wrote open whole in today's, also after a crash at any point."""
+"""Tests that data written by earlier releases loads completely, even after a crash."""
 
 from __future__ import annotations
 
@@ -82,7 +82,9 @@ class Stored(Shards):
         *(soak(release, "whole") for release in RELEASES[1:]),
     ],
 )
-def test_data_of_a_release_open_whole(release: str, state: str, tmp_path: Path) -> None:
+def test_data_of_an_earlier_release_loads_completely(
+    release: str, state: str, tmp_path: Path
+) -> None:
     """Every key is there, in every node; the log goes on, and newer snapshots replace the old."""
     folder = unpacked(release, tmp_path) / state
     expected = json.loads((folder / "digests.json").read_text())
@@ -137,7 +139,7 @@ class Crash(BaseException):
 
 
 class Stopping:
-    """A disk on which the machine stops after some more changes, or syncs."""
+    """A disk that crashes the machine after a set number of changes or syncs."""
 
     def __init__(self, disk: Disk, steps: int) -> None:
         self._disk = disk
@@ -187,7 +189,7 @@ async def opened(host: Any, disk: Any) -> tuple[Meta, list[Any]]:
 
 
 async def crashes(host: Any, after: int, *, power: bool) -> bool:
-    """Open the data, and crash after a number of steps; return whether it took as many."""
+    """Open the data and crash after `after` steps. Return whether the crash was reached."""
     try:
         await opened(host, Stopping(host.disk, after))
     except Crash:
@@ -275,7 +277,7 @@ def test_machines_that_fail_while_old_data_are_opened_lose_nothing(
 
 
 async def value_of(client: Redis, key: bytes, kind: str) -> Any:
-    """Return a value in the form of which the shared samples have digests."""
+    """Return a key's value in the form used for the digests of the shared samples."""
     match kind:
         case "string":
             return await client.get(key)
@@ -293,7 +295,7 @@ async def value_of(client: Redis, key: bytes, kind: str) -> Any:
 
 @pytest.mark.soak
 @pytest.mark.skipif(not LARGE.exists(), reason=NO_LARGE_SAMPLES)
-def test_a_larger_database_of_the_first_release_opens_whole(tmp_path: Path) -> None:
+def test_large_database_of_the_first_release_loads_completely(tmp_path: Path) -> None:
     """4,361 keys of every type; the log has only its end, so the snapshots are needed."""
     with tarfile.open(LARGE) as packed:
         packed.extractall(tmp_path, **SAFELY)

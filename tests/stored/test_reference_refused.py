@@ -1,4 +1,4 @@
-"""Servers that find data of a later release, or that they can't write, end with a line."""
+"""Tests that servers exit with a one-line error if their data is too new or not writable."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def ended(cluster: Cluster, name: str, within_s: float = 30.0) -> tuple[int | No
     return cluster.processes[name].returncode, lines[-1]
 
 
-def test_snapshots_of_a_later_release_end_the_node(tmp_path: Path) -> None:
+def test_node_exits_on_snapshots_of_a_newer_release(tmp_path: Path) -> None:
     """It does not start empty, although it could follow the rest of the log."""
     folder = unpacked("8f14c01", tmp_path) / "trimmed"
     for file in (folder / "objects").iterdir():

@@ -40,8 +40,8 @@ from tests.support.surface import keys
 LARGE = LARGE_SAMPLES / "runs-d120ed1.tar.xz"
 
 
-# Verdicts that differ from those that the release gave, by the name of the test: what is judged
-# now, and the fault of the old checker that explains it.
+# Verdicts that changed since the release. Maps a test name to the current verdict and the bug in
+# the old checker that explains the change.
 MENDED = {
     "d120ed1/redis-model-ttl-partition,failover": {
         "ttl": (False, "it noticed keys that came back, but not those that a failover lost"),
@@ -70,19 +70,18 @@ def samples(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def sample(samples: Path, begin: str) -> Path:
-    """Return the first sample whose name begins so."""
+    """Return the first sample whose name starts with `begin`."""
     return samples / next(name for name in SAMPLES if name.startswith(begin))
 
 
 def judged_claims(results: Results) -> dict[str, object]:
-    """Return the verdicts on what was judged, by the names that the claims have now."""
+    """Return the verdict of each checked property, keyed by its current name."""
     now = {"absent-for-ever": "ttl"}
     return {now.get(name, name): c.valid for name, c in results.claims.items() if c.judged}
 
 
 def check_again(run: Run, mended: Mapping[str, tuple[bool, str]] | None = None) -> Results:
-    """Judge and report a run: the run, and each claim that was judged, has the verdict it had,
-    unless a checker was mended. Return the results."""
+    """Recheck and report a run. Assert that its verdicts are unchanged, except for `mended`."""
     before, changed = run.read_results(), {name: v for name, (v, _) in (mended or {}).items()}
     fields = set(keys("", json.loads(run.results.read_text())["claims"]))
     judged = pipeline.judge_again(run)
@@ -118,8 +117,8 @@ def test_larger_runs_have_the_verdicts_that_they_had(tmp_path: Path) -> None:
         check_again(Run(tmp_path / name))
 
 
-def test_a_run_that_was_killed_at_any_moment_is_judged(samples: Path, tmp_path: Path) -> None:
-    """It is never valid, and has no other violation than the whole run."""
+def test_run_killed_at_any_moment_can_be_checked(samples: Path, tmp_path: Path) -> None:
+    """A truncated run is never valid, and shows only violations that the full run has."""
     rng = random.Random(SEED or 1)
     for name in rng.sample(SAMPLES, amount(6, len(SAMPLES))):
         run = Run(shutil.copytree(samples / name, tmp_path / name))
@@ -217,7 +216,7 @@ def test_a_plan_without_its_history_is_refused(
     assert "the run's faults are in its history" in capsys.readouterr().err
 
 
-def test_what_was_recorded_counts_not_what_classes_say_today(
+def test_verdict_uses_recorded_settings_instead_of_current_classes(
     samples: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Not even the class of the target is needed."""

@@ -39,7 +39,7 @@ RESTRICTED = (
 TAGS = "-needs:debug -needs:repl -needs:save -needs:config-maxmemory"
 BEGINS = b"### Starting test "
 WANTED = 0.98
-PORTS = itertools.count(12_000, 32)  # of the suite itself, which needs each plus 10,000, too
+PORTS = itertools.count(12_000, 32)  # the suite also uses each port + 10,000
 
 
 def files_of(source):
@@ -71,7 +71,7 @@ def run_file(source, file, port, log, patience_s):
 
 
 class Listener:
-    """A proxy. `tests`: (name, the restricted commands that it sent), in order."""
+    """A proxy that records in `tests` each test's name and the restricted commands it sent."""
 
     def __init__(self, port):
         self.tests = []

@@ -1,4 +1,4 @@
-"""Deliberate bugs: each can be planted and taken out again, and what it does is counted."""
+"""Tests that deliberate bugs can be enabled, disabled and detected, and that hits are counted."""
 
 from __future__ import annotations
 
@@ -66,9 +66,7 @@ def test_a_write_that_was_answered_too_early_is_found_lost(tmp_path: Path, seed:
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_only_stubborn_clients_see_a_primary_that_serves_for_too_long(
-    tmp_path: Path, seed: int
-) -> None:
+def test_only_sticky_clients_observe_a_stale_primary(tmp_path: Path, seed: int) -> None:
     """All clients read before the failover. After it, one writes and all read again."""
     reads = [operation(at, client, "read", [0, None]) for at in (0.2, 1.65) for client in range(9)]
     script = [*reads, operation(1.6, 9, "write", [0, 1])]
@@ -112,7 +110,7 @@ OF_REDIS = {
 
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("bug", OF_REDIS)
-def test_what_redis_keeps_is_found_broken(tmp_path: Path, bug: str, seed: int) -> None:
+def test_bugs_that_break_redis_guarantees_are_detected(tmp_path: Path, bug: str, seed: int) -> None:
     """Also under faults in which asynchronous replication loses writes by design."""
     workload, claim, faults, script = OF_REDIS[bug]
     given = {"target": "redis-model", "workload": workload, "time_limit_s": 1.5, "seed": seed}
@@ -163,7 +161,7 @@ def scripted_hunt(
 def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
     scripted_hunt: Search, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A bug whose own code failed was found, as no node served any more."""
+    """Otherwise an unrelated failure would count as a detection of the bug."""
     uncounted = OF_MEMORYDB["reads-not-held"]._replace(broken=lambda right, hit, *given: 0)
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", uncounted)
     outcome = find_bug(scripted_hunt, tmp_path)
@@ -171,7 +169,7 @@ def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
     assert "invalid for a reason other than the bug: harness run " in row(outcome)
 
 
-def test_nor_does_one_that_is_invalid_for_another_reason_while_the_bug_has_effects(
+def test_unrelated_violation_does_not_count_as_detecting_the_bug(
     scripted_hunt: Search, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def harmless(right, hit, *given):
@@ -190,7 +188,7 @@ def test_nor_does_one_that_is_invalid_for_another_reason_while_the_bug_has_effec
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_selftest_hunts_bugs_and_goes_on_where_it_ended(
+def test_selftest_finds_bugs_and_can_be_resumed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], seed: int
 ) -> None:
     """A random search. A hunt begins with cut-and-kill, and its first run found this bug with 8 of

@@ -34,14 +34,16 @@ REAL = (
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda s: s.__name__)
-def test_on_a_real_server(nothing_left: Path, any_server: Path, story: Story) -> None:
+def test_anomaly_is_reproduced_on_a_real_server(
+    nothing_left: Path, any_server: Path, story: Story
+) -> None:
     env = LocalEnvironment(EnvironmentOptions(nodes=3, run_dir=nothing_left))
     target = Redis(env, TargetOptions(binary=str(any_server), timeout_s=5.0))
     asyncio.run(play(env, target, story))
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda s: s.__name__)
-def test_on_the_model_as_real_processes(nothing_left: Path, story: Story) -> None:
+def test_anomaly_is_reproduced_on_the_redis_model(nothing_left: Path, story: Story) -> None:
     env = LocalEnvironment(EnvironmentOptions(nodes=3, run_dir=nothing_left))
     asyncio.run(play(env, RedisModel(env, TargetOptions(timeout_s=5.0)), story))
 
@@ -50,7 +52,7 @@ def test_on_the_model_as_real_processes(nothing_left: Path, story: Story) -> Non
     "recipe",
     [pytest.param(r, id=r.__name__, marks=[] if r in REAL else pytest.mark.soak) for r in RECIPES],
 )
-def test_on_the_reference(nothing_left: Path, recipe: Recipe) -> None:
+def test_anomaly_is_absent_from_the_reference(nothing_left: Path, recipe: Recipe) -> None:
     env = LocalEnvironment(EnvironmentOptions(nodes=3, run_dir=nothing_left))
     target = MemoryDB(env, TargetOptions(timeout_s=5.0))
     asyncio.run(play_recipe(env, target, recipe))

@@ -1,4 +1,4 @@
-"""Slots that servers move themselves: what both vendors are told, and how they answer."""
+"""Tests atomic slot migration with the commands and replies of Redis and Valkey."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from targets.control import ControlPath
 from targets.replicated.cluster.moves import AtomicMoves
 
-NEW, OLD = "import", "migrate"  # what a move is called at its new and at its old owner
+NEW, OLD = "import", "migrate"  # the migration's name at the target and at the source
 
 
 class Redis:
@@ -53,7 +53,7 @@ def moved(server: Redis) -> list[str]:
     return asyncio.run(scenario())
 
 
-def test_the_new_owner_is_told_in_redis_and_the_old_one_in_valkey() -> None:
+def test_migration_starts_at_the_target_in_redis_and_the_source_in_valkey() -> None:
     redis, valkey = Redis("connecting"), Valkey("snapshotting")
     assert moved(redis) == moved(valkey) == ["5-9 at n1", "5-9 at n2"]
     assert redis.told[0] == ("n2", "CLUSTER", "MIGRATION", "IMPORT", 5, 9)
@@ -72,5 +72,7 @@ def test_the_new_owner_is_told_in_redis_and_the_old_one_in_valkey() -> None:
         (Valkey, "failed", []),
     ],
 )
-def test_what_has_ended(server: type[Redis], state: str, under_way: list[str]) -> None:
+def test_migration_state_determines_whether_it_is_pending(
+    server: type[Redis], state: str, under_way: list[str]
+) -> None:
     assert moved(server(state)) == under_way

@@ -1,4 +1,4 @@
-"""Servers that a command of the user's starts: how it is read, and whole runs."""
+"""Tests servers started by a user-supplied command: template parsing and complete runs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NODE = {"host": "::1", "port": "7000", "dir": "/data", "node": "n2"}
 PRIMARY = {"primary": "::1:6000", "primary_host": "::1", "primary_port": "6000"}
 
 
-def test_words_in_brackets_are_for_replicas_only() -> None:
+def test_bracketed_arguments_apply_only_to_replicas() -> None:
     made = Template("sh --listen [{host}]:{port} [--follow {primary} --lag 'a b'] --dir {dir}")
     sh = str(shutil.which("sh"))
     assert made.argv(NODE) == [sh, "--listen", "[::1]:7000", "--dir", "/data"]
@@ -31,12 +31,12 @@ def test_words_in_brackets_are_for_replicas_only() -> None:
     assert not Template("sh {port}").replicates
 
 
-def test_values_are_no_words_and_other_braces_are_text() -> None:
+def test_substituted_values_are_not_split_and_other_braces_are_literal() -> None:
     made = Template("""sh '{"port": {port}}' {node}""")
     assert made.argv(NODE | {"node": "a b"})[1:] == ['{"port": 7000}', "a b"]
 
 
-def test_files_are_those_of_the_folder_where_the_user_is(
+def test_paths_are_relative_to_the_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "my.conf").touch()
@@ -92,7 +92,7 @@ def mydb(tmp_path: Path, redis_server: Path) -> Path:
 
 @pytest.mark.real
 @pytest.mark.parametrize("follows", ["[--copy-of {primary}]", ""])
-def test_a_database_of_ones_own_is_killed_and_fails_over(mydb: Path, follows: str) -> None:
+def test_custom_database_is_killed_and_fails_over(mydb: Path, follows: str) -> None:
     command = f"./mydb --at {{host}}:{{port}} {follows}"
     ran = harness(mydb.parent, "--command", command, "--nemesis", "kill,failover", "--seed", "1",
                   "--time-limit", "5s", "--password", "word")  # fmt: skip
@@ -127,16 +127,14 @@ def test_a_matrix_runs_a_database_of_ones_own(mydb: Path) -> None:
 
 
 @pytest.mark.real
-def test_a_command_that_keeps_nothing_of_killed_nodes_is_told(
-    tmp_path: Path, redis_server: Path
-) -> None:
+def test_command_without_persistence_is_reported(tmp_path: Path, redis_server: Path) -> None:
     command = f"{redis_server} --port {{port}} --save ''"
     ran = harness(tmp_path, "--command", command, "--nemesis", "kill", "--time-limit", "1s")
     assert "  warning   n1, n2, n3 run without persistence" in ran.out, ran.err
 
 
 @pytest.mark.real
-def test_the_last_words_of_a_program_that_ends_are_told(mydb: Path) -> None:
+def test_last_output_of_an_exited_server_is_reported(mydb: Path) -> None:
     ran = harness(mydb.parent, "--command", "./mydb --port {port}")
     assert (ran.code, ran.out) == (254, "")
     assert ran.err == "harness: mydb did not start: n1 exited: mydb: what is --port?\n"

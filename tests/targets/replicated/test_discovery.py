@@ -1,4 +1,4 @@
-"""Servers are found by what clusters and Sentinels of both vendors say."""
+"""Tests server discovery through Cluster and Sentinel, for Redis and Valkey."""
 
 from __future__ import annotations
 
@@ -77,9 +77,7 @@ def test_nodes_of_two_clusters_are_refused_with_both_names(
         cluster_nodes([A, B], Credentials())
 
 
-def test_a_node_that_is_given_and_gone_is_refused(
-    said: dict[str, Any], at: dict[Address, Any]
-) -> None:
+def test_unreachable_named_node_is_rejected(said: dict[str, Any], at: dict[Address, Any]) -> None:
     said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
     assert len(cluster_nodes([A, ("127.0.0.1", 7002)], Credentials())) == 3
     with pytest.raises(

@@ -1,4 +1,4 @@
-"""What is said of servers that may lose data when they are killed."""
+"""Tests the warnings about servers that may lose data when killed."""
 
 from __future__ import annotations
 
@@ -22,13 +22,15 @@ from targets.replicated.promises import ask_settings, weakness, weakness_of_node
         ("yes", "always", "3600 1", None),
     ],
 )
-def test_weakness(appendonly: str, appendfsync: str, save: str, said: str | None) -> None:
+def test_weak_persistence_settings_are_described(
+    appendonly: str, appendfsync: str, save: str, said: str | None
+) -> None:
     why = weakness({"appendonly": appendonly, "appendfsync": appendfsync, "save": save})
     assert why is None if said is None else said in str(why)
 
 
 class Servers:
-    """What nodes answer to CONFIG GET."""
+    """Fake nodes that reply to CONFIG GET."""
 
     async def ask_all(self, node: str, *commands: tuple[str, ...]) -> list[Any]:
         if node == "silent":
@@ -38,7 +40,7 @@ class Servers:
         return [answers.get(node, [name, kept[name]]) for *_, name in commands]
 
 
-def test_servers_that_do_not_tell_what_they_keep_are_left_out() -> None:
+def test_servers_that_hide_their_persistence_settings_are_skipped() -> None:
     nodes = ["silent", "none", "polite", "counts", "n1", "n2"]
     found = asyncio.run(ask_settings(cast(ControlPath, Servers()), nodes))
     assert [*found] == ["n1", "n2"]

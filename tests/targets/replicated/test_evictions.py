@@ -1,4 +1,4 @@
-"""Keys that servers drop because they are told to."""
+"""Tests how key eviction is detected and how it affects the verdict."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from targets.replicated.vanilla import Evictions
 
 
 class Servers:
-    """What nodes say in INFO; those without a count do not answer."""
+    """Fake nodes that reply to INFO. A node without an eviction count does not reply."""
 
     def __init__(self) -> None:
         self.evicted = {"quiet": 5, "full": 10, "restarted": 100}
@@ -31,7 +31,7 @@ class Servers:
         return f"# Section\r\n{said[section]}\r\n"
 
 
-def test_what_was_evicted_before_does_not_count() -> None:
+def test_evictions_before_the_run_are_ignored() -> None:
     servers = Servers()
     evictions = Evictions(cast(ControlPath, servers), [*servers.evicted, "silent"])
 
@@ -47,7 +47,7 @@ def test_what_was_evicted_before_does_not_count() -> None:
 
 
 @pytest.mark.parametrize(("target", "valid"), [("FullCache", "unknown"), ("Forgetful", False)])
-def test_a_key_that_may_have_been_evicted_is_no_broken_promise(
+def test_possibly_evicted_key_is_not_a_violation(
     tmp_path: Path, target: str, valid: object
 ) -> None:
     spec = Spec(target=f"tests.extensions.full_cache:{target}", environment="simulated",

@@ -1,4 +1,4 @@
-"""Servers that are the user's, as the target waits for them."""
+"""Tests how the target tracks the roles of external servers and waits for them to settle."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def attached(ports: list[int], folder: Path) -> AsyncIterator[Redis]:
 
 
 @pytest.mark.real
-def test_two_primaries_are_told_before_the_replica_that_follows_the_other_one(
+def test_split_brain_is_reported_before_a_misdirected_replica(
     tmp_path: Path, redis_server: Path
 ) -> None:
     """An operator may restart the former primary, and forget to make it a replica."""
@@ -111,11 +111,10 @@ def test_replicas_are_waited_for_while_their_primary_begins_another_history(
         reserved.close()
 
 
-def test_what_was_asked_before_does_not_replace_a_newer_answer(
+def test_stale_role_query_does_not_overwrite_a_newer_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A question to a primary that is dead waits for its time-out. When it had ended, the primary,
-    restarted and found again meanwhile, was forgotten for as long as nobody asked."""
+    """A query to a dead primary may time out after the primary was restarted and rediscovered."""
     env = ExternalEnvironment(
         EnvironmentOptions(nodes=1, run_dir=tmp_path, addresses=f"{LOOPBACK}:1")
     )
@@ -143,7 +142,7 @@ def test_what_was_asked_before_does_not_replace_a_newer_answer(
     world().run(scenario())
 
 
-def test_what_was_asked_before_a_promotion_does_not_undo_it(tmp_path: Path) -> None:
+def test_stale_role_query_does_not_undo_a_promotion(tmp_path: Path) -> None:
     env = ExternalEnvironment(
         EnvironmentOptions(nodes=1, run_dir=tmp_path, addresses=f"{LOOPBACK}:1")
     )

@@ -1,4 +1,4 @@
-"""How clients ask the servers where to send their operations."""
+"""Tests topology discovery by clients."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from targets.replicated.guides import Questions
 from tests.simulation.worlds import world
 
 
-def test_clients_that_ask_at_the_same_time_share_an_answer() -> None:
-    """Also if the one who asked first gives up."""
+def test_concurrent_clients_share_one_topology_query() -> None:
+    """The query completes even if the client that started it gives up."""
     asked: list[str] = []
 
     async def answer(server: str) -> str:

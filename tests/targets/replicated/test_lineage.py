@@ -68,7 +68,7 @@ def test_how_far_a_replica_is_behind() -> None:
     assert lag_bytes(primary, replication("slave", "b", 120) | {"slave_repl_offset": "110"}) == 40
 
 
-def test_what_has_another_history_is_not_behind() -> None:
+def test_replica_with_another_replication_id_has_no_lag() -> None:
     primary = replication("master", "b", 150, "a", 101)
     assert lag_bytes(primary, replication("slave", "a", 101)) is None, "the primary lacks a byte"
     assert lag_bytes(primary, replication("slave", "c", 50)) is None

@@ -1,4 +1,4 @@
-"""Replicas that their user did not name are looked at, or the run says that nobody did."""
+"""Tests that replicas the user did not name are either checked or reported as unchecked."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_replicas_of_replicas_are_found_and_none_twice(monkeypatch: pytest.Monke
     assert discovery.with_replicas([("10.0.0.7", 7)], Credentials()) == [("10.0.0.7", 7)]
 
 
-def test_only_replicas_at_which_nobody_looks_are_told() -> None:
+def test_only_unchecked_replicas_are_reported() -> None:
     said = {"n1": primary(B, C), "n2": replica(A, run="b")}
     assert unlooked(said, {"n1": A, "n2": B}) == {C: "n1"}
     assert unlooked(said | {"n3": replica(A, run="c")}, {"n1": A, "n2": B, "n3": C}) == {}
@@ -63,7 +63,7 @@ def test_only_replicas_at_which_nobody_looks_are_told() -> None:
 
 @pytest.mark.real
 def test_a_replica_is_a_node_although_only_its_primary_was_named(nothing_left: Path) -> None:
-    """One that can't be reached where the primary knows it makes the run unknown."""
+    """A replica that is unreachable at its announced address makes the verdict unknown."""
     servers = Servers(nothing_left, server("redis-7.0"))
     try:
         first, *others = (servers.ports.take() for _ in range(3))

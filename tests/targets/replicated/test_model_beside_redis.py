@@ -160,7 +160,7 @@ def run(folder: Path, *faults: PlannedFault, **given: Any) -> Results:
 
 
 @pytest.mark.parametrize(("workload", "nemesis"), [("register", "none"), soak("set", "slow")])
-def test_as_real_processes(nothing_left: Path, workload: str, nemesis: str) -> None:
+def test_model_runs_as_real_processes(nothing_left: Path, workload: str, nemesis: str) -> None:
     seconds = 2 if nemesis == "none" else 5
     results = run(nothing_left, workload=workload, nemesis=nemesis, time_limit_s=seconds)
     assert results.valid is True, results.why

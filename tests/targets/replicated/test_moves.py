@@ -1,4 +1,4 @@
-"""Slots that the harness moves itself: in which steps, and in which order nodes are told."""
+"""Tests the batches and the command order of slot migrations that the harness performs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NODES = (
 
 
 class Cluster:
-    """Two primaries without keys; keeps what they are told of slots, in steps."""
+    """Two fake primaries without keys, which record slot state changes in `steps`."""
 
     def __init__(self) -> None:
         self.steps: list[tuple[str, str, list[int]]] = []  # node, state, slots
@@ -34,7 +34,7 @@ class Cluster:
         return [0] * len(commands)
 
 
-def test_a_few_slots_move_first_and_the_new_owner_is_told_first() -> None:
+def test_migration_starts_with_a_small_batch_and_updates_the_target_first() -> None:
     async def scenario() -> Cluster:
         cluster = Cluster()
         moves = Moves(cast(ControlPath, cluster), {"s1": "n1", "s2": "n2"}.__getitem__,

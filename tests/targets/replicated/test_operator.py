@@ -1,4 +1,4 @@
-"""What an operator of ours has half done is ended, or is not the fault of the database."""
+"""Tests that the harness finishes interrupted role changes, or does not blame the database."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def run(folder: Path, target: str, fault: str, **given) -> tuple[Results, list[s
         ("TargetNeverTakenBack", ["n1"], "unknown"),
     ],
 )
-def test_a_promotion_of_which_nobody_hears_is_finished_or_taken_back(
+def test_unacknowledged_promotion_is_finished_or_undone(
     tmp_path: Path, target: str, primaries: list[str], recovers: object
 ) -> None:
     results, told = run(tmp_path, target, "failover", environment="simulated", time_limit_s=8,
@@ -51,7 +51,7 @@ def test_a_promotion_of_which_nobody_hears_is_finished_or_taken_back(
         assert results.valid == "unknown", results.why
 
 
-def test_a_fault_that_the_harness_can_t_heal_accuses_nobody(tmp_path: Path) -> None:
+def test_unhealable_fault_causes_no_false_positive(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", time_limit_s=3, max_recovery_s=3,
                 nemesis="tests.extensions.stuck:Stuck", rate=200, interval_s=1)  # fmt: skip
     made = plan_run(tmp_path / "results", spec.directory_name)
@@ -62,7 +62,7 @@ def test_a_fault_that_the_harness_can_t_heal_accuses_nobody(tmp_path: Path) -> N
 
 
 @pytest.mark.real
-def test_a_primary_that_hands_over_without_a_word_is_followed(nothing_left: Path) -> None:
+def test_unacknowledged_planned_failover_is_followed(nothing_left: Path) -> None:
     results, told = run(
         nothing_left, "HandsOverUnheard", "server-failover", time_limit_s=5,
         binary=str(server("redis-7.0")),

@@ -1,4 +1,4 @@
-"""Who owns the slots of a cluster, by what its nodes say."""
+"""Tests how slot ownership is derived from the reports of cluster nodes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def replica(id: str, of: str, epoch: int) -> Member:
     return Member(id, ("h", 1), ["slave"], of, epoch, [])
 
 
-def test_the_newest_claim_to_a_slot_holds() -> None:
+def test_newest_epoch_wins_a_slot() -> None:
     told = {"n1": primary("a", 1, (0, 8191)), "n2": primary("b", 5, (100, 199), (8192, 16383))}
     now = as_told(BEFORE, told)
     assert [s.slots for s in now.shards] == [((0, 99), (200, 8191)), ((100, 199), (8192, 16383))]
@@ -47,7 +47,7 @@ def test_a_moved_replica_that_is_first_seen_as_primary_leads_its_new_shard() -> 
     assert [s.slots for s in now.shards] == [s.slots for s in BEFORE.shards]
 
 
-def test_nothing_changes_while_nobody_answers() -> None:
+def test_topology_is_unchanged_when_no_node_replies() -> None:
     assert as_told(BEFORE, {}) is BEFORE
 
 
@@ -65,7 +65,7 @@ def test_a_replica_is_in_the_shard_of_the_primary_that_it_follows() -> None:
 
 
 def test_a_node_that_was_alone_joins_a_shard_which_it_then_leads() -> None:
-    """A cluster that runs already was asked before a node knew whose replica it is."""
+    """An external cluster may be queried before a replica has learned its primary."""
     alone = Topology((*BEFORE.shards, Shard(name="s3", slots=(), nodes=("n5",), primary="n5")))
     told = {"n2": primary("b", 2, (8192, 16383)), "n5": replica("e", "b", 2)}
     joined = as_told(alone, told)

@@ -1,4 +1,4 @@
-"""Slots of a real cluster that lose their owner, and the operator who looks after them."""
+"""Tests that the harness reassigns slots that have lost their owner in a real cluster."""
 
 from __future__ import annotations
 

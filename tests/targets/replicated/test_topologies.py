@@ -114,7 +114,7 @@ def test_clients_of_sentinels_stay_with_a_primary_that_is_cut_off(
 
 
 @pytest.mark.soak
-def test_sentinel_failover_is_asked_for(nothing_left: Path) -> None:
+def test_sentinel_fails_over_on_request(nothing_left: Path) -> None:
     results, recorded = with_fault(
         nothing_left, "failover", {"to": "replica 1"}, 3, target="sentinel", time_limit_s=4,
         binary=str(server("redis-7.0")), options=LONG_TIMEOUT,
@@ -168,7 +168,7 @@ def test_slots_move_while_clients_follow(nothing_left: Path, binary: str, moves:
     assert followed & {"ASK", "MOVED"}  # which of them depends on when a client asks
 
 
-def test_a_node_founds_a_shard_and_returns(nothing_left: Path) -> None:
+def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) -> None:
     """It comes back with another id, and no slot stays with the shard that it leaves."""
     results, recorded = with_fault(
         nothing_left, "membership",
@@ -219,7 +219,7 @@ def test_wrong_options_are_refused(
         run(nothing_left, target=target, time_limit_s=1, options=options)
 
 
-# --- those that somebody else runs
+# --- External deployments
 
 
 def test_sentinels_that_run_already_are_followed(nothing_left: Path) -> None:
@@ -236,7 +236,7 @@ def test_sentinels_that_run_already_are_followed(nothing_left: Path) -> None:
 
 
 def test_a_cluster_that_runs_already_is_followed(nothing_left: Path) -> None:
-    """One of its nodes suffices; in the end nothing of the run is left there."""
+    """One node address is enough, and the run leaves no data in the cluster."""
     # The clients use their first key until after the failover. It contains the name of the run's
     # folder, and they are redirected only if it is in the shard that fails over.
     names = (f"run{number}" for number in range(100))
@@ -293,7 +293,7 @@ def test_a_replica_of_a_cluster_that_runs_already_may_change_its_shard(nothing_l
         assert results.claims[claim].valid is True, results.claims[claim].why
 
 
-def test_targets_that_can_t_follow_say_which_can(nothing_left: Path) -> None:
+def test_unsupported_topology_error_names_a_suitable_target(nothing_left: Path) -> None:
     asked = {"environment": "external", "time_limit_s": 1}
     with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
         given = addresses(ports)
@@ -303,14 +303,14 @@ def test_targets_that_can_t_follow_say_which_can(nothing_left: Path) -> None:
             run(nothing_left, target="sentinel", addresses=given, **asked)
 
 
-# --- servers with an operator
+# --- Servers whose failovers the harness performs
 
 
 @pytest.mark.parametrize(
     "binary",
     ["redis-7.0", *(pytest.param(s, marks=pytest.mark.soak) for s in ("redis-6.2", "valkey-9.1"))],
 )
-def test_a_primary_that_hands_over_loses_nothing(nothing_left: Path, binary: str) -> None:
+def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> None:
     results, recorded = with_fault(
         nothing_left, "server-failover", {"to": "replica 2"}, 3, time_limit_s=4,
         binary=str(server(binary)),
@@ -322,7 +322,7 @@ def test_a_primary_that_hands_over_loses_nothing(nothing_left: Path, binary: str
 
 
 def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> None:
-    """Since Redis 7.0 they must be told to; older ones know no such option."""
+    """Redis 7.0 and later need an option to enable DEBUG, which older versions lack."""
     results, _ = with_fault(
         nothing_left, "debug-sleep", {"victim": "n2", "ms": 600}, 2.5, time_limit_s=3,
         binary=f"n1={server('redis-6.2')},n2={server('redis-7.0')},n3={server('redis-7.0')}",

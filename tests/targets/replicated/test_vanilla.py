@@ -1,4 +1,4 @@
-"""A server that finds its data damaged is noticed, whatever was damaged."""
+"""Tests that the harness recognizes a Redis server's messages about corrupted data."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ FLIPS = 6
 
 
 def said_of(binary: Path, folder: Path, port: int, *options: str) -> str:
-    """Return what a server says until it ends."""
+    """Run a server until it exits, and return its output."""
     made = Daemon([binary, "--port", str(port), "--dir", folder, *options], cwd=folder)
     try:
         made.process.wait(20)

@@ -1,4 +1,4 @@
-"""The native front before a small server, whose clock and whose polls are in the test's hands."""
+"""Tests the native fast path with a stub server whose clock and polling the test controls."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only Linux has a front")
 
 
 class Server:
-    """Answers a command with its name. LOOK looks at all connections, and uses up the slice."""
+    """Replies with the command's name. LOOK polls all connections and uses up the time slice."""
 
     committed = parked = now_ns = 0
 

@@ -1,4 +1,4 @@
-"""Work with an engine that answers at once, or later: one thing at a time, in order."""
+"""Tests that work runs serially and in order, with synchronous and asynchronous engines."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from targets.servers.later import Lane, Steps
 from tests.simulation.worlds import world
 
 
-def test_with_an_engine_that_answers_at_once_the_lane_is_never_busy() -> None:
+def test_synchronous_engine_never_queues_work() -> None:
     done: list[object] = []
 
     def work() -> Steps:
@@ -26,7 +26,7 @@ def test_with_an_engine_that_answers_at_once_the_lane_is_never_busy() -> None:
     assert done[-1] == "now"
 
 
-def test_work_of_several_steps_is_isolated_from_what_comes_meanwhile() -> None:
+def test_multi_step_work_is_isolated_from_later_requests() -> None:
     order: list[str] = []
 
     async def main() -> None:
@@ -54,7 +54,7 @@ def test_work_of_several_steps_is_isolated_from_what_comes_meanwhile() -> None:
     assert order == ["a0", "a1", "a2", "b0", "b1", "c0", "c1"]
 
 
-def test_what_an_engine_raises_is_told() -> None:
+def test_engine_exception_is_reported() -> None:
     failed: list[BaseException] = []
 
     async def main() -> None:

@@ -1,4 +1,4 @@
-"""Sessions share the event loop: nobody works for longer than a slice in one turn of it."""
+"""Tests that sessions share the event loop, using at most one time slice per iteration."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from targets.servers.session import SHARE_NS, SLICE_NS, Turns
 
 
 class Workers:
-    """Workers whose commands each take a time on a clock of their own. `done`: who has executed a
-    command, and in which turn of the loop."""
+    """Workers whose commands advance a fake clock.
+
+    Attributes:
+        done: The worker and the loop iteration of each executed command.
+    """
 
     def __init__(self) -> None:
         self.now = 0
@@ -41,7 +44,7 @@ class Workers:
             await asyncio.sleep(0)
 
 
-def test_in_one_turn_no_more_than_a_slice_is_used_and_all_have_their_share() -> None:
+def test_workers_share_one_time_slice_per_loop_iteration() -> None:
     async def main() -> None:
         workers = Workers()
         for name in "abc":
@@ -80,7 +83,7 @@ def test_short_requests_are_executed_at_once() -> None:
     asyncio.run(main())
 
 
-def test_an_error_of_one_keeps_nobody_waiting() -> None:
+def test_failing_worker_does_not_block_the_others() -> None:
     async def main() -> None:
         workers = Workers()
 
