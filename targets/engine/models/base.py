@@ -1,4 +1,4 @@
-"""What the models of the `commands` workload and of applications have in common."""
+"""The base class and helpers shared by the models of generated and recorded commands."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class AnyOf(NamedTuple):
 
 
 def alternatives(state: Any) -> Iterable[Any]:
-    """Return the single states that a state stands for."""
+    """Return the alternatives of an `AnyOf`, or a tuple of the single state."""
     return state.states if isinstance(state, AnyOf) else (state,)
 
 

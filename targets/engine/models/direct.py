@@ -3,7 +3,7 @@ bytes, without converting either to the form of histories.
 
 It covers only commands whose reply and effect follow from the data alone, on keys that no other
 command has written. Such a key has no TTL and no uncertain part, so none of the rules in
-`model_keyspace` apply to it.
+`keyspace.py` apply to it.
 """
 
 from __future__ import annotations

@@ -64,7 +64,7 @@ def _decoded(argument: bytes) -> Any:
 
 
 class Copy(NamedTuple):
-    """What a key held. `value` is None where it was absent."""
+    """A snapshot of a key's value (None if absent) and expiry time."""
 
     value: Value | None
     end: int | None
@@ -134,8 +134,10 @@ class Keyspace:
     # --- operations
 
     def execute(self, f: str, value: Any, known: bool) -> bool:
-        """Execute an operation; return whether its reply is right. If not, the keys that it has
-        written are of no use any more."""
+        """Execute an operation and return whether its reply is correct.
+
+        After an incorrect reply, the values of the keys that it wrote are unreliable.
+        """
         words, seen, called, returned = value
         if f == OTHER and self.guesses is not None and words[0] == "PFCOUNT":
             self.apply(encoded(words), (called, returned))
@@ -212,7 +214,9 @@ class Keyspace:
                 self.state.drop(key)
             self.unknown.add(key)
             self.written.add(key)
-            for number in [number for number, its in self.watches.items() if key in its]:
+            for number in [
+                number for number, watched_keys in self.watches.items() if key in watched_keys
+            ]:
                 del self.watches[number]
 
     @property
@@ -221,7 +225,9 @@ class Keyspace:
         return [*self.state.values, *self.unknown]
 
     def clear(self) -> None:
-        """Delete all keys. One of unknown value may have been absent, so that it did not change."""
+        """Delete all keys. WATCHes on unknown keys stay valid, as those keys may have been
+        absent.
+        """
         self.written.update(self.keys)
         gone = list(self.state.values)
         self.state.clear()
@@ -429,7 +435,9 @@ class Keyspace:
     def break_watches(self, keys: Collection[bytes]) -> None:
         """Invalidate every WATCH on any of the keys."""
         if self.watches:
-            for number in [n for n, its in self.watches.items() if not its.isdisjoint(keys)]:
+            for number in [
+                n for n, watched_keys in self.watches.items() if not watched_keys.isdisjoint(keys)
+            ]:
                 del self.watches[number]
                 self.broken.add(number)
 

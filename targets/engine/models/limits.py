@@ -1,5 +1,7 @@
-"""The commands that the model leaves out, since no one reply to them is right: it depends on the
-server's machine, on chance, or on a patch release, which the model does not tell apart."""
+"""Commands that the model excludes because they have no single correct reply.
+
+Their replies depend on the server's machine, on randomness or on the patch release.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.replies import COUNTING, SEARCHES, capitals
 from targets.engine.version import Version
 
-CHOOSING: Final = ("SPOP", "SRANDMEMBER")  # members, which only the reply tells
+CHOOSING: Final = ("SPOP", "SRANDMEMBER")  # commands that choose random members
 # Commands whose replies depend on the server, on chance, or on an unspecified order.
 _LEFT_OUT: Final = frozenset(RANDOM) - {"XADD", "XTRIM", *CHOOSING, *COUNTING} | {
     "XINFO|STREAM", "MEMORY|USAGE", "EVAL", "EVALSHA", "EVAL_RO",

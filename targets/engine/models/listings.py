@@ -18,39 +18,39 @@ _SPECIAL: Final = re.compile(rb"[*?\\\[]")
 
 
 def differences(
-    words: Sequence[Any], seen: Any, held: Iterable[bytes], unknown: Collection[bytes]
+    args: Sequence[Any], reply: Any, held: Iterable[bytes], unknown: Collection[bytes]
 ) -> Iterator[tuple[bytes, bool]]:
     """Yield (key, is listed) where a listing disagrees with `held`, ignoring `unknown` keys."""
-    if words[0] == "RANDOMKEY":
-        certain = next(iter(held), None) if seen is None else None
+    if args[0] == "RANDOMKEY":
+        certain = next(iter(held), None) if reply is None else None
         if certain is not None:
             yield certain, False
-        seen = () if seen is None else (seen,)
+        reply = () if reply is None else (reply,)
         names = {_shown(key): key for key in held}
     else:
-        pattern, whole = _asked(words)
+        pattern, whole = _asked(args)
         fits = _fitting(pattern)
         names = {_shown(key): key for key in held if fits(key)}
         if whole:
-            told = set(seen)
-            yield from [(key, False) for name, key in names.items() if name not in told]
-    for name in dict.fromkeys(seen):
+            listed_names = set(reply)
+            yield from [(key, False) for name, key in names.items() if name not in listed_names]
+    for name in dict.fromkeys(reply):
         if name not in names and "…" not in name:  # which stands for the rest of a long name
             key = name.encode("latin-1", "replace")
             if key not in unknown:
                 yield key, True
 
 
-def _asked(words: Sequence[Any]) -> tuple[bytes, bool]:
+def _asked(args: Sequence[Any]) -> tuple[bytes, bool]:
     """Return the pattern of a listing, and whether it has all keys that match."""
-    if words[0] == "KEYS":
-        return bytes_of(words[1]), True
-    options = {str(w).upper(): each for w, each in zip(words[2::2], words[3::2], strict=False)}
+    if args[0] == "KEYS":
+        return bytes_of(args[1]), True
+    options = {str(w).upper(): each for w, each in zip(args[2::2], args[3::2], strict=False)}
     return bytes_of(options.get("MATCH", "*")), "TYPE" not in options
 
 
 def _fitting(pattern: bytes) -> Callable[[bytes], bool]:
-    """Return what tells whether a key matches a pattern."""
+    """Return a predicate that matches keys against a glob pattern."""
     if pattern == b"*":
         return lambda key: True
     if pattern[-1:] == b"*" and _SPECIAL.search(pattern[:-1]) is None:

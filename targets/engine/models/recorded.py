@@ -76,7 +76,7 @@ class RecordedCommands(EngineModel):
 
     @property
     def unjudged(self) -> list[str]:
-        """What this model does not know of the server, in words."""
+        """Descriptions of the server behaviour that this model cannot check."""
         return [] if self.is_engine else unjudged(self.version)
 
     # --- what was recorded
@@ -87,7 +87,7 @@ class RecordedCommands(EngineModel):
         self.step.cache_clear()
 
     def new_transfers(self) -> Transfers:
-        """Begin with the transfers between the databases of another history."""
+        """Reset and return the cross-database transfers, before checking another history."""
         self._transfers = Transfers()
         self.forget_steps()
         return self._transfers
@@ -106,14 +106,14 @@ class RecordedCommands(EngineModel):
         """Empty the cache of steps, whose results depend on the transferred values."""
         self.step.cache_clear()
 
-    def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
+    def trace_of(self, args: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
         """Return the commands that a call of a script executed; None if they were not observed."""
-        call = self._programs.call(words)
+        call = self._programs.call(args)
         return None if call is None else call.trace
 
-    def is_bounded(self, words: Sequence[Any]) -> bool:
+    def is_bounded(self, args: Sequence[Any]) -> bool:
         """Return whether the keys that an operation may write are known without executing it."""
-        return all(map(self._programs.is_bounded, words[2] if words[0] == "EXEC" else (words,)))
+        return all(map(self._programs.is_bounded, args[2] if args[0] == "EXEC" else (args,)))
 
     def functions_in(self, code: bytes) -> Container[bytes] | None:
         """Return the lower-case names of a library's functions; None if it cannot be loaded."""
@@ -142,53 +142,53 @@ class RecordedCommands(EngineModel):
         name, keys = command[0].upper().decode("latin-1"), use[1] if use[0] else ()
         return sources(name, keys, decoded(tuple(command))), destinations(name, keys)
 
-    def replaced_key(self, words: Sequence[Any], reply: Any) -> bytes | None:
+    def replaced_key(self, args: Sequence[Any], reply: Any) -> bytes | None:
         """Return the key that an answered command has replaced with data from its other keys."""
-        name = str(words[0]).upper()
+        name = str(args[0]).upper()
         if is_error(reply) or (name == "COPY" and reply != 1):
             return None
-        return replaced_key(name, self.keys_of("write", words), words)
+        return replaced_key(name, self.keys_of("write", args), args)
 
-    def begins_with_write(self, text: str, words: Sequence[Any]) -> bool:
+    def begins_with_write(self, text: str, args: Sequence[Any]) -> bool:
         """Return whether a replica would have refused a script, whatever its data: it writes before
-        it reads anything. `words`: the command by which it was called."""
-        if "pcall" in text:  # which goes on after it was refused
+        it reads anything. `args`: the command by which it was called."""
+        if "pcall" in text:  # pcall lets the script continue after a refused write
             return False
         state = State(sharded=True, version=self.version)
         call = FirstCommand(state, self._commands)
-        call.run((b"EVAL", text.encode(), *encoded(words[2:])))
+        call.run((b"EVAL", text.encode(), *encoded(args[2:])))
         return bool(call.is_write)
 
-    def reply_to(self, f: str, words: Sequence[Any], reply: Any) -> Any:
+    def reply_to(self, f: str, args: Sequence[Any], reply: Any) -> Any:
         """Return the reply to an operation in the form that histories have."""
         if f == "exec":
-            return reply and tuple(map(_reply_of, words[2], reply))
-        return _reply_of(words, reply)
+            return reply and tuple(map(_reply_of, args[2], reply))
+        return _reply_of(args, reply)
 
     # --- operations
 
-    def keys_of(self, f: str, words: Sequence[Any], seen: Any = None) -> tuple[bytes, ...]:
+    def keys_of(self, f: str, args: Sequence[Any], seen: Any = None) -> tuple[bytes, ...]:
         """Return the keys that an operation names."""
         if f == OTHER:
             return tuple(map(bytes_of, seen or ()))
-        if words[0] == WATCH:
-            return encoded(words[2:])
-        if words[0] == "EXEC":
-            return tuple({key: None for each in words[2] for key in self.keys_of("write", each)})
-        if words[0] == FUNCTION:
+        if args[0] == WATCH:
+            return encoded(args[2:])
+        if args[0] == "EXEC":
+            return tuple({key: None for each in args[2] for key in self.keys_of("write", each)})
+        if args[0] == FUNCTION:
             return (LIBRARIES_KEY,)
-        if (trace := self._programs.trace(words)) is not None:
+        if (trace := self._programs.trace(args)) is not None:
             return trace.keys
-        command = encoded(words)
+        command = encoded(args)
         return tuple(keys_named(find(self._commands, command), command) or ())
 
-    def served(self, f: str, words: Sequence[Any], seen: Any) -> Any:
+    def served(self, f: str, args: Sequence[Any], observed: Any) -> Any:
         """Reduce a blocking multi-key command to the key that served it, or return None."""
-        return served(words, seen) if f in ("read", "write") else None
+        return served(args, observed) if f in ("read", "write") else None
 
-    def given(self, f: str, words: Sequence[Any]) -> Iterable[Given]:
+    def given(self, f: str, args: Sequence[Any]) -> Iterable[Given]:
         """Return (key, values) for everything that an operation may store."""
-        return given(f, words, self.use_of)
+        return given(f, args, self.use_of)
 
     def shown(self, words: Sequence[Any], seen: Any) -> Iterable[tuple[bytes, str]]:
         """Return (key, value) for each stored value that a reply contains verbatim."""
@@ -203,16 +203,16 @@ class RecordedCommands(EngineModel):
 
         The keys must be separable from the operation's other keys.
         """
-        words, seen, *times = value
-        if words[0] == "EXEC" and known and seen is None:
+        args, observed, *times = value
+        if args[0] == "EXEC" and known and observed is None:
             return None
         its = [each for each in self._elements(f, value, known) if all(k in keys for k in each[0])]
         if f == OTHER:
-            return its and (f, (words, tuple(key for _, key, _ in its), *times))
-        if words[0] == WATCH:
-            return its and (f, ((*words[:2], *(key for _, key, _ in its)), "OK", *times))
-        if words[0] == "EXEC":
-            watched = words[1]
+            return its and (f, (args, tuple(key for _, key, _ in its), *times))
+        if args[0] == WATCH:
+            return its and (f, ((*args[:2], *(key for _, key, _ in its)), "OK", *times))
+        if args[0] == "EXEC":
+            watched = args[1]
         elif len(its) < 2:
             return its and (f, (*its[0][1:], *times))
         else:
@@ -227,16 +227,16 @@ class RecordedCommands(EngineModel):
 
         For WATCH and unsupported commands, the key takes the place of the command.
         """
-        words, seen = value[:2]
+        args, observed = value[:2]
         if f == OTHER:
-            return [((bytes_of(key),), key, None) for key in seen or ()]
-        if words[0] == WATCH:
-            return [((bytes_of(key),), key, None) for key in words[2:]]
-        commands: Sequence[Any] = (words,)
-        replies: Sequence[Any] = (seen,)
-        if words[0] == "EXEC":
-            commands = words[2]
-            replies = (None,) * len(commands) if seen is None else seen
+            return [((bytes_of(key),), key, None) for key in observed or ()]
+        if args[0] == WATCH:
+            return [((bytes_of(key),), key, None) for key in args[2:]]
+        commands: Sequence[Any] = (args,)
+        replies: Sequence[Any] = (observed,)
+        if args[0] == "EXEC":
+            commands = args[2]
+            replies = (None,) * len(commands) if observed is None else observed
         return [
             (self.keys_of("write", its), its, reply)
             for command, its_reply in zip(commands, replies, strict=True)
@@ -282,8 +282,9 @@ class RecordedCommands(EngineModel):
         keyspace.broken.update(state.broken)
 
     def fixed(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
-        """Return the state of some keys after an operation that was answered, whatever it was
-        before; None if it depends on that."""
+        """Return the keys' state after a completed operation; None if it depends on their old
+        state.
+        """
         state = self.step(Known(unknown=tuple(sorted(keys))), f, value, True)
         if not isinstance(state, Known) or state.unknown or state.watches or state.broken:
             return None
@@ -305,9 +306,9 @@ class RecordedCommands(EngineModel):
         which treat an absent key, field or member as zero or empty."""
         return _totals(first.value) != _totals(second.value)
 
-    def encoded(self, words: Sequence[Any]) -> tuple[bytes, ...]:
+    def encoded(self, args: Sequence[Any]) -> tuple[bytes, ...]:
         """Return a command of a history as the server received it."""
-        return encoded(words)
+        return encoded(args)
 
     def is_open(self, state: Any) -> bool:
         """Return whether some keys may hold anything in a state."""
@@ -333,8 +334,8 @@ class RecordedCommands(EngineModel):
         return any_of(found) if found else state
 
     def _executed(self, state: Known, f: str, value: Any, known: bool) -> Any:
-        words, seen, called, returned = value
-        keys = None if self._may_use_others(words) else frozenset(self.keys_of(f, words, seen))
+        args, observed, called, returned = value
+        keys = None if self._may_use_others(args) else frozenset(self.keys_of(f, args, observed))
         items = [item for item in state.items if keys is None or item.key in keys]
         changing = f != "read"
         keyspace = self._thawed(state, items, changing=changing)
@@ -352,9 +353,9 @@ class RecordedCommands(EngineModel):
                 found.append(self._frozen(state, keyspace))
         return any_of(found) if found else INCONSISTENT
 
-    def _may_use_others(self, words: Sequence[Any]) -> bool:
+    def _may_use_others(self, args: Sequence[Any]) -> bool:
         """Return whether an operation may use keys that it does not name."""
-        commands = words[2] if words[0] == "EXEC" else (words,)
+        commands = args[2] if args[0] == "EXEC" else (args,)
         return any(
             str(each[0]).upper() in WHOLE and not self._programs.trace(each) for each in commands
         )
@@ -401,23 +402,23 @@ def _totals(value: Value | None) -> object:
     return _content(value)
 
 
-def _reply_of(words: Sequence[Any], reply: Any) -> Any:
-    """Return a reply in the form of histories, as it is if its command has none of its shape."""
+def _reply_of(args: Sequence[Any], reply: Any) -> Any:
+    """Normalize a reply, skipping command-specific rules if it has an unexpected shape."""
     try:
-        return reply_of(words, reply)
+        return reply_of(args, reply)
     except (LookupError, TypeError, ValueError):
         return reply_of(("GET",), reply)
 
 
-def _alone(words: Sequence[Any], seen: Any, *, known: bool) -> list[tuple[tuple[Any, ...], Any]]:
+def _alone(args: Sequence[Any], observed: Any, *, known: bool) -> list[tuple[tuple[Any, ...], Any]]:
     """Split a multi-key command into equivalent single-key commands and replies, if possible."""
-    name, rest = words[0].upper(), words[1:]
+    name, rest = args[0].upper(), args[1:]
     if len(rest) < 2 or name not in _SEVERAL:
-        return [(tuple(words), seen)]
+        return [(tuple(args), observed)]
     if name == "MSET" and len(rest) % 2 == 0:
-        return [((name, *pair), seen) for pair in zip(rest[::2], rest[1::2], strict=True)]
-    if name == "MGET" and isinstance(seen, tuple) and len(seen) == len(rest):
-        return [((name, key), (each,)) for key, each in zip(rest, seen, strict=True)]
-    if name in ("DEL", "UNLINK", "EXISTS") and (not known or seen in (0, len(set(rest)))):
-        return [((name, key), known and int(seen > 0)) for key in dict.fromkeys(rest)]
-    return [(tuple(words), seen)]
+        return [((name, *pair), observed) for pair in zip(rest[::2], rest[1::2], strict=True)]
+    if name == "MGET" and isinstance(observed, tuple) and len(observed) == len(rest):
+        return [((name, key), (each,)) for key, each in zip(rest, observed, strict=True)]
+    if name in ("DEL", "UNLINK", "EXISTS") and (not known or observed in (0, len(set(rest)))):
+        return [((name, key), known and int(observed > 0)) for key in dict.fromkeys(rest)]
+    return [(tuple(args), observed)]

@@ -1,7 +1,7 @@
-"""Replies in the form that the model of commands compares, whatever a server leaves open.
+"""Normalizes replies for comparison with the model.
 
-What is left out here is never judged, so it is no more than what right servers may differ in: the
-order of a set, texts of errors, a locale, counts that a restarted server has forgotten.
+Anything removed here is never checked, so only details that vary between correct servers are
+removed: set order, error messages, locale, and counters that a restart resets.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from harness.redis.resp import Error
 from targets.engine.history_encoding import MAX_INLINE_CHARS, shortened
 from targets.engine.introspection.syntax import UNORDERED
 
-FIELDS_SLACK_MS: Final = 60_000  # of the deadlines of fields, which are far away
-# Commands whose replies count time, by how many milliseconds the counted unit has.
+FIELDS_SLACK_MS: Final = 60_000  # tolerance for hash field expiry times, which are far ahead
+# Commands that return a TTL or an expiry time, with the unit in milliseconds.
 COUNTING: Final = {
     "TTL": 1000, "PTTL": 1, "EXPIRETIME": 1000, "PEXPIRETIME": 1,
     "HTTL": 1000, "HPTTL": 1, "HEXPIRETIME": 1000, "HPEXPIRETIME": 1,
@@ -25,31 +25,31 @@ SEARCHES: Final = ("GEOSEARCH", "GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER"
 # Of a group: XREADGROUP reaches the log and replicas only with the entries that it delivers. So
 # servers that restarted or were promoted have forgotten how many were read, and idle consumers.
 _FORGOTTEN: Final = ("entries-read", "lag", "consumers")
-RANKS: Final = frozenset({"LPOS", "ZRANK", "ZREVRANK"})  # whose 0 is the first place
+RANKS: Final = frozenset({"LPOS", "ZRANK", "ZREVRANK"})  # 0 means the first position here
 _NOTHING: Final = frozenset({None, 0, -1, -2, "", "0", "none", "matches", "len"})
 
 
-def reply_of(words: Sequence[Any], reply: Any) -> Any:
+def reply_of(args: Sequence[Any], reply: Any) -> Any:
     """Return a reply in the form that the model compares: bytes as text, lists as tuples, sorted if
     the server's order is unspecified, and errors as their code, since texts differ by version."""
-    made = _made(reply)
-    name = words[0].upper()
-    if name == "XGROUP" and str(words[1]).upper() == "CREATECONSUMER" and made in (0, 1):
-        return 1  # whether there was none: see `_FORGOTTEN`
-    if not isinstance(made, tuple) or is_error(made):
-        return made
-    if name == "XINFO" and str(words[1]).upper() == "GROUPS":
-        return tuple(map(_without_forgotten, made))
-    if name in SEARCHES and not {"ASC", "DESC"} & capitals(words):
-        return tuple(sorted(made, key=repr))
-    if name.startswith("SORT") and "ALPHA" in words and not "".join(made).isalnum():
-        return tuple(sorted(made))  # strcoll ends at a NUL, and follows the locale
+    normalized = _made(reply)
+    name = args[0].upper()
+    if name == "XGROUP" and str(args[1]).upper() == "CREATECONSUMER" and normalized in (0, 1):
+        return 1  # a restart or failover may drop idle consumers, so 0 and 1 are both correct
+    if not isinstance(normalized, tuple) or is_error(normalized):
+        return normalized
+    if name == "XINFO" and str(args[1]).upper() == "GROUPS":
+        return tuple(map(_without_forgotten, normalized))
+    if name in SEARCHES and not {"ASC", "DESC"} & capitals(args):
+        return tuple(sorted(normalized, key=repr))
+    if name.startswith("SORT") and "ALPHA" in args and not "".join(normalized).isalnum():
+        return tuple(sorted(normalized))  # strcoll ends at a NUL, and follows the locale
     if name not in UNORDERED:
-        return made
+        return normalized
     if name in _PAIRS:
-        pairs = sorted(zip(made[::2], made[1::2], strict=True))
+        pairs = sorted(zip(normalized[::2], normalized[1::2], strict=True))
         return tuple(word for pair in pairs for word in pair)
-    return tuple(sorted(made))
+    return tuple(sorted(normalized))
 
 
 def _without_forgotten(group: Sequence[Any]) -> Any:
@@ -57,42 +57,46 @@ def _without_forgotten(group: Sequence[Any]) -> Any:
     return tuple(each for name, value in pairs if name not in _FORGOTTEN for each in (name, value))
 
 
-def as_today(words: Sequence[Any], seen: Any) -> Any:
-    """Return a reply in a history, which may be that of an earlier release, in today's form."""
+def as_today(args: Sequence[Any], observed: Any) -> Any:
+    """Normalize a stored reply again, because an earlier release may have written the history."""
     try:
-        return reply_of(words, seen)
+        return reply_of(args, observed)
     except (TypeError, ValueError):  # it is of another shape than the command's
-        return seen
+        return observed
 
 
-def agrees(name: str, expected: Any, seen: Any, slack_ms: int) -> bool:
+def agrees(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
     """Return whether a reply is the expected one; a count of time may be lower by the slack."""
     if name not in COUNTING:
-        return bool(expected == seen)
+        return bool(expected == observed)
     if name.startswith("H"):
         slack_ms += FIELDS_SLACK_MS
-        if isinstance(expected, tuple) and isinstance(seen, tuple) and len(expected) == len(seen):
+        if (
+            isinstance(expected, tuple)
+            and isinstance(observed, tuple)
+            and len(expected) == len(observed)
+        ):
             return all(
-                counts_time(name, *pair, slack_ms) for pair in zip(expected, seen, strict=True)
+                counts_time(name, *pair, slack_ms) for pair in zip(expected, observed, strict=True)
             )
-    return counts_time(name, expected, seen, slack_ms)
+    return counts_time(name, expected, observed, slack_ms)
 
 
-def in_any_order(expected: Any, seen: Any) -> bool:
+def in_any_order(expected: Any, observed: Any) -> bool:
     """Compare the results of a geographic search, in which ties have no specified order."""
-    if isinstance(expected, tuple) and isinstance(seen, tuple):
-        return sorted(expected, key=repr) == sorted(seen, key=repr)
-    return bool(expected == seen)
+    if isinstance(expected, tuple) and isinstance(observed, tuple):
+        return sorted(expected, key=repr) == sorted(observed, key=repr)
+    return bool(expected == observed)
 
 
-def counts_time(name: str, expected: Any, seen: Any, slack_ms: int) -> bool:
+def counts_time(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
     """Return whether one TTL or expiry time is the expected one, or lower by the slack."""
-    both = type(expected) is int and type(seen) is int
-    if not both or expected < 0 or seen < 0:
-        return bool(expected == seen)
+    both = type(expected) is int and type(observed) is int
+    if not both or expected < 0 or observed < 0:
+        return bool(expected == observed)
     more = FIELDS_SLACK_MS if name.startswith("H") else 0
     unit = COUNTING[name]
-    return bool(expected - slack_ms // unit - 1 <= seen <= expected + more // unit + 1)
+    return bool(expected - slack_ms // unit - 1 <= observed <= expected + more // unit + 1)
 
 
 def kind_of(reply: Any) -> Any:
@@ -100,13 +104,13 @@ def kind_of(reply: Any) -> Any:
     return reply if is_error(reply) else type(reply)
 
 
-def is_error(made: Any) -> bool:
+def is_error(normalized: Any) -> bool:
     return (
-        isinstance(made, tuple | list)
-        and len(made) == 1
-        and isinstance(made[0], tuple | list)
-        and len(made[0]) == 2
-        and made[0][0] == "error"
+        isinstance(normalized, tuple | list)
+        and len(normalized) == 1
+        and isinstance(normalized[0], tuple | list)
+        and len(normalized[0]) == 2
+        and normalized[0][0] == "error"
     )
 
 
@@ -115,16 +119,16 @@ def is_shortened(text: str) -> bool:
     return "…" in text  # elsewhere each character is a byte
 
 
-def says_nothing(seen: Any) -> bool:
-    if isinstance(seen, tuple | list):
-        return all(map(says_nothing, seen))
-    return seen in _NOTHING
+def says_nothing(observed: Any) -> bool:
+    if isinstance(observed, tuple | list):
+        return all(map(says_nothing, observed))
+    return observed in _NOTHING
 
 
-def without_minus_zero(made: Any) -> Any:
-    if isinstance(made, tuple):
-        return tuple(map(without_minus_zero, made))
-    return "0" if made == "-0" else made
+def without_minus_zero(normalized: Any) -> Any:
+    if isinstance(normalized, tuple):
+        return tuple(map(without_minus_zero, normalized))
+    return "0" if normalized == "-0" else normalized
 
 
 def _made(reply: Any) -> Any:
@@ -148,5 +152,5 @@ def _made(reply: Any) -> Any:
     return reply
 
 
-def capitals(words: Sequence[Any]) -> set[str]:
-    return {word.upper() for word in words if type(word) is str}
+def capitals(args: Sequence[Any]) -> set[str]:
+    return {word.upper() for word in args if type(word) is str}

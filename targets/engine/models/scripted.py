@@ -1,6 +1,6 @@
 """A keyspace that also executes recorded scripts, functions and changes of function libraries.
 
-A script is interpreted for as long as the model determines what it sees (`model_lua`). That notices
+A script is interpreted for as long as the model determines what it sees (`lua.py`). That notices
 a stale read or a lost write: the script then issues another command than its trace has, or returns
 another reply. The rest of the script is taken from its trace. Without a trace, every key that the
 rest can write becomes unknown.

@@ -1,18 +1,15 @@
-"""A model of Redis and Valkey, for histories of any commands on one group of keys. The command
-engine executes its steps, with the answers of one version of the server.
+"""A sequential model of Redis and Valkey for arbitrary commands on one group of keys.
 
-To write the rules of some 200 commands a second time, for checking alone, would mean two sets of
-mistakes; the engine is compared with real servers anyway. The price: a server that is built on this
-engine, such as the reference, makes the same mistakes as its judge (`SAME_ENGINE`).
+The command engine executes each step as one server version would. A second implementation of some
+200 commands would add its own bugs, and the engine is already compared with real servers. The
+drawback is that a server built on the engine shares its bugs with the checker (`SAME_ENGINE`).
 
-Most of the rest is about what a server may choose, as a right one must never be accused:
+To avoid false positives, the model allows for nondeterminism:
 
-- Which members SPOP took is known from its reply. Without one any may be gone, and the state is
-  `AnyOf` those that are possible.
-- When a key expires is known only to lie between two deadlines, as the command that set them took
-  effect at some moment between its call and its return.
-- `model_replies` leaves out the order of sets, texts of errors and the like.
-- Commands whose replies depend on more than the data and the time are not drawn (`understands`).
+- The reply to SPOP identifies the removed members. Without a reply, the state is an `AnyOf`.
+- An expiry time is an interval, as a command takes effect between its call and its return.
+- `replies.py` normalizes set order, error messages and similar details.
+- Commands that depend on more than the data and the time are not generated (`understands`).
 """
 
 from __future__ import annotations
@@ -138,7 +135,7 @@ class CommandModel(EngineModel):
 
     @property
     def unjudged(self) -> list[str]:
-        """What this model does not know of the server, in words."""
+        """Descriptions of the server behaviour that this model cannot check."""
         return [SAME_ENGINE] if self.is_engine else unjudged(self.version)
 
     def documented(self) -> tuple[Any, Any]:
@@ -150,12 +147,12 @@ class CommandModel(EngineModel):
 
     # --- commands to draw
 
-    def understands(self, words: Sequence[Any], keys: Container[str]) -> bool:
+    def understands(self, args: Sequence[Any], keys: Container[str]) -> bool:
         """Return whether the engine has a command that names one or more of these keys and no
         others, and whose reply depends on their data and on the time alone."""
-        if not self.may_follow(words, keys):
+        if not self.may_follow(args, keys):
             return False
-        command = encoded(words)
+        command = encoded(args)
         entry = find(self._commands, command)
         return (
             entry is not None
@@ -166,21 +163,21 @@ class CommandModel(EngineModel):
             )
         )
 
-    def follows(self, words: Sequence[str]) -> bool:
-        """Return whether some commands with this name and subcommand can be followed."""
-        known = find(self._commands, encoded(words))
+    def follows(self, args: Sequence[str]) -> bool:
+        """Return whether the model supports any form of this command and subcommand."""
+        known = find(self._commands, encoded(args))
         return known is not None and not is_left_out(known.name, self.version)
 
-    def may_follow(self, words: Sequence[Any], keys: Container[str]) -> bool:
+    def may_follow(self, args: Sequence[Any], keys: Container[str]) -> bool:
         """Like `understands`, but also accept a wrong arity and options unknown to the engine."""
-        command = encoded(words)
+        command = encoded(args)
         known = find(self._commands, command)
-        if known is None or not self.follows(words[:2]):
+        if known is None or not self.follows(args[:2]):
             return False
         fits = known.fits(command)
-        if has_several_outcomes(known.name, words):
+        if has_several_outcomes(known.name, args):
             return False
-        if depends_on_release(known.name, words, fits, self.version):
+        if depends_on_release(known.name, args, fits, self.version):
             return False
         if not fits:
             return True  # it is refused, whatever it names
@@ -192,59 +189,59 @@ class CommandModel(EngineModel):
         """Whether fields of hashes can have a time to live."""
         return b"HPEXPIRE" in self._commands
 
-    def needs_time(self, words: Sequence[Any]) -> bool:
-        """Return whether the time has an effect on a command: it counts it, or sets a deadline."""
-        name = words[0].upper()
+    def needs_time(self, args: Sequence[Any]) -> bool:
+        """Return whether a command reads or sets an expiry time."""
+        name = args[0].upper()
         return (
             name in COUNTING
             or name in _SETTING
-            or not _DEADLINE_WORDS.isdisjoint(capitals(words[2:]))
+            or not _DEADLINE_WORDS.isdisjoint(capitals(args[2:]))
         )
 
-    def time_to_live_ms(self, words: Sequence[Any]) -> int | None:
+    def time_to_live_ms(self, args: Sequence[Any]) -> int | None:
         """Return the time to live that a command may give to its keys; None if it gives none, or to
         fields of hashes only."""
-        words = _alone(words)
-        name = words[0].upper()
+        args = _alone(args)
+        name = args[0].upper()
         if name.startswith("H"):
             return None
         word, unit = None, 1
         if name in _SETTING:
             at, unit = _SETTING[name]
-            word = words[at] if len(words) > at else None
+            word = args[at] if len(args) > at else None
         else:
-            for i, each in enumerate(words[:-1]):
+            for i, each in enumerate(args[:-1]):
                 if i >= 2 and isinstance(each, str) and each.upper() in _OPTIONS:
-                    word, unit = words[i + 1], _OPTIONS[each.upper()]
+                    word, unit = args[i + 1], _OPTIONS[each.upper()]
         try:
             return None if word is None else max(0, integer(bytes_of(word))) * unit
         except Error:
             return None
 
-    def keys_of(self, words: Sequence[Any]) -> list[str]:
+    def keys_of(self, args: Sequence[Any]) -> list[str]:
         """Return the keys that a command names."""
-        command = encoded(_alone(words))
+        command = encoded(_alone(args))
         known = find(self._commands, command)
         return [key.decode("latin-1") for key in _keys_of(known, command)]
 
-    def keys_read(self, state: Any, words: Sequence[Any], time_ms: int) -> set[bytes]:
+    def keys_read(self, state: Any, args: Sequence[Any], time_ms: int) -> set[bytes]:
         """Return the keys, of those that a command names, that it looks up in a state."""
-        named = {key.encode("latin-1") for key in self.keys_of(words)}
-        return named.intersection(self._call(state, words, (time_ms,)).reads)
+        named = {key.encode("latin-1") for key in self.keys_of(args)}
+        return named.intersection(self._call(state, args, (time_ms,)).reads)
 
-    def could_answer(self, words: Sequence[Any], seen: Any) -> bool:
+    def could_answer(self, args: Sequence[Any], observed: Any) -> bool:
         """Return whether the command produces this reply type or error code in any sample state."""
-        if words[0] == WATCH:
-            words, seen = words[2], seen[0]
-        command = encoded(words)
+        if args[0] == WATCH:
+            args, observed = args[2], observed[0]
+        command = encoded(args)
         entry = find(self._commands, command)
         if entry is None or not entry.fits(command):
-            return is_error(seen)
+            return is_error(observed)
         kinds = {
-            kind_of(self._seen(words, self._executed(state, command, TIME_MS)))
+            kind_of(self._seen(args, self._executed(state, command, TIME_MS)))
             for state in self._examples(entry.keys_of(command), command, more=True)
         }
-        return kind_of(seen) in kinds
+        return kind_of(observed) in kinds
 
     # --- state inspection for command generators
 
@@ -259,38 +256,39 @@ class CommandModel(EngineModel):
                 return None if item.deadline[1] <= time_ms else held._replace(expires=True)
         return None
 
-    def tried(self, state: Any, words: Sequence[Any], time_ms: int = TIME_MS) -> Tried:
+    def tried(self, state: Any, args: Sequence[Any], time_ms: int = TIME_MS) -> Tried:
         """Return what a command would do in a state."""
-        call = self._call(state, words, (time_ms,))
+        call = self._call(state, args, (time_ms,))
         reply = call.reply
         if isinstance(reply, Error):
             return Tried(_QUOTED.sub("'…'", str(reply)), effect=False)
-        return Tried(None, bool(call.writes) or self.had_effect(words, self._seen(words, reply)))
+        return Tried(None, bool(call.writes) or self.had_effect(args, self._seen(args, reply)))
 
-    def name_of(self, words: Sequence[Any]) -> str:
+    def name_of(self, args: Sequence[Any]) -> str:
         """Return the name of a command, with that of its subcommand."""
-        name = words[0].upper()
+        name = args[0].upper()
         entry = self._commands.get(name.encode())
-        return f"{name} {words[1]}" if entry and entry.container and len(words) > 1 else name
+        return f"{name} {args[1]}" if entry and entry.container and len(args) > 1 else name
 
-    def had_effect(self, words: Sequence[Any], seen: Any) -> bool:
-        """Return whether a reply is one that absent keys do not give. Of LTRIM, which answers alike
-        in any case, no reply is."""
-        if type(seen) is int:
-            return seen > 0 or (seen < -2) or (seen == 0 and words[0].upper() in RANKS)
-        return words[0].upper() != "LTRIM" and not is_error(seen) and not says_nothing(seen)
+    def had_effect(self, args: Sequence[Any], observed: Any) -> bool:
+        """Return whether a reply differs from the reply for absent keys. LTRIM's never does."""
+        if type(observed) is int:
+            return observed > 0 or (observed < -2) or (observed == 0 and args[0].upper() in RANKS)
+        return args[0].upper() != "LTRIM" and not is_error(observed) and not says_nothing(observed)
 
     def followed(self, state: Any, f: str, value: Any) -> Any:
-        """Return the state after an operation that has ended, as far as it is known: another one
-        may have taken effect in between, and then its reply does not fit."""
+        """Return the best estimate of the state after a completed operation.
+
+        A mismatching reply is ignored, because a concurrent operation may have taken effect first.
+        """
         after = self.step(state, f, value, True)
         if after is INCONSISTENT:
             after = self.step(state, f, value, False)
         return state if isinstance(after, AnyOf) else after
 
-    def _call(self, state: Any, words: Sequence[Any], times: Sequence[int]) -> Call:
+    def _call(self, state: Any, args: Sequence[Any], times: Sequence[int]) -> Call:
         """Return the outcome of a command in a state, at the first of these times."""
-        command = encoded(words)
+        command = encoded(args)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
         thawed = self._state()
@@ -312,8 +310,8 @@ class CommandModel(EngineModel):
         return f == "read" and not _changes(find(self._commands, encoded(value[0])))
 
     def touched(self, f: str, value: Any) -> Sequence[bytes] | None:
-        def named(words: Sequence[Any]) -> Sequence[bytes]:
-            command = encoded(words)
+        def named(args: Sequence[Any]) -> Sequence[bytes]:
+            command = encoded(args)
             return _keys_of(find(self._commands, command), command)
 
         if f == "expire":
@@ -335,12 +333,12 @@ class CommandModel(EngineModel):
             raise unknown_operation("redis", f, "read, write, script, watched and expire")
         if value[0][0].upper() in CHOOSING and len(value[0]) in (2, 3):
             return self._chosen(state, value, known)
-        words, seen, *times = value
+        args, observed, *times = value
         if self._before_7:
-            seen = without_minus_zero(seen)
+            observed = without_minus_zero(observed)
         called, returned = times if times else (None, None)
         time_ms = TIME_MS if called is None else called
-        command = encoded(words)
+        command = encoded(args)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
         items = state if f == "script" else [item for item in state if item.key in keys]
@@ -348,17 +346,17 @@ class CommandModel(EngineModel):
         thawed = self._state()
         thaw(thawed, items, changing=changes, words=None if f == "script" else _groups_in(command))
         call = Call(thawed, self._commands, Context(time_ms, UNUSED_RNG))
-        reply = self._seen(words, call.run(command))
+        reply = self._seen(args, call.run(command))
         lasted = NEVER_MS if returned is None else returned - time_ms
         if known:
-            name, spread = words[0].upper(), _spread(items) + lasted
+            name, spread = args[0].upper(), _spread(items) + lasted
             fits = (
-                agrees(name, reply, seen, spread)
-                or agrees(name, reply, as_today(words, seen), spread)
-                or (name in SEARCHES and self._as_near(state, command, reply, seen))
+                agrees(name, reply, observed, spread)
+                or agrees(name, reply, as_today(args, observed), spread)
+                or (name in SEARCHES and self._as_near(state, command, reply, observed))
             )
             if not fits:
-                is_excused = not is_error(reply) and self._is_stale_errno(items, command, seen)
+                is_excused = not is_error(reply) and self._is_stale_errno(items, command, observed)
                 return state if is_excused else INCONSISTENT
         if not changes or not call.writes:
             return state
@@ -366,12 +364,14 @@ class CommandModel(EngineModel):
         self.bytes_kept += sum(map(size_of, map(thawed.values.get, call.writes)))
         return frozen(thawed, state, call.writes, lasted, self._slack_ms)
 
-    def _is_stale_errno(self, items: Sequence[Item], command: tuple[bytes, ...], seen: Any) -> bool:
+    def _is_stale_errno(
+        self, items: Sequence[Item], command: tuple[bytes, ...], observed: Any
+    ) -> bool:
         """Return whether a reply may come from a defect of Redis 6.2 and 7.0 that 8.8 does not
         have. A numeric SORT tests errno without clearing it first, so it rejects valid numbers
         after a command of any client, on any key, has overflowed a number."""
         return (
-            seen == (("error", "ERR"),)
+            observed == (("error", "ERR"),)
             and not self.is_engine
             and not self.version.since((8, 8), (0, 0))
             and command[0].upper() in (b"SORT", b"SORT_RO")
@@ -382,24 +382,24 @@ class CommandModel(EngineModel):
     def _watched(self, state: Any, value: Any, known: bool) -> Any:
         """Return the state after a transaction on a watched key. It took effect at one moment: what
         EXEC executed found the key as the first command had left it."""
-        (_, key, first, inside), seen, *times = value
-        after = self.step(state, "write", (first, seen[0] if known else None, *times), known)
-        if after is INCONSISTENT or (known and seen[1] is None):
+        (_, key, first, inside), observed, *times = value
+        after = self.step(state, "write", (first, observed[0] if known else None, *times), known)
+        if after is INCONSISTENT or (known and observed[1] is None):
             return after
         touched = key.encode() in self._call(state, first, times).writes
         if known and touched:
             return INCONSISTENT  # EXEC must not have happened
-        reply = seen[1][0] if known else None
+        reply = observed[1][0] if known else None
         done = self.step(after, "write", (inside, reply, *times), known)
         return done if known else any_of((after, after if touched else done))
 
     def _chosen(self, state: Any, value: Any, known: bool) -> Any:
         """Return the state after SPOP or SRANDMEMBER. The reply tells which members were chosen;
         without one, all that may have been are considered."""
-        (name, key, *counts), seen, *times = value
+        (name, key, *counts), observed, *times = value
         expected = self.answer(state, value[0], times)
         if expected in (None, ()) or is_error(expected):  # nothing was chosen
-            return state if not known or seen == expected else INCONSISTENT
+            return state if not known or observed == expected else INCONSISTENT
         stored = next(item.value for item in state if item.key == key.encode()).value
         members = {shortened(word.decode("latin-1")): word for word in sorted(stored)}
         size = len(expected) if isinstance(expected, tuple) else 1
@@ -408,9 +408,9 @@ class CommandModel(EngineModel):
             return state
         taken: Iterable[Sequence[str]] = combinations(members, size)
         if known:
-            chosen = seen if isinstance(seen, tuple) else (seen,)
+            chosen = observed if isinstance(observed, tuple) else (observed,)
             again = bool(counts) and counts[0].startswith("-")  # members may repeat
-            fits = type(seen) is type(expected) and len(chosen) == size
+            fits = type(observed) is type(expected) and len(chosen) == size
             if not fits or not set(chosen) <= members.keys():
                 return INCONSISTENT
             if not again and len(set(chosen)) < size:
@@ -420,47 +420,47 @@ class CommandModel(EngineModel):
             return state
         removals = [[(members[text].decode("latin-1"),) for text in each] for each in taken]
         return any_of(
-            self.step(state, "write", (("SREM", key, *words), None, *times), False)
-            for words in removals
+            self.step(state, "write", (("SREM", key, *args), None, *times), False)
+            for args in removals
         )
 
-    def _as_near(self, state: Any, command: tuple[bytes, ...], reply: Any, seen: Any) -> bool:
+    def _as_near(self, state: Any, command: tuple[bytes, ...], reply: Any, observed: Any) -> bool:
         """Return whether a geo search differs from the expected reply only in equidistant
         members.
         """
         at = next((i for i, word in enumerate(command) if word.upper() == b"COUNT"), len(command))
         every = (*command[:at], *command[at + 2 :], b"WITHDIST")
         found = self._executed(self._thawed(state), every, TIME_MS)
-        if not isinstance(found, list) or not isinstance(seen, tuple):
+        if not isinstance(found, list) or not isinstance(observed, tuple):
             return False
         metres = {_made_of(place): distance for place, distance, *_ in found}
-        names = [[_name_in(each) for each in listed] for listed in (reply, seen)]
+        names = [[_name_in(each) for each in listed] for listed in (reply, observed)]
         if not names[1] or not set(names[1]) <= metres.keys() or len(set(names[1])) < len(names[1]):
             return False
         near = [[metres[name] for name in listed] for listed in names]
         in_order = any(word.upper() in (b"ASC", b"DESC") for word in command)
         return near[0] == near[1] if in_order else sorted(near[0]) == sorted(near[1])
 
-    def answer(self, state: Any, words: Sequence[Any], times: Sequence[Any]) -> Any:
+    def answer(self, state: Any, args: Sequence[Any], times: Sequence[Any]) -> Any:
         """Return the reply to a command in a state."""
-        command = encoded(words)
+        command = encoded(args)
         time_ms = times[0] if times else TIME_MS
-        return self._seen(words, self._executed(self._thawed(state), command, time_ms))
+        return self._seen(args, self._executed(self._thawed(state), command, time_ms))
 
-    def reply_of(self, words: Sequence[Any], reply: Any) -> Any:
-        return reply_of(words, reply)
+    def reply_of(self, args: Sequence[Any], reply: Any) -> Any:
+        return reply_of(args, reply)
 
-    def reply_to(self, f: str, words: Sequence[Any], reply: Any) -> Any:
+    def reply_to(self, f: str, args: Sequence[Any], reply: Any) -> Any:
         """Return the reply to an operation in the form that histories have."""
         if f != "watched":
-            return reply_of(words, reply)
+            return reply_of(args, reply)
         first, done = reply
-        return reply_of(words[2], first), done and (reply_of(words[3], done[0]),)
+        return reply_of(args[2], first), done and (reply_of(args[3], done[0]),)
 
     bytes_of = staticmethod(bytes_of)
 
-    def _seen(self, words: Sequence[Any], reply: Any) -> Any:
-        return recorded_reply(words, reply, shortest=self._shortest)
+    def _seen(self, args: Sequence[Any], reply: Any) -> Any:
+        return recorded_reply(args, reply, shortest=self._shortest)
 
     def _executed(self, state: State, command: tuple[bytes, ...], time_ms: int) -> Any:
         # Commands that depend on chance are left out.
@@ -472,8 +472,11 @@ class CommandModel(EngineModel):
     def _examples(
         self, keys: Sequence[bytes], words: Sequence[bytes] = (), *, more: bool = False
     ) -> Iterator[State]:
-        """Yield states to check syntax and kinds of replies in: some commands check their syntax
-        only if their key exists. `words`: those of the command, which it is to find."""
+        """Yield sample states for checking a command's syntax and reply types.
+
+        Some commands validate their syntax only if the key exists. The sample collections contain
+        the command's arguments so that lookups succeed.
+        """
         yield self._state()
         members = tuple(dict.fromkeys((*MEMBERS, *words)))
         values = example_values(members)
@@ -514,8 +517,7 @@ def _name_in(found: Any) -> Any:
 
 
 def _without(state: Any, key: str, earliest: int) -> Any:
-    """Return the state without a key that has this earliest deadline, INCONSISTENT if it has
-    another or none."""
+    """Remove an expired key. Return INCONSISTENT unless its earliest expiry time is `earliest`."""
     name = key.encode()
     for i, item in enumerate(state):
         if item.key == name and item.deadline is not None and item.deadline[0] == earliest:
@@ -524,23 +526,25 @@ def _without(state: Any, key: str, earliest: int) -> Any:
 
 
 def _spread(items: Sequence[Item]) -> int:
-    """Return how far the earliest and the latest deadline of a key are apart at most."""
+    """Return the width of the widest expiry interval among the keys."""
     ends = [item.deadline for item in items if item.deadline is not None]
     return max((latest - earliest for earliest, latest in ends), default=0) if ends else 0
 
 
 def _groups_in(command: tuple[bytes, ...]) -> Container[bytes] | None:
-    """Return what names the groups of consumers that a command may change; None for all groups, as
-    with options of Redis 8.2."""
+    """Return the arguments that may name a modified consumer group.
+
+    None means that all groups may change, as with some options of Redis 8.2.
+    """
     return None if _OF_ALL_GROUPS.intersection(map(bytes.upper, command)) else command
 
 
 _OF_ALL_GROUPS: Final = frozenset({b"DELREF", b"ACKED", b"XDELEX", b"XACKDEL"})
 
 
-def _alone(words: Sequence[Any]) -> Sequence[Any]:
+def _alone(args: Sequence[Any]) -> Sequence[Any]:
     """Return the first command of a watched transaction, or any other command unchanged."""
-    return words[2] if words[0] == WATCH else words
+    return args[2] if args[0] == WATCH else args
 
 
 def _changes(entry: Any) -> bool:

@@ -3,7 +3,7 @@
 Each rule first takes from the recorded reply what the server was free to choose: an id, how far it
 trimmed, which entries were idle. Then the engine executes the command, and the replies are
 compared. Idle times are never checked, so the engine's clock is always 0.
-`model_uncertain_streams` describes what remains unknown without a reply.
+`uncertain_streams.py` describes what remains unknown without a reply.
 """
 
 from __future__ import annotations
@@ -78,9 +78,9 @@ def _guarded(rule: Rule) -> Rule:
         if not sent.entry.write:  # callers do not expect a read to change values in place
             values.update({key: copied(value) for key, value in before.items()})
         try:
-            right = rule(keyspace, sent)
+            is_correct = rule(keyspace, sent)
         except _ContradictionError:
-            right = False
+            is_correct = False
         except (_UndecidedError, Error) as e:  # the latter: arguments that the engine rejects
             if not sent.entry.write:
                 values.update(before)
@@ -88,14 +88,14 @@ def _guarded(rule: Rule) -> Rule:
             if has_failed and not rejects_arguments(sent.entry.name, e, known=False):
                 return True
             return keyspace.skip(sent)
-        if not right and not sent.entry.write:
+        if not is_correct and not sent.entry.write:
             values.update(before)
             return False
         keyspace.written.update(before)
         for key in before:
             if type(stream := values.get(key)) is Stream and not prune(stream):
                 keyspace.forget([key], sent.entry.name)
-        return right
+        return is_correct
 
     return run
 
@@ -136,7 +136,7 @@ def _id(text: Any) -> StreamId:
 
 
 def _array(seen: Any, least: int = 0) -> tuple[Any, ...]:
-    """Return the elements of an array, which must have at least so many."""
+    """Return the elements of an array reply, which must have at least `least` elements."""
     seen = () if seen is None else seen
     if type(seen) is not tuple or len(seen) < least:
         raise _ContradictionError
@@ -165,104 +165,106 @@ def _require_unambiguous(stream: Stream, ids: Iterable[StreamId]) -> None:
 # --- adding and trimming
 
 
-def _last_to_trim(stream: Stream, o: AddOptions) -> StreamId:
+def _last_to_trim(stream: Stream, parsed: AddOptions) -> StreamId:
     """Return the last id that exact trimming would remove; FIRST_ID if none."""
-    if o.strategy == b"MAXLEN":
-        excess = len(stream) - o.most
+    if parsed.strategy == b"MAXLEN":
+        excess = len(stream) - parsed.most
         return stream.entries.peekitem(excess - 1)[0] if excess > 0 else FIRST_ID
-    earlier = stream.entries.irange(None, o.least, inclusive=(True, False), reverse=True)
+    earlier = stream.entries.irange(None, parsed.least, inclusive=(True, False), reverse=True)
     return next(earlier, FIRST_ID)
 
 
-def _heeds_groups(stream: Stream, o: AddOptions) -> bool:
-    return o.policy in (b"ACKED", b"DELREF") and bool(stream.groups)
+def _heeds_groups(stream: Stream, parsed: AddOptions) -> bool:
+    return parsed.policy in (b"ACKED", b"DELREF") and bool(stream.groups)
 
 
-def _trim_approximately(stream: Stream, o: AddOptions) -> None:
-    last = _last_to_trim(stream, o)
-    if last != FIRST_ID and _heeds_groups(stream, o):
+def _trim_approximately(stream: Stream, parsed: AddOptions) -> None:
+    last = _last_to_trim(stream, parsed)
+    if last != FIRST_ID and _heeds_groups(stream, parsed):
         raise _UndecidedError
     stream.trimmable = max(stream.trimmable, last)
 
 
-def _require_exact_trimming(stream: Stream, o: AddOptions) -> None:
-    if _heeds_groups(stream, o) and is_uncertain(stream):
+def _require_exact_trimming(stream: Stream, parsed: AddOptions) -> None:
+    if _heeds_groups(stream, parsed) and is_uncertain(stream):
         raise _UndecidedError
-    if o.strategy == b"MINID":
-        _require_unambiguous(stream, [o.least])
+    if parsed.strategy == b"MINID":
+        _require_unambiguous(stream, [parsed.least])
 
 
 def _xadd(keyspace: Keyspace, sent: Sent) -> bool:
     command, key = sent.command, sent.keys[0]
-    o = add_options(keyspace.state, command, adding=True)
+    parsed = add_options(keyspace.state, command, adding=True)
     stream = _stream(keyspace, key)
-    if o.at >= len(command):
+    if parsed.at >= len(command):
         raise _UndecidedError
-    if o.idempotent and not sent.known:
-        if o.id is not None:
+    if parsed.idempotent and not sent.known:
+        if parsed.id is not None:
             return True  # it is refused unless the id is *
         if stream.added:
             raise _UndecidedError  # it may be a duplicate
-    word, generated = command[o.at], o.id is None or not o.id.exact
+    word, generated = command[parsed.at], parsed.id is None or not parsed.id.exact
     is_unseen = False
     if sent.known and sent.seen is not None and generated:
         entry_id = _id(sent.seen)
-        if o.idempotent and (entry_id <= stream.last_id or stream.last_id in stream.unseen):
+        if parsed.idempotent and (entry_id <= stream.last_id or stream.last_id in stream.unseen):
             _require_unambiguous(stream, [entry_id])
             return True  # a duplicate
-        if o.id is None or (stream.last_id in stream.unseen and o.id.id[0] == entry_id[0]):
+        if parsed.id is None or (
+            stream.last_id in stream.unseen and parsed.id.id[0] == entry_id[0]
+        ):
             word = id_text(entry_id)
-    elif not sent.known and o.id is None:
+    elif not sent.known and parsed.id is None:
         # The placeholder must compare with the groups' positions and MINID as the real id does.
         ahead = any(group.last_id > stream.last_id for group in stream.groups.values())
-        if ahead or (o.least > stream.last_id and not o.approximate):
+        if ahead or (parsed.least > stream.last_id and not parsed.approximate):
             raise _UndecidedError
         word, is_unseen = id_text(after(stream.last_id) or LAST_ID), True
     elif not sent.known and stream.last_id in stream.unseen:
         raise _UndecidedError  # the id may have been too small
-    options = command[2 : o.at]
-    if o.approximate:
-        options = () if o.create else (b"NOMKSTREAM",)
-    elif o.strategy is not None:
-        _require_exact_trimming(stream, o)
+    options = command[2 : parsed.at]
+    if parsed.approximate:
+        options = () if parsed.create else (b"NOMKSTREAM",)
+    elif parsed.strategy is not None:
+        _require_exact_trimming(stream, parsed)
     added = stream.added
-    exact = (*command[:2], *options, word, *command[o.at + 1 :])
-    right = keyspace.check(sent._replace(command=exact), time_ms=0)
+    exact = (*command[:2], *options, word, *command[parsed.at + 1 :])
+    is_correct = keyspace.check(sent._replace(command=exact), time_ms=0)
     stream = _stream(keyspace, key)
     if stream.added > added:
-        if o.idempotent:
+        if parsed.idempotent:
             _count_record(keyspace, key)
         if is_unseen:
             stream.unseen.add(stream.last_id)
             if stream.last_id not in stream.entries:
                 raise _UndecidedError
-        if o.approximate:
-            _trim_approximately(stream, o)
-    return right
+        if parsed.approximate:
+            _trim_approximately(stream, parsed)
+    return is_correct
 
 
 def _xtrim(keyspace: Keyspace, sent: Sent) -> bool:
-    o = add_options(keyspace.state, sent.command, adding=False)
+    parsed = add_options(keyspace.state, sent.command, adding=False)
     stream, seen = _stream(keyspace, sent.keys[0]), sent.seen
     if not stream.entries:
         return _check(keyspace, sent)
     if sent.known and type(seen) is not int:
         return False
     unsure = stream.entries.bisect_right(stream.trimmable)
-    if not o.approximate:
-        _require_exact_trimming(stream, o)
+    if not parsed.approximate:
+        _require_exact_trimming(stream, parsed)
         return keyspace.check(
             sent, lambda n, _: max(0, n - unsure) <= seen <= n, may_change_nothing=unsure > 0
         )
     if sent.known and seen == 0:
         return True
     if not sent.known:
-        _trim_approximately(stream, o)
+        _trim_approximately(stream, parsed)
         keyspace.wrote(sent.keys, 0, sent.keys)
         return True
-    if _heeds_groups(stream, o):
+    if _heeds_groups(stream, parsed):
         raise _UndecidedError
-    most = stream.entries.bisect_right(_last_to_trim(stream, o))
+    most = stream.entries.bisect_right(_last_to_trim(stream, parsed))
     if not 0 < seen <= most:
         return False
     if unsure:  # the removed entries followed those that were gone already
@@ -282,10 +284,10 @@ class _Range(NamedTuple):
     reverse: bool = False
 
 
-def _observe_range(stream: Stream, asked: _Range, seen: Sequence[StreamId] | None) -> None:
+def _observe_range(stream: Stream, requested: _Range, seen: Sequence[StreamId] | None) -> None:
     """Learn from the ids that a range has returned (None: no reply) how far the stream was trimmed,
     and its unseen ids."""
-    first, last, most, reverse = asked
+    first, last, most, reverse = requested
     if stream.trimmable != FIRST_ID and first <= stream.trimmable:
         if seen is None:
             raise _UndecidedError
@@ -320,11 +322,11 @@ def _xrange(keyspace: Keyspace, sent: Sent) -> bool:
         most = int(command[5]) if counted else 0
         if len(command) > 4 and not most:
             raise _UndecidedError
-        asked = _Range(interval_start(low), interval_end(high), most, reverse)
+        requested = _Range(interval_start(low), interval_end(high), most, reverse)
         # A bound just below a placeholder, as in "(last seen id", precedes the real id, too.
-        below = stream_id(low[1:]) if low[:1] == b"(" else asked.first
-        _require_unambiguous(stream, [below, asked.last])
-        _observe_range(stream, asked, _ids(sent.seen))
+        below = stream_id(low[1:]) if low[:1] == b"(" else requested.first
+        _require_unambiguous(stream, [below, requested.last])
+        _observe_range(stream, requested, _ids(sent.seen))
     return keyspace.check(sent, time_ms=0)
 
 
@@ -349,42 +351,46 @@ def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:
 
 def _xread(keyspace: Keyspace, sent: Sent) -> bool:
     call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
-    o = read_options(call, sent.command, in_group=sent.entry.write)
-    if b"$" in o.ids:  # it refers to the time of the call, not to that of the reply
+    parsed = read_options(call, sent.command, in_group=sent.entry.write)
+    if b"$" in parsed.ids:  # it refers to the time of the call, not to that of the reply
         raise _UndecidedError
-    if o.block_ms is not None and o.group is None and _has_several_ids(o.keys, o.ids):
+    if (
+        parsed.block_ms is not None
+        and parsed.group is None
+        and _has_several_ids(parsed.keys, parsed.ids)
+    ):
         raise _UndecidedError  # Redis 7.0 waits for the first id only, later versions for each
     replies = dict(_array(each, 2)[:2] for each in _array(sent.seen)) if sent.known else {}
-    most = o.most
+    most = parsed.most
     if (
-        o.block_ms is not None
+        parsed.block_ms is not None
         and not most
         and DEFAULT_BLOCKED_COUNT in map(len, map(_array, replies.values()))
     ):
         most = DEFAULT_BLOCKED_COUNT  # the default for a client that was blocked
         sent = sent._replace(command=(sent.command[0], b"COUNT", b"%d" % most, *sent.command[1:]))
     groups: dict[bytes, Group] = {}
-    for key, word in zip(o.keys, o.ids, strict=True):
+    for key, word in zip(parsed.keys, parsed.ids, strict=True):
         stream = _stream(keyspace, key)
-        group = None if o.group is None else stream.groups.get(o.group[0])
+        group = None if parsed.group is None else stream.groups.get(parsed.group[0])
         if group is not None:
             groups[key] = group
-        if not is_uncertain(stream) or (o.group is not None and group is None):
+        if not is_uncertain(stream) or (parsed.group is not None and group is None):
             continue
-        if word == b"+" or o.keys.count(key) > 1:
+        if word == b"+" or parsed.keys.count(key) > 1:
             raise _UndecidedError
         entries = _array(replies.get(_text(key))) if sent.known else None
         start = group.last_id if group is not None and word == b">" else stream_id(word)
         if word != b">":
             _require_unambiguous(stream, [start])
-        if group is not None and o.group is not None and word != b">":
-            _observe_history(stream, group, o.group[1], _Range(start, LAST_ID, most), entries)
+        if group is not None and parsed.group is not None and word != b">":
+            _observe_history(stream, group, parsed.group[1], _Range(start, LAST_ID, most), entries)
         elif (first := after(start)) is not None:
             seen = None if entries is None else _ids(entries)
             _observe_range(stream, _Range(first, LAST_ID, most), seen)
-    if o.group is None:
+    if parsed.group is None:
         return keyspace.check(sent, time_ms=0)
-    return _as_consumer(keyspace, sent, groups, o.group[1])
+    return _as_consumer(keyspace, sent, groups, parsed.group[1])
 
 
 def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
@@ -398,14 +404,14 @@ def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
     at = words.index(b"CLAIM", 4)
     plain = (*command[:at], *command[at + 2 :])
     call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
-    o = read_options(call, plain, in_group=True)
-    groups = [_stream(keyspace, key).groups.get(command[2]) for key in o.keys]
+    parsed = read_options(call, plain, in_group=True)
+    groups = [_stream(keyspace, key).groups.get(command[2]) for key in parsed.keys]
     if None in groups:
         return _xread(keyspace, sent._replace(command=plain))
-    if _has_several_ids(o.keys, o.ids):
+    if _has_several_ids(parsed.keys, parsed.ids):
         raise _UndecidedError  # a reply would not tell to which of a key's ids it belongs
     replies = [_array(each, 2) for each in _array(sent.seen)] if sent.known else []
-    for key, word, group in zip(o.keys, o.ids, filter(None, groups), strict=True):
+    for key, word, group in zip(parsed.keys, parsed.ids, filter(None, groups), strict=True):
         entries = replies.pop(0)[1] if replies and replies[0][0] == _text(key) else None
         claimed = 0
         if word == b">" and group.pending:
@@ -413,11 +419,15 @@ def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
                 raise _UndecidedError
             claimed = _take_over(_stream(keyspace, key), group, command[3], _array(entries))
             keyspace.wrote([key], 0, [key])
-        if o.most and claimed >= o.most:
+        if parsed.most and claimed >= parsed.most:
             continue
         rest = tuple(_array(entry, 2)[:2] for entry in _array(entries)[claimed:])
         seen = ((_text(key), rest),) if rest or word != b">" else None
-        options = (b"COUNT", b"%d" % max(0, o.most - claimed), *[b"NOACK"] * (not o.acknowledge))
+        options = (
+            b"COUNT",
+            b"%d" % max(0, parsed.most - claimed),
+            *[b"NOACK"] * (not parsed.acknowledge),
+        )
         alone = (*command[:4], *options, b"STREAMS", key, word)
         if not _xread(keyspace, sent._replace(command=alone, keys=[key], seen=seen)):
             return False
@@ -445,10 +455,10 @@ def _take_over(stream: Stream, group: Group, consumer: bytes, entries: Sequence[
 
 
 def _observe_history(
-    stream: Stream, group: Group, consumer: bytes, asked: _Range, entries: Sequence[Any] | None
+    stream: Stream, group: Group, consumer: bytes, requested: _Range, entries: Sequence[Any] | None
 ) -> None:
     """Learn from a consumer's reading of its own pending entries, which follow `asked.first`."""
-    later = list(group.pending.irange(asked.first, inclusive=(False, True)))
+    later = list(group.pending.irange(requested.first, inclusive=(False, True)))
     if entries is None:
         for entry_id in later:
             group.pending[entry_id].count_varies = True
@@ -489,13 +499,13 @@ def _as_consumer(
     """Execute a command of a consumer. Versions differ in whether it creates a consumer that gets
     no entries, and in whether they replicate that."""
     marks = {key: group.consumers.get(name) for key, group in groups.items()}
-    right = _check(keyspace, sent)
+    is_correct = _check(keyspace, sent)
     for key, group in groups.items():
         durable = marks[key] == DURABLE or any(p.consumer == name for p in group.pending.values())
         group.consumers[name] = DURABLE if durable else 0
         if group.consumers[name] != marks[key]:
             keyspace.written.add(key)
-    return right
+    return is_correct
 
 
 def _claim(keyspace: Keyspace, sent: Sent) -> bool:
@@ -535,11 +545,11 @@ def _claim(keyspace: Keyspace, sent: Sent) -> bool:
                 pending.consumer = UNKNOWN_OWNER
                 group.consumers[UNKNOWN_OWNER] = 0
         keyspace.written.add(key)
-    right = _as_consumer(keyspace, sent, {key: group}, command[3])
+    is_correct = _as_consumer(keyspace, sent, {key: group}, command[3])
     if not automatic and b"FORCE" in map(bytes.upper, command):  # versions start at 0 or 1
         for pending in filter(None, map(group.pending.get, ids)):
             pending.count_varies = True
-    return right
+    return is_correct
 
 
 def _claim_candidates(stream: Stream, group: Group, sent: Sent) -> list[StreamId]:
@@ -634,10 +644,10 @@ def _position_group(keyspace: Keyspace, sent: Sent) -> bool:
 def _create_consumer(keyspace: Keyspace, sent: Sent) -> bool:
     group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
     is_new = group is not None and sent.command[4] not in group.consumers
-    right = _check(keyspace, sent)
+    is_correct = _check(keyspace, sent)
     if group is not None and is_new:  # otherwise nothing may have been replicated
         group.consumers[sent.command[4]] = DURABLE
-    return right
+    return is_correct
 
 
 def _delete_consumer(keyspace: Keyspace, sent: Sent) -> bool:

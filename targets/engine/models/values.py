@@ -1,5 +1,7 @@
-"""Which values commands put into keys, and which values replies show: enough to tell whether a
-value was ever given to a key, without knowing in which state a server was."""
+"""Extracts the values that commands store and that replies return.
+
+This is enough to detect a value that was never written, without knowing the server's state.
+"""
 
 from __future__ import annotations
 
@@ -36,13 +38,14 @@ Use = Callable[[Sequence[bytes]], tuple[bool, Sequence[bytes]] | None]
 Given = tuple[bytes | None, Sequence[str] | None]
 
 
-def given(f: str, words: Sequence[Any], use_of: Use) -> Iterator[Given]:
-    """Yield (key, values as replies would show them) of what an operation may store. None stands
-    for any key, and for any value."""
+def given(f: str, args: Sequence[Any], use_of: Use) -> Iterator[Given]:
+    """Yield (key, values in reply form) that an operation may store. None means any key or
+    value.
+    """
     if f == OTHER:
         yield None, None
         return
-    for each in words[2] if words[0] == "EXEC" else (words,):
+    for each in args[2] if args[0] == "EXEC" else (args,):
         name = str(each[0]).upper()
         if name in HARMLESS:
             continue
@@ -59,13 +62,13 @@ def given(f: str, words: Sequence[Any], use_of: Use) -> Iterator[Given]:
 
 
 def shown(words: Sequence[Any], reply: Any) -> Iterator[tuple[bytes, str]]:
-    """Yield (key, value) of what a reply shows as it was stored."""
+    """Yield (key, value) for each stored value that a reply contains verbatim."""
     if reply is None or is_error(reply):
         return
     name = str(words[0]).upper()
     if name == "EXEC":
-        for each, its in zip(words[2], reply, strict=False):
-            yield from shown(each, its)
+        for each, command_reply in zip(words[2], reply, strict=False):
+            yield from shown(each, command_reply)
     elif name == "MGET":
         for key, value in zip(encoded(words[1:]), reply, strict=False):
             if isinstance(value, str):
