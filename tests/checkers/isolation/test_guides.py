@@ -1,4 +1,6 @@
-"""Levels that are decided by the order of time, where few reads show that of versions."""
+"""Isolation levels that are decided from the time order, when few reads reveal the version
+order.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Levels judged by an execution with a few stale reads hold, or not, as in all other ways."""
+"""The shortcut for almost serial histories gives the same verdicts as the other algorithms."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Values and outcomes that generators seldom draw, from a file and from memory."""
+"""Values and outcomes that generators rarely produce, read from a file and from memory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Every contradiction is told in words that hold in the history, and by facts that contradict."""
+"""The facts that explain an isolation anomaly are true of the history, and contradict each
+other.
+"""
 
 from __future__ import annotations
 
