@@ -18,12 +18,15 @@ from isolation import SIZES, operations
 
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.verdict import Verdict
-from harness.formats.scanned import Events
+from harness.formats.lazy_history import LazyEventHistory
 from harness.history import Op, encode
 from harness.native import _core
 
-PLACES = (0.005, 0.995)  # Where the anomaly is inserted, as a fraction of the history's length.
-SPACE = 100  # Gaps between event indices leave space for the anomaly's events.
+ANOMALY_POSITIONS = (
+    0.005,
+    0.995,
+)  # Where the anomaly is inserted, as a fraction of the history's length.
+INDEX_STRIDE = 100  # Gaps between event indices leave space for the anomaly's events.
 
 # The isolation level and transactions of each anomaly. A write is (key, number). A read is (key,
 # True) if it returns 1, and (key, False) if the key is empty.
@@ -43,7 +46,7 @@ ANOMALIES: dict[str, tuple[str, list[list[tuple[str, bool | int]]]]] = {
 }  # fmt: skip
 
 
-def planted(transactions: list[list[tuple[str, bool | int]]], writes: str) -> list[Any]:
+def anomaly_events(transactions: list[list[tuple[str, bool | int]]], writes: str) -> list[Any]:
     """Return the events of an anomaly: all invocations, then all completions."""
     seen = {True: [1], False: []} if writes == "append" else {True: 1, False: None}
     done = [
@@ -54,7 +57,7 @@ def planted(transactions: list[list[tuple[str, bool | int]]], writes: str) -> li
     return [(kind, 100 + i, steps) for kind in ("invoke", "ok") for i, steps in enumerate(done)]
 
 
-def lines(events: Iterable[tuple[str, int, Any]], first: int, space: int) -> list[bytes]:
+def encode_events(events: Iterable[tuple[str, int, Any]], first: int, space: int) -> list[bytes]:
     """Encode events as JSON lines, with indices that start at `first` and increase by `space`."""
     return [
         encode(Op(first + space * i, first + space * i, kind, process, "txn", steps)) + b"\n"  # type: ignore[arg-type]
@@ -62,9 +65,11 @@ def lines(events: Iterable[tuple[str, int, Any]], first: int, space: int) -> lis
     ]
 
 
-def checked(text: Sequence[bytes], level: str) -> tuple[Verdict, float]:
+def time_check(text: Sequence[bytes], level: str) -> tuple[Verdict, float]:
     """Return the verdict on a history, and the CPU time of its check."""
-    events = Events(_core.Text(b"".join(text), True, False, False, False, False), own=True)
+    events = LazyEventHistory(
+        _core.Text(b"".join(text), True, False, False, False, False), own=True
+    )
     core = events.transactions(grouped=False, timed=True, initial=None)
     began = time.process_time()
     verdict = Levels(events, core=core).verdict(level)
@@ -77,13 +82,17 @@ def main() -> None:
     most = parser.parse_args().most
     for count in (size for size in SIZES if size <= most):
         for writes in ("append", "w"):
-            text = lines(operations(count, writes), 0, SPACE)
+            text = encode_events(operations(count, writes), 0, INDEX_STRIDE)
             for name, (level, transactions) in ANOMALIES.items():
-                _, valid = checked(text, level)
-                for share in PLACES:
+                _, valid = time_check(text, level)
+                for share in ANOMALY_POSITIONS:
                     at = int(share * len(text))
-                    bad = lines(planted(transactions, writes), SPACE * at - SPACE + 1, 1)
-                    verdict, took = checked([*text[:at], *bad, *text[at:]], level)
+                    bad = encode_events(
+                        anomaly_events(transactions, writes),
+                        INDEX_STRIDE * at - INDEX_STRIDE + 1,
+                        1,
+                    )
+                    verdict, took = time_check([*text[:at], *bad, *text[at:]], level)
                     named = ", ".join(a["name"] for a in verdict.evidence.get("anomalies", ()))
                     steps = len(verdict.evidence.get("cycle", ()))
                     cycle = f"cycle of {steps}" if steps else "no cycle"

@@ -23,10 +23,10 @@ import time
 from pathlib import Path
 
 USERS = 20_000
-DEPTH = 10
+PIPELINE_DEPTH = 10
 
 
-def request(rng: random.Random, number: int) -> bytes:
+def random_request(rng: random.Random, number: int) -> bytes:
     user = rng.randrange(USERS)
     words = rng.choice((
         f"SET session:{user} token{number}", f"GET session:{user}", f"GET session:{user}",
@@ -36,21 +36,26 @@ def request(rng: random.Random, number: int) -> bytes:
     return (f"*{len(words)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in words)).encode()
 
 
-def shop(address: tuple[str, int], commands: int, connections: int) -> None:
+def run_shop_workload(address: tuple[str, int], commands: int, connections: int) -> None:
     rng = random.Random(1)
     sockets = [socket.create_connection(address) for _ in range(connections)]
     readers = [each.makefile("rb") for each in sockets]
-    for first in range(0, commands, connections * DEPTH):
+    for first in range(0, commands, connections * PIPELINE_DEPTH):
         for i, each in enumerate(sockets):
-            each.sendall(b"".join(request(rng, first + i * DEPTH + j) for j in range(DEPTH)))
+            each.sendall(
+                b"".join(
+                    random_request(rng, first + i * PIPELINE_DEPTH + j)
+                    for j in range(PIPELINE_DEPTH)
+                )
+            )
         for reader in readers:
-            for _ in range(DEPTH):
+            for _ in range(PIPELINE_DEPTH):
                 line = reader.readline()
                 if line[:1] == b"$" and line[1:2] != b"-":
                     reader.readline()
 
 
-def usage(process: subprocess.Popen[bytes]) -> tuple[float, float]:
+def wait_for_resource_usage(process: subprocess.Popen[bytes]) -> tuple[float, float]:
     """Wait for a process; return its CPU seconds and peak memory in MB, including descendants."""
     _, status, used = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
@@ -65,10 +70,10 @@ def server_cpu_s(commands: int, connections: int, folder: Path) -> float:
     try:
         assert server.stdout is not None
         next(line for line in server.stdout if b"Ready to accept" in line)
-        shop(address, commands, connections)
+        run_shop_workload(address, commands, connections)
     finally:
         server.terminate()
-    return usage(server)[0]
+    return wait_for_resource_usage(server)[0]
 
 
 def measure(commands: int, connections: int, folder: Path) -> None:
@@ -81,7 +86,7 @@ def measure(commands: int, connections: int, folder: Path) -> None:
          "--results", str(folder), "--application", shlex.join(program)],
         stdout=subprocess.DEVNULL,
     )  # fmt: skip
-    total_s, peak_mb = usage(run)
+    total_s, peak_mb = wait_for_resource_usage(run)
     if run.returncode:
         sys.exit(f"the run with {connections} connections ended with exit code {run.returncode}")
     added_s = total_s - float(spent.read_text()) - server_s
@@ -97,7 +102,7 @@ def main() -> None:
     args = parser.parse_args()
     if args.shop:
         address = os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"])
-        shop(address, args.commands[0], args.connections[0])
+        run_shop_workload(address, args.commands[0], args.connections[0])
         args.shop.write_text(str(time.process_time()))
         return
     print(f"{'commands':>10}{'connections':>13}{'server s':>10}{'added s':>9}{'ratio':>7}{'MB':>6}")

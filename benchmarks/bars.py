@@ -49,7 +49,7 @@ Work = Callable[[], Any]
 
 
 @dataclass(frozen=True)
-class Pair:
+class BenchmarkPair:
     """A workload and its comparison workload. Each function runs one and returns its CPU time."""
 
     name: str
@@ -57,7 +57,7 @@ class Pair:
     peer: Callable[[], float]
 
 
-def cost(work: Work) -> float:
+def cpu_time_of(work: Work) -> float:
     """Return the processor time that work takes in this process."""
     gc.collect()  # Keep garbage from earlier work out of the measurement.
     began = time.process_time()
@@ -76,30 +76,30 @@ REQUESTS = {
 }
 
 
-def reference(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
+def server_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
     """Yield benchmarks that compare a MemoryDB node, excluding its log, with redis-server."""
     from harness.redis.bench.servers import running
 
     ours, peer = stack.enter_context(running(("memorydb", "redis"), folder))
     for name, (depth, requests) in REQUESTS.items():
         command = name.lower().partition(",")[0]
-        load = partial(served, command=command, depth=depth, requests=requests // divisor)
-        yield Pair(name, partial(load, ours), partial(load, peer))
+        load = partial(server_cpu_time, command=command, depth=depth, requests=requests // divisor)
+        yield BenchmarkPair(name, partial(load, ours), partial(load, peer))
 
 
-def served(server: Any, *, command: str, depth: int, requests: int) -> float:
+def server_cpu_time(server: Any, *, command: str, depth: int, requests: int) -> float:
     """Return the time that a server needs for requests of redis-benchmark."""
     node = server.processes[-1].pid  # The node starts last, after the log replicas.
-    before = on_processors(node)
+    before = process_cpu_seconds(node)
     subprocess.run(
         ["redis-benchmark", "-p", str(server.port), "-c", "50", "-P", str(depth),
          "-n", str(requests), "-d", "100", "-r", "10000", "-t", command, "--csv"],
         capture_output=True, check=True,
     )  # fmt: skip
-    return on_processors(node) - before
+    return process_cpu_seconds(node) - before
 
 
-def on_processors(pid: int) -> float:
+def process_cpu_seconds(pid: int) -> float:
     """Return the total CPU seconds of a process's threads."""
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
@@ -108,14 +108,14 @@ def on_processors(pid: int) -> float:
 # --- simulation and checkers
 
 
-def python(count: int) -> None:
+def python_baseline(count: int) -> None:
     """Run a typical Python workload of object allocations and dictionary lookups."""
     seen: dict[tuple[int, int], list[int]] = {}
     for i in range(count):
         seen.setdefault((i % 1000, i & 7), []).append(i)
 
 
-async def loop(count: int) -> None:
+async def asyncio_baseline(count: int) -> None:
     """Let two tasks of asyncio wake each other."""
     there: asyncio.Queue[int] = asyncio.Queue()
     back: asyncio.Queue[int] = asyncio.Queue()
@@ -131,7 +131,7 @@ async def loop(count: int) -> None:
     await other
 
 
-def simulation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
+def simulation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
     """Yield benchmarks for simulating two seconds of MemoryDB and for checking that run."""
     from harness import Run, Spec, pipeline
 
@@ -143,28 +143,28 @@ def simulation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
         runs.append(Run(folder / f"run-{len(runs)}"))
         pipeline.execute(spec, runs[-1])
 
-    peer = partial(cost, lambda: asyncio.run(loop(10_000 // divisor)))
-    yield Pair("simulated run", partial(cost, run), peer)
-    peer = partial(cost, partial(python, 100_000 // divisor))
-    yield Pair("judging it", partial(cost, lambda: pipeline.judge(runs[0])), peer)
+    peer = partial(cpu_time_of, lambda: asyncio.run(asyncio_baseline(10_000 // divisor)))
+    yield BenchmarkPair("simulated run", partial(cpu_time_of, run), peer)
+    peer = partial(cpu_time_of, partial(python_baseline, 100_000 // divisor))
+    yield BenchmarkPair("judging it", partial(cpu_time_of, lambda: pipeline.judge(runs[0])), peer)
 
 
-def linearizability(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
+def linearizability(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
     """Yield benchmarks that compare the native checker with a NumPy sort, which is also native."""
     import numpy as np
-    from histories import contents, registers
-    from linearizable import FIVE, prepared
+    from histories import generate_container_history, registers
+    from linearizable import FIVE_VALUE_CAS, prepare_check
 
     numbers = np.random.default_rng(1).integers(0, 1 << 60, 1_000_000 // divisor)
-    peer = partial(cost, partial(np.sort, numbers, kind="stable"))
+    peer = partial(cpu_time_of, partial(np.sort, numbers, kind="stable"))
     for name, history in (
-        ("register", registers(200_000 // divisor, 10, **FIVE)),
-        ("queue", contents(500_000 // divisor, 20, "first")),
+        ("register", registers(200_000 // divisor, 10, **FIVE_VALUE_CAS)),
+        ("queue", generate_container_history(500_000 // divisor, 20, "first")),
     ):
-        yield Pair(name, partial(cost, prepared(history, 1, 20_000_000)), peer)
+        yield BenchmarkPair(name, partial(cpu_time_of, prepare_check(history, 1, 20_000_000)), peer)
 
 
-def isolation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
+def isolation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
     """Yield benchmarks that compare checking 5,000 transactions with a plain Python workload."""
     from isolation import operations
 
@@ -175,24 +175,24 @@ def isolation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
     def check(ops: Sequence[Op], level: str) -> None:
         Isolation(level).check(Recorded(History(ops)))
 
-    peer = partial(cost, partial(python, 200_000 // divisor))
+    peer = partial(cpu_time_of, partial(python_baseline, 200_000 // divisor))
     for level, writes in (("serializable", "append"), ("causal", "w")):
         ops = [
             Op(i, i, kind, process, "txn", steps)  # type: ignore[arg-type]
             for i, (kind, process, steps) in enumerate(operations(5_000 // divisor, writes))
         ]
-        yield Pair(level, partial(cost, partial(check, ops, level)), peer)
+        yield BenchmarkPair(level, partial(cpu_time_of, partial(check, ops, level)), peer)
 
 
 PARTS = {
-    reference: tuple(REQUESTS),
+    server_benchmarks: tuple(REQUESTS),
     simulation: ("simulated run", "judging it"),
     linearizability: ("register", "queue"),
     isolation: ("serializable", "causal"),
 }
 
 
-def measured(pairs: Sequence[Pair], rounds: int) -> Iterator[tuple[str, float]]:
+def measure_ratios(pairs: Sequence[BenchmarkPair], rounds: int) -> Iterator[tuple[str, float]]:
     """Yield the name and median ratio of each benchmark.
 
     Rounds are interleaved, so a burst of load affects only a few rounds of each benchmark.
@@ -219,7 +219,7 @@ def main() -> None:
             if args.only in pair.name
         ]
         print(f"{'':16}{'ratio':>8}{'to hold':>10}")
-        for name, ratio in measured(pairs, args.rounds):
+        for name, ratio in measure_ratios(pairs, args.rounds):
             figure, commit = FIGURES[name]
             print(f"{name:16}{ratio:>8.2f}{figure:>10.2f}")
             if ratio > figure * (1 + SPREAD):

@@ -20,7 +20,7 @@ from harness.results import Run
 from harness.running.events import Event, PhaseBegan
 from harness.spec import Spec
 
-CLIENTS_EACH = 25
+CLIENTS_PER_PROCESS = 25
 
 
 class Meter:
@@ -32,14 +32,14 @@ class Meter:
 
     def __call__(self, event: Event) -> None:
         if isinstance(event, PhaseBegan):
-            self.times[event.phase] = _spent()
+            self.times[event.phase] = _cpu_times()
         elif isinstance(event, Op) and event.type == "ok" and "heal" not in self.times:
             self.operations += 1
             if "written" not in self.times:
-                self.times["written"] = _spent()
+                self.times["written"] = _cpu_times()
 
 
-def _spent() -> tuple[float, float]:
+def _cpu_times() -> tuple[float, float]:
     own, children = (
         resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)
     )
@@ -48,7 +48,7 @@ def _spent() -> tuple[float, float]:
 
 def measure(processes: int | None, seconds: float) -> str:
     spec = Spec(workload="counter", nodes=1, rate=0, time_limit_s=seconds,
-                concurrency=CLIENTS_EACH * (processes or 1),
+                concurrency=CLIENTS_PER_PROCESS * (processes or 1),
                 client_processes=processes)  # fmt: skip
     meter = Meter()
     with tempfile.TemporaryDirectory() as folder:

@@ -25,27 +25,27 @@ from harness.redis.workloads.command_docs import read_docs
 from harness.redis.workloads.command_generator import LONG_TIMES, CommandGenerator
 from harness.results import Run, plan_run
 from harness.spec import Spec
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 from targets.engine.models.sequential import CommandModel
 
 TARGETS = {"simulated": "memorydb", "local": "redis"}
 CODES = ("WRONGTYPE", "NOGROUP", "BUSYGROUP")
-CALLS = 12  # Calls generated per command to discover its possible errors.
+SAMPLES_PER_COMMAND = 12  # Calls generated per command to discover its possible errors.
 Errors = set[tuple[str, str]]
 
 
-def possible(model: CommandModel) -> Errors:
+def possible_errors(model: CommandModel) -> Errors:
     """Return the errors that commands can give. All refuse a wrong number of arguments (ERR)."""
     names, rng = [f"k{i}" for i in range(sum(KEYS_PER_KIND.values()))], random.Random(1)
     found: Errors = set()
-    for command in filter(lambda c: model.follows(c.words), read_docs(*model.documented())):
+    for command in filter(lambda c: model.supports_name(c.words), read_docs(*model.command_docs())):
         generator, name = CommandGenerator(model, [command]), " ".join(command.words)
         found.add((name, "ERR"))
         calls = [
             generator.draw(
                 rng, model.init(), names, reads=not command.writes, time_ms=0, times=LONG_TIMES
             ).words
-            for _ in range(CALLS)
+            for _ in range(SAMPLES_PER_COMMAND)
         ]
         calls = [
             words
@@ -53,12 +53,12 @@ def possible(model: CommandModel) -> Errors:
             if model.name_of(words) == name and model.understands(words, names)
         ]
         for code in CODES:
-            if any(model.could_answer(words, (("error", code),)) for words in calls):
+            if any(model.is_possible_reply_kind(words, (("error", code),)) for words in calls):
                 found.add((name, code))
     return found
 
 
-def occurred(pairs: Sequence[Pair], model: CommandModel) -> Iterator[tuple[str, str]]:
+def observed_errors(pairs: Sequence[Pair], model: CommandModel) -> Iterator[tuple[str, str]]:
     """Yield the errors after which the same client read the key."""
     clients: dict[int | str, list[Pair]] = {}
     for p in pairs:
@@ -96,18 +96,18 @@ def main() -> None:
             pipeline.execute(spec, folder)
         judged = pipeline.judge(folder)
         server = judged.record.target.version
-        errors = list(occurred(judged.recorded.pairs, CommandModel.of(server)))
+        errors = list(observed_errors(judged.recorded.pairs, CommandModel.of(server)))
         found.update(errors)
         effects = (judged.results.tested and judged.results.tested.effects) or {"none": 0}
         rarest = min(effects, key=lambda name: effects[name])
-        valid, operations = WORDS[judged.results.valid], len(judged.recorded.pairs)
+        valid, operations = VERDICT_NAMES[judged.results.valid], len(judged.recorded.pairs)
         print(
             f"run {seed}: {valid}, {operations:,} operations, "
             f"rarest effect {rarest} {effects[rarest]}, {len(errors)} errors, "
             f"{len(set(errors))} different ones",
             flush=True,
         )
-    every = possible(CommandModel.of(server))
+    every = possible_errors(CommandModel.of(server))
     print(f"{len(found & every)} of {len(every)} errors occurred, each followed by a read")
     for kind, odd in (("missing", every - found), ("not expected", found - every)):
         if odd:

@@ -19,8 +19,8 @@ from pathlib import Path
 from harness import pipeline
 from harness.errors import HarnessError
 from harness.history.record import Plan, PlannedFault, Results
-from harness.redis.application.checking.checks import LOST
-from harness.redis.checkers.driver import TWICE
+from harness.redis.application.checking.checks import WRITE_LOST
+from harness.redis.checkers.driver import APPLIED_TWICE
 from harness.redis.drivers import BUILT_IN
 from harness.results import plan_run
 from harness.running.resolving import resolved
@@ -34,7 +34,7 @@ KILLED_S = {"redis": 2.0, "sentinel": 7.0, "cluster": 7.0}
 TARGETS = {"redis": "one address", "sentinel": "Sentinel", "cluster": "Cluster"}
 
 
-def plan_of(fault: str, target: str) -> tuple[Plan, float]:
+def fault_plan(fault: str, target: str) -> tuple[Plan, float]:
     """Return the fault plan and the run's duration in seconds."""
     if fault == "reset":  # Slow the links so that commands are in flight at each reset.
         slow = PlannedFault(
@@ -58,7 +58,7 @@ FAULTS = ("kill", "server-failover", "pause", "reset")
 
 def measure(driver: str, target: str, fault: str, folder: Path, seed: int) -> str:
     """Run a driver once; return its cell of the table."""
-    plan, seconds = plan_of(fault, target)
+    plan, seconds = fault_plan(fault, target)
     spec = resolved(
         Spec(target=target, driver=driver, time_limit_s=seconds, seed=seed, options=DURABLE)
     )
@@ -67,20 +67,20 @@ def measure(driver: str, target: str, fault: str, folder: Path, seed: int) -> st
     except HarnessError as e:
         print(e, file=sys.stderr)
         return "–"
-    return cell(results)
+    return format_table_cell(results)
 
 
-def cell(results: Results) -> str:
+def format_table_cell(results: Results) -> str:
     """Summarize a driver's longest outage and error counts as a table cell."""
     callers, driver, kept = (
         results.claims[name].evidence for name in ("callers", "driver", "kept-writes")
     )
     counts = {
-        "twice": driver.get("violations", {}).get(TWICE, 0),
+        "twice": driver.get("violations", {}).get(APPLIED_TWICE, 0),
         "perhaps twice": driver["perhaps_twice"],
         "failed": driver["failed"],
         "never back": len(callers["never"]),
-        "lost": kept.get("violations", {}).get(LOST, 0),
+        "lost": kept.get("violations", {}).get(WRITE_LOST, 0),
     }
     seconds = callers["longest_s"]
     waited = f"{seconds:.1f} s" if seconds >= 0.05 else "< 0.5 s"  # shorter waits are no outage

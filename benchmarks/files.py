@@ -41,7 +41,7 @@ def events(history: Columns) -> Iterator[Op]:
     return (op for op in found if op is not None)
 
 
-def in_edn(op: Op) -> bytes:
+def format_edn(op: Op) -> bytes:
     """Return an event of an operation as Jepsen writes it."""
     value = "nil" if op.value is None else op.value
     return (
@@ -54,10 +54,10 @@ def write(path: Path, operations: int, stale_at: float | None) -> None:
     """Write operations on a register, in the format that the file's name says."""
     with path.open("wb") as file:
         for op in events(registers(operations, 20, stale_at=stale_at)):
-            file.write(in_edn(op) if path.suffix == ".edn" else encode(op) + b"\n")
+            file.write(format_edn(op) if path.suffix == ".edn" else encode(op) + b"\n")
 
 
-def checked(path: Path, model: str, expected: int) -> tuple[float, float]:
+def time_check(path: Path, model: str, expected: int) -> tuple[float, float]:
     """Run `harness check` on a file; return its seconds of CPU time, and its memory in MB."""
     program = Path(sys.executable).with_name("harness")
     with tempfile.TemporaryFile() as output:
@@ -74,7 +74,7 @@ def checked(path: Path, model: str, expected: int) -> tuple[float, float]:
 
 def measure(name: str, path: Path, model: str, expected: int, rounds: int) -> None:
     """Print what the check of a file costs."""
-    costs = [checked(path, model, expected) for _ in range(rounds)]
+    costs = [time_check(path, model, expected) for _ in range(rounds)]
     took, memory = (statistics.median(column) for column in zip(*costs, strict=True))
     print(f"{name}, {path.stat().st_size / 1e6:.0f} MB: {took:.2f} s, {memory:.0f} MB of memory",
           flush=True)  # fmt: skip
@@ -90,12 +90,12 @@ def main() -> None:
         for about, stale_at in (("valid", None), ("one stale read", 0.9)):
             for suffix in ("jsonl", "edn"):
                 path = Path(folder, f"history.{suffix}")
-                isolation.apart(write, path, args.operations, stale_at)
+                isolation.run_in_subprocess(write, path, args.operations, stale_at)
                 name = f"{args.operations:,} operations in {suffix}, {about}"
                 measure(name, path, "register", 0 if stale_at is None else 1, args.rounds)
         if args.transactions:
             path = Path(folder, "transactions.jsonl")
-            isolation.apart(isolation.write, path, args.transactions, "append")
+            isolation.run_in_subprocess(isolation.write, path, args.transactions, "append")
             name = f"{args.transactions:,} transactions in jsonl"
             measure(name, path, "serializable", 0, args.rounds)
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import argparse
 
 from histories import registers
-from linearizable import FIVE, measure
+from linearizable import FIVE_VALUE_CAS, measure
 
 from harness.checkers.linearizability.outcome import budget_of
 
@@ -33,7 +33,7 @@ def main() -> None:
             for clients in CLIENTS:
                 runs = []
                 for seed in range(1, args.seeds + 1):
-                    history = registers(n, clients, unknown=unknown, seed=seed, **FIVE)
+                    history = registers(n, clients, unknown=unknown, seed=seed, **FIVE_VALUE_CAS)
                     result = measure(history, rounds=1, configurations=budget_of(n).configurations)
                     assert result.verdict != 0, "a linearizable history was refuted"
                     runs.append(result)

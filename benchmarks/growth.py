@@ -15,7 +15,7 @@ from typing import Any
 
 import matplotlib as mpl
 from histories import registers
-from linearizable import FIVE, measure
+from linearizable import FIVE_VALUE_CAS, measure
 from peer import Porcupine
 
 mpl.use("svg")
@@ -32,7 +32,7 @@ RECORDED = {
 }
 PANELS: list[tuple[str, str, tuple[int, ...], int, dict[str, Any]]] = [
     ("unique", "every written value is unique", (5, 10, 20, 50, 100), 10_000_000, {}),
-    ("five", "five values, compare-and-set", (5, 10, 20), 1_000_000, FIVE),
+    ("five", "five values, compare-and-set", (5, 10, 20), 1_000_000, FIVE_VALUE_CAS),
 ]
 COLOURS = {5: "#1b6ca8", 10: "#2a9d8f", 20: "#8a6fae", 50: "#c77d2e", 100: "#6b6b6b"}
 

@@ -99,7 +99,7 @@ def registers(
             np.argsort(effect, kind="stable"), effect, f, key, a, b, swapped, values is None, rng
         )
     else:
-        _read_back(effect, f, key, a)
+        _fill_read_results(effect, f, key, a)
     call, ret = _positions(call, ret)
     history = Columns(process, call, ret, key, f, a, b, swapped)
     if stale_at is not None:
@@ -117,7 +117,7 @@ INSERT, REMOVE = 0, 1
 
 
 @dataclass
-class Contents:
+class ContainerHistory:
     """A queue, stack or heap history as arrays, with one row per operation in invocation order.
 
     Attributes:
@@ -136,9 +136,9 @@ class Contents:
         return len(self.call)
 
 
-def contents(
+def generate_container_history(
     n: int, clients: int, goes_next: str, *, swapped_at: float | None = None, seed: int = 1
-) -> Contents:
+) -> ContainerHistory:
     """Generate `n` operations by busy clients: half insertions of unique values, half removals.
 
     Args:
@@ -185,10 +185,10 @@ def contents(
                 value[a], value[others[-1]] = value[others[-1]], value[a]
                 break
     call, ret = _positions(call, ret)
-    return Contents(call, ret, kind, value, goes_next, valid)
+    return ContainerHistory(call, ret, kind, value, goes_next, valid)
 
 
-def _read_back(effect: np.ndarray, f: np.ndarray, key: np.ndarray, a: np.ndarray) -> None:
+def _fill_read_results(effect: np.ndarray, f: np.ndarray, key: np.ndarray, a: np.ndarray) -> None:
     """Fill in the results of reads in a history that has only reads and writes."""
     order = np.lexsort((effect, key))
     order = order[np.isfinite(effect[order])]

@@ -33,7 +33,7 @@ import msgspec
 
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import Levels
-from harness.formats.scanned import Dialect, scan
+from harness.formats.lazy_history import Dialect, scan
 from harness.history import History, Op, encode
 
 KEYS = 10
@@ -116,7 +116,7 @@ def write(path: Path, count: int, writes: str) -> None:
             file.write("".join(lines).encode())
 
 
-def apart(function: Callable[..., None], *args: Any) -> None:
+def run_in_subprocess(function: Callable[..., None], *args: Any) -> None:
     """Run a function in a subprocess, to keep this process's peak memory low.
 
     Child processes inherit the peak, which would distort later measurements.
@@ -144,7 +144,7 @@ class Cost(NamedTuple):
     before: float = 0
 
 
-def memory(who: int = resource.RUSAGE_SELF) -> float:
+def peak_memory_mb(who: int = resource.RUSAGE_SELF) -> float:
     """Return the peak resident memory in MB. `who` is passed to `getrusage`."""
     return resource.getrusage(who).ru_maxrss / 1024
 
@@ -154,7 +154,7 @@ def measure(path: Path, writes: str, level: str, *, objects: bool) -> Cost:
     lists = writes == "append"
     lines = path.read_bytes().splitlines() if objects else ()
     pairs = History(map(msgspec.json.Decoder(Op).decode, lines)).pairs()
-    before, began = memory(), time.process_time()
+    before, began = peak_memory_mb(), time.process_time()
     if objects:
         levels = Levels(pairs)
     else:
@@ -166,7 +166,7 @@ def measure(path: Path, writes: str, level: str, *, objects: bool) -> Cost:
     verdict = levels.verdict(level)
     if verdict.valid is not True:
         raise SystemExit(verdict.why)
-    return Cost(read - began, time.process_time() - read, memory(), before)
+    return Cost(read - began, time.process_time() - read, peak_memory_mb(), before)
 
 
 def measure_awdit(program: str, path: Path, level: str) -> Cost:
@@ -193,7 +193,7 @@ def compare(lines: Mapping[str, Sequence[str]], most: int, rounds: int) -> None:
     }
     with tempfile.TemporaryDirectory() as folder:
         for count, writes in dict.fromkeys((count, lines[name][0]) for count, name in costs):
-            apart(write, Path(folder, f"{writes}{count}"), count, writes)
+            run_in_subprocess(write, Path(folder, f"{writes}{count}"), count, writes)
         for name, count in [*itertools.product(lines, sizes)] * rounds:
             path = Path(folder, f"{lines[name][0]}{count}")
             command = [sys.executable, __file__, "--one", str(path), *lines[name]]

@@ -20,7 +20,7 @@ from harness.registry import names
 from harness.results import Run, plan_run
 from harness.running.resolving import workload_of
 from harness.spec import Spec
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 
 GOAL_US = 50
 TARGETS = {"simulated": "memorydb", "local": "redis"}
@@ -30,7 +30,7 @@ def record(folder: Run, spec: Spec) -> None:
     pipeline.execute(spec, folder)
 
 
-def cost(folder: Run) -> str:
+def measure_check_cost(folder: Run) -> str:
     """Check a recorded run and return the cost as a table cell."""
     pipeline.judge(folder)  # Warm up: lazy imports take longer than checking a short run.
     began = time.process_time()
@@ -39,13 +39,13 @@ def cost(folder: Run) -> str:
     us = (time.process_time() - began) * 1e6 / operations
     cell = f"{us:.0f} µs, {operations:,}"
     if judged.results.valid is not True:
-        cell += f", {WORDS[judged.results.valid]}"
+        cell += f", {VERDICT_NAMES[judged.results.valid]}"
     if us > GOAL_US:
-        cell += f", {slowest(judged)}"
+        cell += f", {slowest_check(judged)}"
     return cell
 
 
-def slowest(judged: pipeline.Judged) -> str:
+def slowest_check(judged: pipeline.CheckedRun) -> str:
     """Return the name of the workload's slowest check and its CPU time per operation."""
     record = judged.record
     workload = workload_of(record)
@@ -88,7 +88,7 @@ def main() -> None:
                     pool.apply(record, (folder, spec))
             with fresh.Pool(1) as pool:
                 try:
-                    cell = pool.apply_async(cost, (folder,)).get(args.most)
+                    cell = pool.apply_async(measure_check_cost, (folder,)).get(args.most)
                 except multiprocessing.TimeoutError:
                     cell = f"not judged in {args.most:g} s"
             print(f"{cell:<44}", end="", flush=True)

@@ -20,13 +20,23 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from histories import CAS, NOTHING, OPEN, READ, WRITE, Columns, Contents, contents, registers
+from histories import (
+    CAS,
+    NOTHING,
+    OPEN,
+    READ,
+    WRITE,
+    Columns,
+    ContainerHistory,
+    generate_container_history,
+    registers,
+)
 from peer import Porcupine
 
 from harness.native import _core
 
 ANY, KEEP = -1, -1
-FIVE: dict[str, Any] = {"values": 5, "writes": 0.3, "swaps": 0.3}
+FIVE_VALUE_CAS: dict[str, Any] = {"values": 5, "writes": 0.3, "swaps": 0.3}
 
 
 @dataclass
@@ -35,7 +45,7 @@ class Case:
     time; None if it did not finish within 20 s and 8 GB."""
 
     name: str
-    make: Callable[[], Columns | Contents]
+    make: Callable[[], Columns | ContainerHistory]
     goal_ms: float | None = None
     porcupine_s: float | None = None
     threads: int = 1
@@ -48,9 +58,16 @@ def case(name: str, goal_ms: float | None, porcupine_s: float | None, n: int, cl
                 n <= 1_000_000)  # fmt: skip
 
 
-def container(name: str, goal_ms: float | None, n: int, clients: int, goes_next: str,
+def container_case(name: str, goal_ms: float | None, n: int, clients: int, goes_next: str,
               **more: Any) -> Case:  # fmt: skip
-    return Case(name, lambda: contents(n, clients, goes_next, **more), goal_ms, None, 1, True)
+    return Case(
+        name,
+        lambda: generate_container_history(n, clients, goes_next, **more),
+        goal_ms,
+        None,
+        1,
+        True,
+    )
 
 
 CASES = [
@@ -62,34 +79,41 @@ CASES = [
     case("B one stale read, c100, 1e6", 40, None, 1_000_000, 100, stale_at=0.9),
     case("B one stale read, c100, 1e7", None, None, 10_000_000, 100, stale_at=0.9),
     case("C unique, failing CAS, c20, 1e6", 250, None, 1_000_000, 20, writes=0.25, swaps=0.25),
-    case("D five values, CAS, c5, 1e5", None, 5.1, 100_000, 5, **FIVE),
-    case("D five values, CAS, c10, 1e5", 60, None, 100_000, 10, **FIVE),
-    case("D five values, CAS, c20, 1e5", 200, None, 100_000, 20, **FIVE),
-    case("D five values, CAS, c50, 1e4", 1000, None, 10_000, 50, seed=2, **FIVE),
-    case("D five values, CAS, c10, 1e6", None, None, 1_000_000, 10, **FIVE),
-    case("E phantom read, c10, 1e5", None, None, 100_000, 10, phantom_at=0.9, **FIVE),
-    case("H five values, 1 % unknown, c5, 1e5", None, 2.7, 100_000, 5, unknown=0.01, **FIVE),
-    case("H five values, 5 % unknown, c5, 1e5", 120, None, 100_000, 5, unknown=0.05, **FIVE),
+    case("D five values, CAS, c5, 1e5", None, 5.1, 100_000, 5, **FIVE_VALUE_CAS),
+    case("D five values, CAS, c10, 1e5", 60, None, 100_000, 10, **FIVE_VALUE_CAS),
+    case("D five values, CAS, c20, 1e5", 200, None, 100_000, 20, **FIVE_VALUE_CAS),
+    case("D five values, CAS, c50, 1e4", 1000, None, 10_000, 50, seed=2, **FIVE_VALUE_CAS),
+    case("D five values, CAS, c10, 1e6", None, None, 1_000_000, 10, **FIVE_VALUE_CAS),
+    case("E phantom read, c10, 1e5", None, None, 100_000, 10, phantom_at=0.9, **FIVE_VALUE_CAS),
+    case(
+        "H five values, 1 % unknown, c5, 1e5", None, 2.7, 100_000, 5, unknown=0.01, **FIVE_VALUE_CAS
+    ),
+    case(
+        "H five values, 5 % unknown, c5, 1e5", 120, None, 100_000, 5, unknown=0.05, **FIVE_VALUE_CAS
+    ),
     case("I 1000 keys, unique, c50, 1e6", None, 3.5, 1_000_000, 50, keys=1000),
     case("I 1000 keys, unique, c50, 1e6, 2 threads", 30, 3.5, 1_000_000, 50, 2, keys=1000),
     case("J 10 keys, 1 % unknown, c20, 1e6", None, None, 1_000_000, 20, keys=10, unknown=0.01),
-    case("K 100 keys, five values, c20, 1e6", None, 6.8, 1_000_000, 20, keys=100, **FIVE),
+    case("K 100 keys, five values, c20, 1e6", None, 6.8, 1_000_000, 20, keys=100, **FIVE_VALUE_CAS),
     case("L 100 keys, one stale read, c20, 1e6", None, 5.7, 1_000_000, 20, keys=100, stale_at=0.9),
-    container("FIFO queue, c20, 1e6", 120, 1_000_000, 20, "first"),
-    container("FIFO queue, two exchanged, c20, 1e6", 120, 1_000_000, 20, "first", swapped_at=0.9),
-    container("stack, c20, 1e6", None, 1_000_000, 20, "last"),
-    container("stack, two exchanged, c20, 1e6", None, 1_000_000, 20, "last", swapped_at=0.9),
-    container("priority queue, c20, 1e6", None, 1_000_000, 20, "least"),
-    container("priority queue, two exchanged, c20, 1e6", None, 1_000_000, 20, "least",
-              swapped_at=0.9),
-]  # fmt: skip
+    container_case("FIFO queue, c20, 1e6", 120, 1_000_000, 20, "first"),
+    container_case(
+        "FIFO queue, two exchanged, c20, 1e6", 120, 1_000_000, 20, "first", swapped_at=0.9
+    ),
+    container_case("stack, c20, 1e6", None, 1_000_000, 20, "last"),
+    container_case("stack, two exchanged, c20, 1e6", None, 1_000_000, 20, "last", swapped_at=0.9),
+    container_case("priority queue, c20, 1e6", None, 1_000_000, 20, "least"),
+    container_case(
+        "priority queue, two exchanged, c20, 1e6", None, 1_000_000, 20, "least", swapped_at=0.9
+    ),
+]
 
 
 DISCIPLINES = {"first": 0, "last": 1, "least": 2}
 
 
 @dataclass
-class Measured:
+class CheckMeasurement:
     """Result of one check. `verdict`: 1 linearizable, 0 not, -1 undecided. `mb`: peak growth of
     the process."""
 
@@ -100,7 +124,7 @@ class Measured:
     configurations: int
 
 
-def joined(history: Columns) -> tuple[Any, Any, int]:
+def encode_transitions(history: Columns) -> tuple[Any, Any, int]:
     """Return the state that each operation requires, the state it writes, and the state count.
 
     This is the native checker's input. State 0 is the initial value.
@@ -119,16 +143,16 @@ def column(values: Any, kind: Any) -> Any:
     return values.astype(kind)
 
 
-def prepared(
-    history: Columns | Contents, threads: int, configurations: int
+def prepare_check(
+    history: Columns | ContainerHistory, threads: int, configurations: int
 ) -> Callable[[], list[Any]]:
     """Return a function that checks the columns and returns the outcomes."""
     call, ret = column(history.call, np.int64), column(history.ret, np.int64)
-    if isinstance(history, Contents):
+    if isinstance(history, ContainerHistory):
         kind, value = column(history.kind, np.int32), column(history.value, np.int32)
         discipline = DISCIPLINES[history.goes_next]
         return lambda: _core.containers(discipline, call, ret, None, kind, value, 1)
-    requires, installs, states = joined(history)
+    requires, installs, states = encode_transitions(history)
     key = column(history.key, np.int32) if history.key.max() else None
     return lambda: _core.check(
         call, ret, key, None, requires, installs, states, True, None, None, None,
@@ -137,26 +161,29 @@ def prepared(
 
 
 def measure(
-    history: Columns | Contents, threads: int = 1, rounds: int = 5, configurations: int = 20_000_000
-) -> Measured:
+    history: Columns | ContainerHistory,
+    threads: int = 1,
+    rounds: int = 5,
+    configurations: int = 20_000_000,
+) -> CheckMeasurement:
     """Return the median of `rounds` checks."""
-    check = prepared(history, threads, configurations)
+    check = prepare_check(history, threads, configurations)
     ctypes.CDLL(None).malloc_trim(0)  # exclude memory from making the history
     Path("/proc/self/clear_refs").write_text("5")  # reset the peak
-    before = _status("VmRSS")
+    before = _proc_status_mb("VmRSS")
     result = check()
-    mb = _status("VmHWM") - before
+    mb = _proc_status_mb("VmHWM") - before
     took = []
     for _ in range(rounds):
         began = time.perf_counter()
         result = check()
         took.append(time.perf_counter() - began)
     how = ", ".join(sorted({r[1] for r in result}))
-    return Measured(min(r[0] for r in result), how, statistics.median(took), mb,
+    return CheckMeasurement(min(r[0] for r in result), how, statistics.median(took), mb,
                     sum(r[3] for r in result))  # fmt: skip
 
 
-def _status(name: str) -> float:
+def _proc_status_mb(name: str) -> float:
     """Return an entry of /proc/self/status in MB."""
     for line in Path("/proc/self/status").read_text().splitlines():
         if line.startswith(name + ":"):
@@ -186,7 +213,9 @@ def main() -> None:
             theirs = peer.check(history, c.threads)
             seconds, mark = theirs.seconds, ""
             assert theirs.verdict in ("Unknown", "Ok" if history.valid else "Illegal"), theirs
-        if isinstance(history, Contents):  # Porcupine takes over 15 s for 1,000 queue operations.
+        if isinstance(
+            history, ContainerHistory
+        ):  # Porcupine takes over 15 s for 1,000 queue operations.
             seconds, mark = None, "*"
         porcupine = f"{seconds:.3g}{mark}" if seconds else f"> 20{mark}"
         ratio = f"{(seconds or 20) / result.seconds:,.0f}"

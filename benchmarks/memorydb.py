@@ -33,7 +33,7 @@ from harness.redis.bench.servers import Server, running
 from targets.memorydb_py.target import MemoryDB
 
 KEYS = 10_000
-FIRST = 5_000  # A short first run estimates how many requests a measurement needs.
+CALIBRATION_REQUESTS = 5_000  # A short first run estimates how many requests a measurement needs.
 TESTS = (("set", 1), ("get", 1), ("set", 16), ("get", 16))  # (command, pipeline depth)
 LOG_ONE_WAY_S = 0.01
 
@@ -49,25 +49,25 @@ def benchmark(port: int, test: str, pipeline: int, requests: int, clients: int =
     return float(rows[-1][1])
 
 
-def times_s(pids: list[int]) -> list[float]:
+def user_and_system_seconds(pids: list[int]) -> list[float]:
     """Return the user and the system time of processes so far."""
     fields = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in pids]
     return [sum(int(each[i]) for each in fields) / os.sysconf("SC_CLK_TCK") for i in (11, 12)]
 
 
 def cpu_s(pids: list[int]) -> float:
-    return sum(times_s(pids))
+    return sum(user_and_system_seconds(pids))
 
 
-def measured(server: Server, load: Callable[..., float], requests: int) -> list[float]:
+def measure_server(server: Server, load: Callable[..., float], requests: int) -> list[float]:
     """Return requests per second, followed by five CPU times in µs per request.
 
     The times are the total, the server's user and system time, and the log's user and system time.
     """
     *log, own = (process.pid for process in server.processes)
-    before = [*times_s([own]), *times_s(log)]
+    before = [*user_and_system_seconds([own]), *user_and_system_seconds(log)]
     rate = load(server.port, requests=requests)
-    after = [*times_s([own]), *times_s(log)]
+    after = [*user_and_system_seconds([own]), *user_and_system_seconds(log)]
     us = [(b - a) / requests * 1e6 for a, b in zip(before, after, strict=True)]
     return [rate, max(sum(us), 0.01), *us]
 
@@ -76,7 +76,7 @@ def has_uvloop(python: str) -> bool:
     return not subprocess.run([python, "-c", "import uvloop"], capture_output=True).returncode
 
 
-def sides(folder: Path, earlier: str | None, stack: ExitStack) -> dict[str, Server]:
+def start_servers(folder: Path, earlier: str | None, stack: ExitStack) -> dict[str, Server]:
     """Start the servers."""
     found = dict(
         zip(
@@ -97,20 +97,29 @@ def sides(folder: Path, earlier: str | None, stack: ExitStack) -> dict[str, Serv
     return found
 
 
-def rates(folder: Path, args: argparse.Namespace) -> None:
+def compare_throughput(folder: Path, args: argparse.Namespace) -> None:
     """Print each server's throughput and CPU time, also relative to Redis.
 
     Ratios are computed within a round because the machine's speed varies.
     """
     with ExitStack() as stack:
-        servers = sides(folder, args.earlier, stack)
+        servers = start_servers(folder, args.earlier, stack)
         print(f"{'':24}{'/s':>9}{'ratio':>7}{'µs':>7}{'ratio':>7}   server, log: user, system")
         for test, pipeline in TESTS:
             load = partial(benchmark, test=test, pipeline=pipeline, clients=args.clients)
-            first = {name: load(server.port, requests=FIRST) for name, server in servers.items()}
-            counts = {name: int(rate * args.seconds) + FIRST for name, rate in first.items()}
+            first = {
+                name: load(server.port, requests=CALIBRATION_REQUESTS)
+                for name, server in servers.items()
+            }
+            counts = {
+                name: int(rate * args.seconds) + CALIBRATION_REQUESTS
+                for name, rate in first.items()
+            }
             rounds = [
-                {name: measured(server, load, counts[name]) for name, server in servers.items()}
+                {
+                    name: measure_server(server, load, counts[name])
+                    for name, server in servers.items()
+                }
                 for _ in range(args.rounds)
             ]
             for name in servers:
@@ -125,7 +134,7 @@ def rates(folder: Path, args: argparse.Namespace) -> None:
                       f"{total:>7.1f}{of_total:>7.2f}  {parts}")  # fmt: skip
 
 
-async def timed(connection: Any, *commands: tuple[Any, ...]) -> float:
+async def median_latency_ms(connection: Any, *commands: tuple[Any, ...]) -> float:
     """Send commands one after the other; return their median time in ms."""
     took = []
     for command in commands:
@@ -135,7 +144,7 @@ async def timed(connection: Any, *commands: tuple[Any, ...]) -> float:
     return statistics.median(took)
 
 
-async def slow_log(folder: Path) -> None:
+async def measure_with_slow_log(folder: Path) -> None:
     """Print latencies of reads of clean keys and of writes, with the log near and 20 ms away."""
     env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=folder / "slow"))
     target = MemoryDB(env, TargetOptions(timeout_s=5.0))
@@ -156,11 +165,11 @@ async def slow_log(folder: Path) -> None:
             async def writing(until: asyncio.Event = stop) -> float:
                 took: list[float] = []
                 while not until.is_set():
-                    took.append(await timed(writer, ("SET", "dirty", len(took))))
+                    took.append(await median_latency_ms(writer, ("SET", "dirty", len(took))))
                 return statistics.median(took)
 
             writes = asyncio.create_task(writing())
-            read = await timed(reader, *[("GET", "clean")] * 5000)
+            read = await median_latency_ms(reader, *[("GET", "clean")] * 5000)
             await asyncio.sleep(1.0)
             stop.set()
             print(f"{what:14}{read:>14.3f}{await writes:>14.3f}")
@@ -181,8 +190,8 @@ def main() -> None:
     if args.earlier is not None and has_uvloop(args.earlier) != has_uvloop(sys.executable):
         sys.exit(f"--earlier {args.earlier}: install uvloop in both Pythons, or in neither")
     with tempfile.TemporaryDirectory() as folder:
-        rates(Path(folder), args)
-        asyncio.run(slow_log(Path(folder)))
+        compare_throughput(Path(folder), args)
+        asyncio.run(measure_with_slow_log(Path(folder)))
 
 
 if __name__ == "__main__":

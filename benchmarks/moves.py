@@ -33,11 +33,11 @@ from harness.topology import SLOTS, slot_of
 from targets.memorydb_py.target import MemoryDB
 
 RATE, CLIENTS = 2000.0, 20
-LAST = 4000  # Slots from 0 up to this one are migrated.
+LAST_MIGRATED_SLOT = 4000  # Slots from 0 up to this one are migrated.
 BEFORE_S = 4.0
 
 
-class Seen(NamedTuple):
+class RequestTiming(NamedTuple):
     """A request: when it began and how long it took, in seconds; and whether it was a write."""
 
     at: float
@@ -49,7 +49,7 @@ class Clients:
     """Rate-limited cluster clients that record the timing of each request in `seen`."""
 
     def __init__(self, addresses: Sequence[Address], keys: Sequence[str]) -> None:
-        self.seen: list[Seen] = []
+        self.seen: list[RequestTiming] = []
         self._addresses = addresses
         self._keys = keys
         self._tasks = [asyncio.create_task(self._run(i)) for i in range(CLIENTS)]
@@ -74,16 +74,16 @@ class Clients:
             began = time.monotonic()
             while True:
                 if port not in connections:
-                    connections[port] = await connected(("127.0.0.1", port))
+                    connections[port] = await connect_to_node(("127.0.0.1", port))
                 try:
                     await connections[port].call(*command)
                     break
                 except rx.MovedError as e:
                     port = e.port
-            self.seen.append(Seen(began, time.monotonic() - began, write))
+            self.seen.append(RequestTiming(began, time.monotonic() - began, write))
 
 
-async def connected(address: Address) -> RedisConnection:
+async def connect_to_node(address: Address) -> RedisConnection:
     connection = RedisConnection(address, Credentials(), 5.0)
     await connection.open()
     return connection
@@ -98,9 +98,9 @@ async def measure(
     number = 0
     while len(keys) < count:
         key, number = f"k{number}", number + 1
-        if slot_of(key) <= LAST:
+        if slot_of(key) <= LAST_MIGRATED_SLOT:
             keys.append(key)
-    first = await connected(addresses[0])
+    first = await connect_to_node(addresses[0])
     for start in range(0, count, 500):
         await first.calls(*(("SET", key, "x" * 50) for key in keys[start : start + 500]))
     clients = Clients(addresses, keys)
@@ -137,7 +137,7 @@ def start_valkey(port: int, folder: Path) -> subprocess.Popen[bytes]:
     )  # fmt: skip
 
 
-async def memorydb(folder: Path, count: int) -> None:
+async def measure_memorydb(folder: Path, count: int) -> None:
     env = LocalEnvironment(EnvironmentOptions(nodes=2, run_dir=folder))
     target = MemoryDB(env, TargetOptions(timeout_s=5.0, options={"shards": "2"}))
     try:
@@ -145,7 +145,7 @@ async def memorydb(folder: Path, count: int) -> None:
         await target.start()
 
         async def move() -> None:
-            await target.move_slots(0, LAST, "s2")
+            await target.move_slots(0, LAST_MIGRATED_SLOT, "s2")
             await ended(target.moves_under_way, lambda moves: not moves)
 
         await measure("memorydb", count, [env.control_address(n) for n in env.nodes], move)
@@ -155,13 +155,13 @@ async def memorydb(folder: Path, count: int) -> None:
 
 
 @asynccontextmanager
-async def valkey(folder: Path) -> AsyncIterator[list[Address]]:
+async def run_valkey_cluster(folder: Path) -> AsyncIterator[list[Address]]:
     """Run a cluster of two Valkey servers."""
     ports = (17001, 17002)
     servers = [start_valkey(port, folder / str(port)) for port in ports]
     try:
         await asyncio.sleep(1)
-        connections = [await connected(("127.0.0.1", port)) for port in ports]
+        connections = [await connect_to_node(("127.0.0.1", port)) for port in ports]
         half = SLOTS // 2
         await connections[0].call("CLUSTER", "ADDSLOTSRANGE", 0, half - 1)
         await connections[1].call("CLUSTER", "ADDSLOTSRANGE", half, SLOTS - 1)
@@ -176,13 +176,15 @@ async def valkey(folder: Path) -> AsyncIterator[list[Address]]:
             server.wait()
 
 
-async def beside(folder: Path, count: int) -> None:
-    async with valkey(folder) as addresses:
-        source, target = [await connected(address) for address in addresses]
+async def measure_valkey(folder: Path, count: int) -> None:
+    async with run_valkey_cluster(folder) as addresses:
+        source, target = [await connect_to_node(address) for address in addresses]
         name = await target.call("CLUSTER", "MYID")
 
         async def move() -> None:
-            await source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, LAST, "NODE", name)
+            await source.call(
+                "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, LAST_MIGRATED_SLOT, "NODE", name
+            )
             await ended(
                 lambda: source.call("CLUSTER", "GETSLOTMIGRATIONS"),
                 lambda reply: "success" in str(reply),
@@ -197,7 +199,7 @@ def main() -> None:
     count = parser.parse_args().keys
     print(f"{'':10}{'move s':>8}{'before rq/s':>14}{'during rq/s':>14}{'p99 before':>12}"
           f"{'p99 during':>12}{'longest ms':>12}{'bound ms':>10}")  # fmt: skip
-    for side in (memorydb, beside):
+    for side in (measure_memorydb, measure_valkey):
         with tempfile.TemporaryDirectory() as folder:
             asyncio.run(side(Path(folder), count))
 

@@ -52,9 +52,9 @@ class Polygraph:
 
     def decide(self) -> bool:
         """Return whether there is an order without a cycle."""
-        if not self._fix():
+        if not self._prune_forced_orders():
             return False
-        place = {t: i for i, t in enumerate(self._sorted(self._known))}
+        place = {t: i for i, t in enumerate(self._topological_order(self._known))}
         pairs = list(dict.fromkeys((a, b) for _, a, b in self._open))
         with Cadical195() as solver:
             likely = [i if place[a] < place[b] else -i for i, (a, b) in enumerate(pairs, 1)]
@@ -64,7 +64,7 @@ class Polygraph:
                 # The model omits variables after the last one used in a clause.
                 model = solver.get_model() or []
                 taken = [0, *model, *likely[len(model) :]]
-                clauses = self._cycles(number, taken)
+                clauses = self._cycle_clauses(number, taken)
                 if not clauses:
                     return True
                 solver.append_formula(clauses)
@@ -75,12 +75,12 @@ class Polygraph:
         readers = self._readers.get((key, first), ())
         return [(first, second), *((reader, second) for reader in readers if reader != second)]
 
-    def _fix(self) -> bool:
+    def _prune_forced_orders(self) -> bool:
         """Fix each write order whose reverse would form a cycle; return whether still acyclic."""
         before = -1
         while before != len(self._open):
             before = len(self._open)
-            order = self._sorted(self._known)
+            order = self._topological_order(self._known)
             if len(order) < len(self._known):
                 return False
             reached = [0] * len(self._known)
@@ -99,7 +99,7 @@ class Polygraph:
         return False
 
     @staticmethod
-    def _sorted(successors: Sequence[Any]) -> list[int]:
+    def _topological_order(successors: Sequence[Any]) -> list[int]:
         needs = [0] * len(successors)
         for group in successors:
             for after in group:
@@ -112,23 +112,25 @@ class Polygraph:
                     order.append(after)
         return order
 
-    def _cycles(self, number: dict[tuple[int, int], int], taken: Sequence[int]) -> list[list[int]]:
+    def _cycle_clauses(
+        self, number: dict[tuple[int, int], int], taken: Sequence[int]
+    ) -> list[list[int]]:
         """Return one SAT clause per cycle found, forbidding that combination of write orders."""
         edges: list[dict[int, int]] = [dict.fromkeys(group, 0) for group in self._known]
         for key, a, b in self._open:
             option = taken[number[a, b]]
             for before, after in self._edges(key, *((a, b) if option > 0 else (b, a))):
                 edges[before].setdefault(after, option)
-        left = set(range(len(edges))) - set(self._sorted(edges))
+        left = set(range(len(edges))) - set(self._topological_order(edges))
         clauses = set()
         for start in sorted(left)[:STARTS_MAX]:
-            if cycle := _shortest(edges, start, left):
+            if cycle := _shortest_cycle(edges, start, left):
                 options = {edges[a][b] for a, b in pairwise([*cycle, start])} - {0}
                 clauses.add(tuple(sorted(-option for option in options)))
         return [list(clause) for clause in clauses]
 
 
-def _shortest(edges: Sequence[dict[int, int]], start: int, inside: set[int]) -> list[int]:
+def _shortest_cycle(edges: Sequence[dict[int, int]], start: int, inside: set[int]) -> list[int]:
     """Return a shortest cycle that begins at `start`, or an empty list if there is none."""
     parents = {start: start}
     queue = deque([start])

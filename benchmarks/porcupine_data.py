@@ -39,7 +39,7 @@ RECORDED_US = {
 ETCD_MEDIAN_US = 75
 
 
-class _Timed:
+class _TimedCore:
     """Wraps the native checker and accumulates the time spent in `check`."""
 
     def __init__(self) -> None:
@@ -56,12 +56,12 @@ class _Timed:
         return result
 
 
-def timed(act: Callable[[], Any], rounds: int) -> tuple[float, float]:
+def median_check_times(act: Callable[[], Any], rounds: int) -> tuple[float, float]:
     """Return the median microseconds in the core, and in total."""
     in_core, whole = [], []
     module: Any = search
     for _ in range(rounds):
-        module._core = clock = _Timed()
+        module._core = clock = _TimedCore()
         began = time.perf_counter()
         act()
         whole.append(time.perf_counter() - began)
@@ -92,7 +92,7 @@ def main() -> None:
             continue
         budget = budget_of(len(columns))
         check = partial(decide_columns, columns, model, budget)
-        in_core, whole = timed(check, args.rounds)
+        in_core, whole = median_check_times(check, args.rounds)
         if path.suffix == ".log":
             etcd.append(in_core)
         theirs = RECORDED_US.get(path.stem, ETCD_MEDIAN_US)

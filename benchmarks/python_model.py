@@ -23,7 +23,7 @@ from harness.models.base import INCONSISTENT, Model
 from harness.models.register import Register
 
 
-class Five:
+class PythonRegisterModel:
     recurs = True
 
     def init(self) -> Any:
@@ -35,7 +35,7 @@ class Five:
         return state if value == state else INCONSISTENT
 
 
-def given_columns(history: Columns) -> columns.Columns:
+def to_columns(history: Columns) -> columns.Columns:
     """Return reads and writes as columns, as a reader of files would."""
     return columns.Columns(
         call=array("q", history.call.tolist()),
@@ -57,8 +57,8 @@ def main() -> None:
     args = parser.parse_args()
     for clients in (5, 10, 20):
         history = registers(args.operations, clients, values=5)
-        rows = given_columns(history)
-        models: list[Model] = [Five(), Register()]
+        rows = to_columns(history)
+        models: list[Model] = [PythonRegisterModel(), Register()]
         took: list[list[float]] = [[], []]
         for _ in range(args.rounds):
             for model, seconds in zip(models, took, strict=True):

@@ -15,7 +15,7 @@ import statistics
 import tempfile
 from pathlib import Path
 
-from memorydb import FIRST, benchmark, cpu_s
+from memorydb import CALIBRATION_REQUESTS, benchmark, cpu_s
 
 from harness.db import Database, TargetOptions
 from harness.environments.local import LocalEnvironment
@@ -44,7 +44,7 @@ def compare(env: LocalEnvironment, rounds: int, seconds: float) -> None:
     print(f"{'':14}{'link µs/op':>12}{'recorded':>10}{'ratio':>7}{'more µs':>9}{'bar':>6}"
           f"{'link/s':>10}{'recorded/s':>12}{'MB':>6}")  # fmt: skip
     for pipeline, bar in BARS.items():
-        count = int(benchmark(ports["link"], "set", pipeline, FIRST) * seconds)
+        count = int(benchmark(ports["link"], "set", pipeline, CALIBRATION_REQUESTS) * seconds)
         cpu: dict[str, list[float]] = {name: [] for name in ports}
         rate: dict[str, list[float]] = {name: [] for name in ports}
         for _ in range(rounds):

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import redis
 
-from harness.redis.bench.servers import free_ports, serves
+from harness.redis.bench.servers import free_ports, is_primary_serving
 
 KEYS = 1_000_000
 TAIL = 50_000  # SETs sent after the snapshot, capped at the number of keys.
@@ -48,7 +48,7 @@ class Shard:
         began = time.monotonic()
         address = f"127.0.0.1:{self.node}"
         self._start("node", "n1", address, "--node", f"n1={address}", *more)
-        while not serves(self.node):
+        while not is_primary_serving(self.node):
             time.sleep(0.05)
         return time.monotonic() - began
 

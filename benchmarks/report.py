@@ -62,7 +62,7 @@ TOOLS = """
       if (control.type === "checkbox") control.checked = value; else control.value = value;
       control.dispatchEvent(new Event("input", { bubbles: true }));
     };"""
-DEEDS = {
+USER_ACTIONS = {
     "open": "while (!window.drawn) await frame();",
     "scroll": """
         const grid = document.querySelector(".table-grid");
@@ -82,7 +82,7 @@ DEEDS = {
 }
 
 
-def generated(count: int) -> Iterator[Op]:
+def generate_history(count: int) -> Iterator[Op]:
     """Yield a register history in which each operation takes effect at its completion."""
     rng = random.Random(count)
     free, state = list(range(CLIENTS)), dict.fromkeys(range(KEYS))
@@ -110,7 +110,7 @@ def generated(count: int) -> Iterator[Op]:
             index += 1
 
 
-def make(folder: Path, count: int) -> None:
+def write_run_folder(folder: Path, count: int) -> None:
     """Write the folder of a run with `count` operations."""
     folder.mkdir()
     record = RunRecord(
@@ -120,7 +120,7 @@ def make(folder: Path, count: int) -> None:
     )  # fmt: skip
     (folder / "test.json").write_bytes(msgspec.json.encode(record))
     writer = HistoryWriter(folder / "history.jsonl")
-    for op in generated(count):
+    for op in generate_history(count):
         writer.append(op)
     writer.close()
 
@@ -130,7 +130,7 @@ def peak_mb() -> float:
     return int(status.partition("VmHWM:")[2].split()[0]) / 1024
 
 
-def written(folder: Path) -> dict[str, float]:
+def measure_report_writing(folder: Path) -> dict[str, float]:
     """Check a run and write its report; return the CPU times, memory growth and file size."""
     began = time.process_time()
     judged = pipeline.judge(Run(folder))
@@ -145,7 +145,7 @@ def written(folder: Path) -> dict[str, float]:
     }
 
 
-def opened(page: Path) -> dict[str, float]:
+def measure_in_browser(page: Path) -> dict[str, float]:
     """Open a page in a browser, and use it; return how long that took."""
     options = webdriver.ChromeOptions()
     options.binary_location = str(shutil.which("chromium"))
@@ -160,11 +160,11 @@ def opened(page: Path) -> dict[str, float]:
         browser.set_script_timeout(120)
         browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
         browser.get(page.as_uri())
-        for name, action in DEEDS.items():
+        for name, action in USER_ACTIONS.items():
             done = f"await idle(); performance.mark('{name}'); done();"
             browser.execute_async_script(f"{TOOLS} (async () => {{ {action} {done} }})()")
         drawn = browser.execute_script("return window.drawn") / 1000
-        return {"drawn": drawn, **longest(trace(browser))}
+        return {"drawn": drawn, **longest_browser_tasks(trace(browser))}
     finally:
         browser.quit()
 
@@ -180,13 +180,13 @@ def trace(browser: Chrome) -> list[dict[str, Any]]:
     return found
 
 
-def longest(events: Sequence[dict[str, Any]]) -> dict[str, float]:
+def longest_browser_tasks(events: Sequence[dict[str, Any]]) -> dict[str, float]:
     """Return the main thread's CPU time for loading, and its longest task per user action."""
-    marks = {e["name"]: e for e in events if e["name"] in DEEDS}
+    marks = {e["name"]: e for e in events if e["name"] in USER_ACTIONS}
     page = marks["open"]["pid"], marks["open"]["tid"]
     tasks = [e for e in events if (e["pid"], e["tid"]) == page and "RunTask" in e["name"]]
     found, since = {}, 0
-    for name in DEEDS:
+    for name in USER_ACTIONS:
         took = [e.get("tdur", 0) / 1000 for e in tasks if since <= e["ts"] < marks[name]["ts"]]
         if name == "open":
             found["busy"] = sum(took) / 1000
@@ -204,13 +204,13 @@ def main() -> None:
         folders = list(args.folders)
         for count in [] if folders else map(int, args.operations.split(",")):
             folders.append(Path(root) / str(count))
-            make(folders[-1], count)
+            write_run_folder(folders[-1], count)
         head = ""
         for folder in folders:
             with multiprocessing.get_context("spawn").Pool(1) as fresh:
-                row = fresh.apply(written, (folder,))
+                row = fresh.apply(measure_report_writing, (folder,))
             if args.browser:
-                row |= opened((folder / "report.html").absolute())
+                row |= measure_in_browser((folder / "report.html").absolute())
             if not head:
                 head = "".join(f"{name:>11}" for name in row)
                 print(head, flush=True)

@@ -26,10 +26,10 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import WATCH_S
 from targets.memorydb_py.target import AZS, MemoryDB
 
-STEP_S = 0.005
+RETRY_INTERVAL_S = 0.005
 LOG_BOUND_MS = 300
 ELECTION_MS = JITTER_MS + WATCH_S * 1000 + LOG_BOUND_MS
-GONE = (ConnectFailed, rx.RedisError, OSError, TimeoutError)
+RETRYABLE_ERRORS = (ConnectFailed, rx.RedisError, OSError, TimeoutError)
 
 
 async def write(target: Any, nodes: list[str]) -> None:
@@ -41,11 +41,11 @@ async def write(target: Any, nodes: list[str]) -> None:
                 await connection.open()
                 await connection.call("SET", "a", 1)
                 return
-            except GONE:
+            except RETRYABLE_ERRORS:
                 pass
             finally:
                 await connection.close()
-        await asyncio.sleep(STEP_S)
+        await asyncio.sleep(RETRY_INTERVAL_S)
 
 
 async def leader(env: Any) -> str:
@@ -59,7 +59,7 @@ async def leader(env: Any) -> str:
     return max(lines)[1]
 
 
-async def after_an_az(env: Any, target: Any, how: str, rounds: int) -> list[float]:
+async def measure_az_failure(env: Any, target: Any, how: str, rounds: int) -> list[float]:
     took = []
     for i in range(rounds):
         primary = target.topology().shards[0].primary
@@ -83,7 +83,7 @@ async def after_an_az(env: Any, target: Any, how: str, rounds: int) -> list[floa
     return took
 
 
-async def after_the_primary(env: Any, target: Any, how: str, rounds: int) -> list[float]:
+async def measure_primary_failure(env: Any, target: Any, how: str, rounds: int) -> list[float]:
     took = []
     for _ in range(rounds):
         await target.settle(20)
@@ -105,7 +105,7 @@ async def after_the_primary(env: Any, target: Any, how: str, rounds: int) -> lis
     return took
 
 
-def show(what: str, took: list[float], bound_ms: float) -> None:
+def print_percentiles(what: str, took: list[float], bound_ms: float) -> None:
     took = sorted(took)
     at = [took[int(len(took) * share)] for share in (0, 0.5, 0.9, 0.99)]
     figures = "".join(f"{ms:>9.1f}" for ms in (*at, took[-1]))
@@ -120,10 +120,10 @@ def main() -> None:
     print(f"{f'ms, of {rounds} rounds':34}{heads}")
     primary_bound = Settings().backoff_ms + ELECTION_MS
     for what, play, how, bound in (
-        ("an AZ killed", after_an_az, "kill", LOG_BOUND_MS),
-        ("an AZ cut off", after_an_az, "cut", LOG_BOUND_MS),
-        ("the primary killed", after_the_primary, "kill", primary_bound),
-        ("the primary cut off from the log", after_the_primary, "cut", primary_bound),
+        ("an AZ killed", measure_az_failure, "kill", LOG_BOUND_MS),
+        ("an AZ cut off", measure_az_failure, "cut", LOG_BOUND_MS),
+        ("the primary killed", measure_primary_failure, "kill", primary_bound),
+        ("the primary cut off from the log", measure_primary_failure, "cut", primary_bound),
     ):
         with tempfile.TemporaryDirectory() as folder:
             env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=Path(folder), seed=1))
@@ -135,7 +135,7 @@ def main() -> None:
             ) -> None:  # fmt: skip
                 await env.open()
                 await target.start()
-                show(what, await play(env, target, how, rounds), bound)
+                print_percentiles(what, await play(env, target, how, rounds), bound)
                 await target.close()
                 await env.close()
 

@@ -45,7 +45,7 @@ from harness.topology import Topology
 CONCURRENCY = 20
 
 
-async def bare(address: tuple[str, int], duration: float, mixed: bool) -> float:
+async def measure_bare_client(address: tuple[str, int], duration: float, mixed: bool) -> float:
     counts = [0] * CONCURRENCY
 
     async def loop(i: int) -> None:
@@ -75,7 +75,7 @@ async def bare(address: tuple[str, int], duration: float, mixed: bool) -> float:
     return sum(counts) / (time.monotonic() - started)
 
 
-class Direct:
+class DirectRouter:
     """Routes to the server's own port, past the proxy."""
 
     def __init__(self, target: Any) -> None:
@@ -99,7 +99,7 @@ async def harness(target: Any, folder: Path, duration: float, direct: bool, roun
         prefix=f"x{round}{direct}:",
         promises=target.features.promises,
     )
-    router = Direct(target) if direct else target
+    router = DirectRouter(target) if direct else target
 
     def client(worker: int) -> RedisWorker:
         host = env.client_hosts[worker % 3]
@@ -140,8 +140,8 @@ async def main() -> None:
             await target.start()
             address = env.control_address("n1")
             measure: dict[str, Callable[[int], Awaitable[float]]] = {
-                "bare": lambda _: bare(address, args.seconds, False),
-                "mix": lambda _: bare(address, args.seconds, True),
+                "bare": lambda _: measure_bare_client(address, args.seconds, False),
+                "mix": lambda _: measure_bare_client(address, args.seconds, True),
                 "harness": lambda r: harness(target, Path(folder), args.seconds, False, r),
                 "direct": lambda r: harness(target, Path(folder), args.seconds, True, r),
             }

@@ -62,10 +62,10 @@ def pytest_runtest_call(item: pytest.Item) -> None:
         for node in reversed(item.listchain())
     )
     for marker in next(filter(None, marked), []):
-        _run(item, _options(marker))
+        _run_harness(item, _marker_options(marker))
 
 
-def _options(marker: pytest.Mark | None) -> Mapping[str, Any]:
+def _marker_options(marker: pytest.Mark | None) -> Mapping[str, Any]:
     if marker is None:
         return {}
     if marker.args:
@@ -73,15 +73,18 @@ def _options(marker: pytest.Mark | None) -> Mapping[str, Any]:
     return marker.kwargs
 
 
-def _run(item: pytest.Item, options: Mapping[str, Any]) -> None:
+def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     config = item.config
     results = config.rootpath / str(config.getini("harness_results"))
-    path = _search_path()
+    path = _load_search_path_module()
     options, env = dict(options), path.with_users_path()
     # Pass the password in the environment, because all local users can see arguments.
     if options.get("password") is not None:
         env["HARNESS_PASSWORD"] = str(options.pop("password"))
-    words = [*path.python_command("harness", "run", "--results", str(results)), *_words(options)]
+    words = [
+        *path.python_command("harness", "run", "--results", str(results)),
+        *_options_to_args(options),
+    ]
     done = subprocess.run(
         [*words, "--json"], cwd=config.rootpath, capture_output=True, text=True, check=False,
         env=env,
@@ -101,7 +104,7 @@ def _run(item: pytest.Item, options: Mapping[str, Any]) -> None:
     pytest.fail(why, pytrace=False)
 
 
-def _search_path() -> ModuleType:
+def _load_search_path_module() -> ModuleType:
     """Load `harness.inputs.search_path` without importing `harness`, which may be shadowed."""
     file = Path(__file__).resolve().parents[1] / "harness" / "inputs" / "search_path.py"
     spec = spec_from_file_location(f"{__name__}.search_path", file)
@@ -112,7 +115,7 @@ def _search_path() -> ModuleType:
     return module
 
 
-def _words(options: Mapping[str, Any]) -> list[str]:
+def _options_to_args(options: Mapping[str, Any]) -> list[str]:
     """Convert marker options to command-line arguments.
 
     `True` becomes a flag, and `False` and None are omitted. A list repeats the option, a mapping
@@ -135,7 +138,7 @@ def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator
     """Start a database into which the test can inject faults. The default target is redis; use the
     marker `harness_target(target=…, nodes=…, option=…)` to change it. The marker's arguments are
     options of `harness run`, or fields of `harness.spec.Spec`."""
-    path = _search_path()
+    path = _load_search_path_module()
     found = find_spec("harness")
     # Do not import a user's `harness.py`: it may be a script that exits pytest.
     if found is not None and not path.is_installed(found.origin or ""):
@@ -143,15 +146,17 @@ def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator
     try:
         from harness.errors import HarnessError
         from harness.testing.database import Database
-        from harness.testing.options import spec_of
+        from harness.testing.options import spec_from_options
     except ImportError as e:
         why = path.namesake(e.name or "harness") or e
         raise pytest.fail.Exception(f"harness_database: {why}", pytrace=False) from None
 
-    options = _options(request.node.get_closest_marker("harness_target"))
+    options = _marker_options(request.node.get_closest_marker("harness_target"))
     with ExitStack() as stack:
         try:
-            spec, password = spec_of({"password": os.environ.get("HARNESS_PASSWORD"), **options})
+            spec, password = spec_from_options(
+                {"password": os.environ.get("HARNESS_PASSWORD"), **options}
+            )
             database = Database(spec, tmp_path / "harness", password=password)
             running = stack.enter_context(database)
         except HarnessError as e:

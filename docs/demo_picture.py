@@ -12,19 +12,21 @@ import tempfile
 from pathlib import Path
 
 from harness.redis.demo import SIDES
-from harness.redis.demo.drawing import picture
-from harness.redis.demo.outcome import panels_of, play
+from harness.redis.demo.drawing import standalone_svg
+from harness.redis.demo.outcome import execute_demo_run, panels_of
 from harness.results import plan_run
 
 
 def main() -> None:
     with tempfile.TemporaryDirectory() as results:
-        outcomes = [play(s, s.spec(), plan_run(Path(results), s.name)) for s in SIDES[:2]]
+        outcomes = [
+            execute_demo_run(s, s.spec(), plan_run(Path(results), s.name)) for s in SIDES[:2]
+        ]
     panels = panels_of(outcomes)
     for panel in panels:
         if not panel.as_expected:
             sys.exit(f"docs/demo.svg was not changed. {panel.title}: {panel.conclusion}")
-    Path(__file__).with_name("demo.svg").write_text(picture(panels), encoding="utf-8")
+    Path(__file__).with_name("demo.svg").write_text(standalone_svg(panels), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ import anomalies
 import click
 
 from harness.cli.commands import COMMANDS, cli
-from harness.cli.list_ import available, options_of, places
+from harness.cli.list_ import deployments_supporting, environment_option_help, find_deployments
 from harness.nemesis import catalogue
 from harness.nemesis.definition import Definition
 from harness.registry import load, names
@@ -51,7 +51,7 @@ def _cell(text: str) -> str:
 def faults() -> str:
     rows = [
         [f"`{fault.name}`", (type(fault).__doc__ or "").split("\n\n")[0]]
-        for fault in catalogue.every()
+        for fault in catalogue.all_faults()
     ]
     return table(("fault", "what it does"), rows)
 
@@ -63,7 +63,7 @@ def _fields(names: Iterable[str]) -> str:
 def _by_fault(head: Sequence[str], cells: Callable[[Definition], Sequence[str]]) -> str:
     """Return a table with a row for each fault. Faults with equal cells share a row."""
     rows: dict[tuple[str, ...], list[str]] = {}
-    for fault in sorted(catalogue.every(), key=lambda each: each.name):
+    for fault in sorted(catalogue.all_faults(), key=lambda each: each.name):
         assert isinstance(fault, Definition)
         rows.setdefault(tuple(cells(fault)), []).append(fault.name)
     return table(("fault", *head), ([_fields(same), *row] for row, same in rows.items()))
@@ -103,20 +103,24 @@ def violations() -> str:
 
 
 def faults_outside_all() -> str:
-    outside = [f.name for f in catalogue.every() if not f.traits.in_all]
+    outside = [f.name for f in catalogue.all_faults() if not f.traits.in_all]
     return ", ".join(f"`{name}`" for name in outside if not name.startswith("partition-")) + "\n"
 
 
 def places_of_faults() -> str:
     """Return ticks for the targets and environments of each fault, equal rows and columns as one. A
     fault is possible in each ticked environment that a ticked target can run in."""
-    found, missing = places()
+    found, missing = find_deployments()
     if missing.keys() - found.keys():
         raise SystemExit(f"targets that are not available here: {', '.join(missing)}")
     pairs = [(target, env.name) for target, where in found.items() for _, env in where]
     ticked: dict[str, set[str]] = {}
-    for fault in catalogue.every():
-        able = {(t, env.name) for t, where in available(fault, found).items() for _, env in where}
+    for fault in catalogue.all_faults():
+        able = {
+            (t, env.name)
+            for t, where in deployments_supporting(fault, found).items()
+            for _, env in where
+        }
         ticked[fault.name] = {name for pair in able for name in pair}
         if able != {pair for pair in pairs if ticked[fault.name].issuperset(pair)}:
             raise SystemExit(f"ticks can't tell where {fault.name} is possible: give it a column")
@@ -139,12 +143,14 @@ def _grouped(values: Mapping[str, Sequence[bool]]) -> list[list[str]]:
 
 def promises() -> str:
     """Return each promise with the faults that it is for, of those that the target can have."""
-    found, _ = places()
+    found, _ = find_deployments()
     rows: dict[tuple[str, str], list[str]] = {}
     for name, shown in (("cluster", "Redis, Valkey"), ("memorydb", "`memorydb`")):
         under = load("harness.targets", name).promise_under
-        for fault in catalogue.every():
-            if name in available(fault, found) and not fault.name.startswith("partition-"):
+        for fault in catalogue.all_faults():
+            if name in deployments_supporting(fault, found) and not fault.name.startswith(
+                "partition-"
+            ):
                 promise = under(fault.name, fault.traits.disturbs)
                 says = promise.says if promise.binds else f"**nothing**: {promise.says}"
                 rows.setdefault((shown, says), []).append(f"`{fault.name}`")
@@ -173,7 +179,7 @@ def levels() -> str:
 
 
 def targets() -> str:
-    found, _ = places()
+    found, _ = find_deployments()
     rows = [
         [f"`{n}`", (load("harness.targets", n).__doc__ or "").split("\n\n")[0],
          ", ".join(e.name for _, e in found[n])]
@@ -188,7 +194,7 @@ def target_options() -> str:
 
 
 def environment_options() -> str:
-    found = {name: options_of(name) for name in names("harness.environments")}
+    found = {name: environment_option_help(name) for name in names("harness.environments")}
     return table(("environment", "option", "description"), _shared(found))
 
 

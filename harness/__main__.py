@@ -7,7 +7,7 @@ import sys
 from types import FrameType
 
 
-def _as_ctrl_c(number: int, frame: FrameType | None) -> None:
+def _raise_sigint(number: int, frame: FrameType | None) -> None:
     signal.raise_signal(signal.SIGINT)
 
 
@@ -17,13 +17,13 @@ def main() -> None:
     a second signal skips the checks."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
-            signal.signal(number, _as_ctrl_c)
+            signal.signal(number, _raise_sigint)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        from harness.inputs.search_path import users_last
+        from harness.inputs.search_path import move_user_paths_last
 
-        users_last()
+        move_user_paths_last()
         from harness.cli import run_command
 
         code = run_command(sys.argv[1:])

@@ -82,7 +82,7 @@ class WriteConcern(Protocol):
     def least_timeout_s(self) -> float:
         """The shortest client timeout that lets the server confirm a write."""
 
-    async def refuse_unknown(self, connection: Any, /) -> None:
+    async def require_server_support(self, connection: Any, /) -> None:
         """Raise `UsageError` if the server does not support this write concern."""
 
 

@@ -28,11 +28,11 @@ from harness.environments.protocol import (
     prepare_ports,
 )
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.events import Digests, LogEntry, NodeRole, What
+from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
 from harness.history.record import Promise, TargetInfo
 from harness.host import Address
-from harness.inputs.code import place, said
 from harness.inputs.credentials import Credentials
+from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.topology import Shard, Topology
 
 START_TIMEOUT_S: Final = 20.0
@@ -242,12 +242,12 @@ class Database:
     async def settle(self, timeout_s: float) -> None:
         """Wait until every node is ready and a leader is known. Raises `EnvironmentFailed`."""
         deadline = self.env.now() + int(timeout_s * 1e9)
-        while (problem := await self._unsettled()) is not None:
+        while (problem := await self._not_ready_reason()) is not None:
             if self.env.now() > deadline:
                 raise EnvironmentFailed(f"{problem} after {timeout_s:.0f} s")
             await asyncio.sleep(POLL_S)
 
-    async def _unsettled(self) -> str | None:
+    async def _not_ready_reason(self) -> str | None:
         """Return what `settle` still waits for. Raises `EnvironmentFailed` if a node has exited."""
         for node in self.env.nodes:
             if await self.env.state(node) == "dead":
@@ -258,7 +258,7 @@ class Database:
                     if not await self.ready(node):
                         return f"{node} is not ready"
             except Exception as e:  # each driver has its own types for network errors
-                return f"{node} is not ready{_cause(e)}"
+                return f"{node} is not ready{_describe_error(e)}"
         if self.leaderless:
             return None
         cause = await self._poll_leaders()
@@ -301,7 +301,7 @@ class Database:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
                 leaders, cause = list(await self.leaders()), ""
         except Exception as e:
-            cause = _cause(e)
+            cause = _describe_error(e)
         if any(node not in self.env.nodes for node in leaders):
             leaders, cause = (), f" (leaders() must return node names, not {leaders!r:.60})"
         self._leaders = list(dict.fromkeys(leaders))  # several nodes may report the same leader
@@ -352,11 +352,11 @@ class Database:
         return ""
 
 
-def _cause(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """Describe an error of `ready` or `leaders`, with its line if it may be a bug there."""
     if isinstance(error, OSError):
         return f" ({str(error) or 'no reply'})"
-    return f" ({place(error) or said(error)})"
+    return f" ({locate_user_error(error) or describe_exception(error)})"
 
 
 # --- probes
@@ -371,7 +371,7 @@ class ProbeContext(Protocol):
 
     def now(self) -> int: ...
     def since_begin(self, time: int) -> int: ...
-    def note(self, what: What) -> None: ...
+    def note(self, what: EventPayload) -> None: ...
     def note_log(self, log: list[LogEntry], digests: list[Digests]) -> None: ...
     def tell(self, text: str) -> None: ...
 
@@ -424,7 +424,7 @@ class Probes:
         """
 
     async def compare_replicas(self) -> None:
-        """Record a `Compared` event for each shard that has replicas."""
+        """Record a `ReplicasCompared` event for each shard that has replicas."""
 
     async def record_takeovers(self) -> None:
         """End `watch_takeovers`, and record its result."""

@@ -6,7 +6,7 @@
     └── EnvironmentFailed   a server or the proxy did not do what the run needs: CRASH
         ├── Unreachable     the system could not be reached or started: UNREACHABLE
         │   └── LoginRefused    a server wants another user or password
-        ├── NotDone         a server refused a command, or never got it
+        ├── NotExecuted     a server refused a command, or never got it
         └── Unfinished      a step of the harness itself is half done: nobody else is to blame
 
 What the system under test does wrong is never an exception: it is a verdict.
@@ -31,13 +31,13 @@ class EnvironmentFailed(HarnessError):
     """A process of the run could not be started, reached or controlled."""
 
 
-class NotDone(EnvironmentFailed):
+class NotExecuted(EnvironmentFailed):
     """A command definitely had no effect: the server rejected it or never received it. After any
     other error, the command may have taken effect or may do so later.
     """
 
 
-class Unfinished(EnvironmentFailed):
+class StepIncomplete(EnvironmentFailed):
     """The harness could not complete one of its own steps, so later anomalies cannot be blamed on
     the system under test.
     """
@@ -51,7 +51,7 @@ class LoginRefused(Unreachable):
     """A server rejected the user name or password."""
 
     @classmethod
-    def by(cls, who: str, error: BaseException) -> LoginRefused:
+    def from_error(cls, who: str, error: BaseException) -> LoginRefused:
         return cls(
             f"{who} rejected the login ({str(error).rstrip('.')}): set the password with "
             "HARNESS_PASSWORD or --password, and the ACL user with --user"
@@ -62,7 +62,7 @@ class Interrupted(Exception):
     """Ctrl-C during a run; the message names the history that was kept."""
 
 
-def reason(error: BaseException) -> str:
+def error_reason(error: BaseException) -> str:
     """Describe why a request to a server or an environment failed.
 
     The text appears in histories and verdicts, where an exception's class name would not help the

@@ -122,7 +122,7 @@ class Host(Protocol):
         ...
 
 
-def flat(name: str) -> str:
+def require_flat_name(name: str) -> str:
     """Return `name` if it is a plain file name without a directory; otherwise raise ValueError."""
     if name in ("", ".", "..") or "/" in name or "\0" in name or len(name.encode()) > 255:
         raise ValueError(f"{name!r} is not a valid file name without a directory")
@@ -170,10 +170,10 @@ class RealDisk:
         return sorted(p.name for p in self._folder.iterdir() if p.is_file())
 
     def size(self, name: str) -> int:
-        return os.fstat(self._file(name)).st_size
+        return os.fstat(self._descriptor(name)).st_size
 
     def read(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
-        file = self._file(name)
+        file = self._descriptor(name)
         check_range(name, offset, length)
         end = self.size(name)
         if length is not None:
@@ -188,7 +188,7 @@ class RealDisk:
         return b"".join(parts)
 
     def append(self, name: str, data: bytes) -> None:
-        file = self._file(name, os.O_CREAT)
+        file = self._descriptor(name, os.O_CREAT)
         left = memoryview(data)
         while left:
             left = left[os.write(file, left) :]
@@ -197,24 +197,24 @@ class RealDisk:
         check_range(name, size)
         if size > self.size(name):
             raise OSError(errno.EINVAL, "cannot truncate beyond the end of the file", name)
-        os.ftruncate(self._file(name), size)
+        os.ftruncate(self._descriptor(name), size)
 
     def rename(self, old: str, new: str) -> None:
-        file = self._file(old)
+        file = self._descriptor(old)
         if old == new:
             return
-        (self._folder / old).replace(self._folder / flat(new))
-        self._forget(new)
+        (self._folder / old).replace(self._folder / require_flat_name(new))
+        self._close_descriptor(new)
         self._open[new] = file
         del self._open[old]
 
     def remove(self, name: str) -> None:
-        (self._folder / flat(name)).unlink()
-        self._forget(name)
+        (self._folder / require_flat_name(name)).unlink()
+        self._close_descriptor(name)
 
     async def fsync(self, name: str) -> None:
         # Duplicate the descriptor, because the file may be replaced or removed during the fsync.
-        await self._sync(os.dup(self._file(name)))
+        await self._sync(os.dup(self._descriptor(name)))
 
     async def fsync_dir(self) -> None:
         await self._sync(os.open(self._folder, os.O_RDONLY))
@@ -226,7 +226,7 @@ class RealDisk:
             thread.join()
         self._threads.clear()
         for name in list(self._open):
-            self._forget(name)
+            self._close_descriptor(name)
 
     async def _sync(self, file: int) -> None:
         """fsync a descriptor and close it, in a worker thread.
@@ -247,15 +247,15 @@ class RealDisk:
         self._syncs.put((file, loop, done))
         await done
 
-    def _file(self, name: str, flags: int = 0) -> int:
+    def _descriptor(self, name: str, flags: int = 0) -> int:
         file = self._open.get(name)
         if file is None:
-            path = self._folder / flat(name)
+            path = self._folder / require_flat_name(name)
             file = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CLOEXEC | flags, 0o644)
             self._open[name] = file
         return file
 
-    def _forget(self, name: str) -> None:
+    def _close_descriptor(self, name: str) -> None:
         file = self._open.pop(name, None)
         if file is not None:
             os.close(file)
@@ -319,11 +319,11 @@ def run_real(main: Coroutine[Any, Any, None], dials: tuple[int, int] | None = No
         factory = uvloop.new_event_loop
     with asyncio.Runner(loop_factory=factory) as runner:
         if dials is not None:
-            dial_from(runner.get_loop(), *dials)
+            restrict_source_ports(runner.get_loop(), *dials)
         runner.run(main)
 
 
-def dial_from(loop: asyncio.AbstractEventLoop, low: int, high: int) -> None:
+def restrict_source_ports(loop: asyncio.AbstractEventLoop, low: int, high: int) -> None:
     """Make all outgoing connections of `loop` use source ports from `low` to `high`.
 
     The processes on this machine share one address, so network faults identify them by port.

@@ -11,7 +11,7 @@ from harness.db import features_of
 from harness.registry import load
 
 
-class Trial(msgspec.Struct, frozen=True, kw_only=True):
+class HuntScenario(msgspec.Struct, frozen=True, kw_only=True):
     """A combination of faults and settings that a hunt tries more often than random ones.
 
     Attributes:
@@ -20,7 +20,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
         options: Target options, in addition to `Hunting.options`.
         broken: Checks that the target fails by design under these faults.
         workloads: The workloads that suit these faults best; a hunt starts with each of them.
-        paced: Fields of the `Spec` of a short run; see `Pace`.
+        paced: Fields of the `Spec` of a short run; see `TimeScale`.
         bounds: Fields of the `Spec`, such as `max_unavailable_s`, that state a guarantee for
             exactly these faults and settings. Nothing else is randomized in such a trial.
         storm: As --storm.
@@ -36,7 +36,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     storm: bool = False
 
 
-class Pace(msgspec.Struct, frozen=True, kw_only=True):
+class TimeScale(msgspec.Struct, frozen=True, kw_only=True):
     """Settings with which a simulated target completes a fault cycle in about a second.
 
     Attributes:
@@ -78,16 +78,18 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     workloads: Sequence[str] = ()
-    trials: Sequence[Trial] = ()
+    trials: Sequence[HuntScenario] = ()
     first: int = 1
-    pace: Pace | None = None
+    pace: TimeScale | None = None
     options: Mapping[str, str] = {}
     domains: Mapping[str, Sequence[str]] = {}
     settings: Mapping[str, Sequence[Any]] = {}
     lacks: frozenset[str] = frozenset()
     weaknesses: Sequence[Weakness] = ()
 
-    def breaks(self, claim: str, faults: Collection[str], options: Mapping[str, str]) -> bool:
+    def fails_by_design(
+        self, claim: str, faults: Collection[str], options: Mapping[str, str]
+    ) -> bool:
         """Return whether the target fails a check by design. No weakness covers a crash.
 
         `faults` are the kinds in the run's plan, plus `failover` if the servers replaced a primary
@@ -106,7 +108,7 @@ def bugs_of(target: str) -> Mapping[str, str]:
     return features_of(load("harness.targets", target)).bugs
 
 
-def hunting_of(target: str, program: str | None = None) -> Hunting:
+def hunt_config_of(target: str, program: str | None = None) -> Hunting:
     """Return the `hunting` attribute of a target's class, or the default. `program`: the value of
     --command, whose server has its own options and weaknesses. Raises `UsageError`."""
     kind = load("harness.targets", target)

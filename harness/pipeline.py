@@ -25,18 +25,18 @@ from harness.running.assembly import assemble
 from harness.running.events import Listener
 from harness.running.phases import Phase, RecordingWorkload
 from harness.running.progress import Notify
-from harness.running.resolving import complete_record, promises_of, workload_of
+from harness.running.resolving import complete_record, recorded_guarantees, workload_of
 from harness.running.runner import Runner
 from harness.spec import APPLICATION, Spec
 from harness.workloads.base import Workload
 
 # What checkers raise for the history of another workload.
-UNFIT = (ValueError, TypeError, LookupError, AttributeError)
+WORKLOAD_MISMATCH_ERRORS = (ValueError, TypeError, LookupError, AttributeError)
 MAX_REPLAYS = 3  # per run; removing a model defect can reveal further counterexamples
 
 
 @dataclass(frozen=True)
-class Judged:
+class CheckedRun:
     """A checked run, with the data that its report needs."""
 
     run: Run
@@ -74,29 +74,29 @@ def run(
         )  # fmt: skip
     except KeyboardInterrupt:
         if folder.history.exists():
-            with contextlib.suppress(HarnessError, *UNFIT):
-                _judge_and_report(folder, say, before_checking)
+            with contextlib.suppress(HarnessError, *WORKLOAD_MISMATCH_ERRORS):
+                _check_and_report(folder, say, before_checking)
         raise
-    return _judge_and_report(folder, say, before_checking, replays=MAX_REPLAYS)
+    return _check_and_report(folder, say, before_checking, replays=MAX_REPLAYS)
 
 
-def _judge_and_report(
+def _check_and_report(
     folder: Run, say: Notify, before_checking: Callable[[], None], replays: int = 0
 ) -> Results:
     try:
         before_checking()
-        judged = _confirmed(judge(folder, say), say, replays)
+        judged = _confirm_by_replay(judge(folder, say), say, replays)
         say("writing the report")
         report(judged)
     except BaseException:
-        with contextlib.suppress(HarnessError, *UNFIT):
-            forget_values(folder)
+        with contextlib.suppress(HarnessError, *WORKLOAD_MISMATCH_ERRORS):
+            redact_long_values(folder)
         raise
-    forget_values(folder)
+    redact_long_values(folder)
     return judged.results
 
 
-def _confirmed(judged: Judged, say: Notify, replays: int) -> Judged:
+def _confirm_by_replay(judged: CheckedRun, say: Notify, replays: int) -> CheckedRun:
     """Replay an invalid application run's counterexamples on a fault-free server, store the replies
     in the history, and check it again. The replay needs the long values."""
     workload, recorded, folder = judged.workload, judged.recorded, judged.run
@@ -113,7 +113,7 @@ def _confirmed(judged: Judged, say: Notify, replays: int) -> Judged:
     refuted = workload.refuted(recorded)
     _append_event(folder, recorded, replayed)
     if workload.refuted(recorded) != refuted:
-        return _confirmed(judge(folder, say), say, replays - 1)
+        return _confirm_by_replay(judge(folder, say), say, replays - 1)
     # The workload has cached the result of its search, which is still correct.
     results = judge_recorded(
         recorded, applicable_record(judged.record, recorded), workload, (), say
@@ -123,7 +123,7 @@ def _confirmed(judged: Judged, say: Notify, replays: int) -> Judged:
     return replace(judged, results=results)
 
 
-def _append_event(folder: Run, recorded: Recorded, event: events.Noted) -> None:
+def _append_event(folder: Run, recorded: Recorded, event: events.RunEventPayload) -> None:
     """Append an event to a finished history, in the file and in memory. Raises `HistoryError`."""
     last = recorded.history[-1]
     invoke, done = events.operations(event, None, last.index + 1, last.time)
@@ -175,47 +175,47 @@ def _write_hashes(folder: Run, env: CanReplay) -> None:
     folder.write_hashes(Hashes(history=history_hash(folder.history), trace=trace, events=events))
 
 
-def judge(folder: Run, say: Notify = lambda text: None) -> Judged:
+def judge(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     """Check a stored run and write results.json. Raises `HistoryError`."""
-    judged = _judged(folder, say)
+    judged = _check_stored_run(folder, say)
     folder.write_results(judged.results)
     return judged
 
 
-def _judged(folder: Run, say: Notify) -> Judged:
+def _check_stored_run(folder: Run, say: Notify) -> CheckedRun:
     say("checking the history")
     record = complete_record(folder.read_record())
     workload = workload_of(record)
-    recorded, warnings = _recorded(folder, record, workload)
+    recorded, warnings = _load_history(folder, record, workload)
     results = judge_recorded(recorded, applicable_record(record, recorded), workload, warnings, say)
-    return Judged(folder, record, recorded, results, workload)
+    return CheckedRun(folder, record, recorded, results, workload)
 
 
-def _recorded(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recorded, list[str]]:
+def _load_history(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recorded, list[str]]:
     """Return what was recorded, with warnings. Raises `HistoryError`."""
     if isinstance(workload, RecordingWorkload):
         history, warnings = read_history(folder.history, workload.decoder())
     else:
         history, warnings = read_history(folder.history)
-    return Recorded(history, record, fenced="fenced" in promises_of(record)), warnings
+    return Recorded(history, record, fenced="fenced" in recorded_guarantees(record)), warnings
 
 
-def judged_before(folder: Run) -> Judged:
+def load_checked_run(folder: Run) -> CheckedRun:
     """Load a run with its stored verdict, without checking it again. Raises `HarnessError`."""
     record = complete_record(folder.read_record())
     results, workload = folder.read_results(), workload_of(record)
-    return Judged(folder, record, _recorded(folder, record, workload)[0], results, workload)
+    return CheckedRun(folder, record, _load_history(folder, record, workload)[0], results, workload)
 
 
-def judge_again(folder: Run, say: Notify = lambda text: None) -> Judged:
+def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     """Check a stored run again; its folder may be read-only. Raises `UsageError` if the history is
     unreadable or does not match the workload.
     """
     try:
-        judged = _judged(folder, say)
+        judged = _check_stored_run(folder, say)
     except HistoryError as e:
         raise UsageError(str(e)) from e
-    except UNFIT as e:
+    except WORKLOAD_MISMATCH_ERRORS as e:
         raise UsageError(f"{folder.history} does not match the workload in test.json: {e}") from e
     try:
         folder.write_results(judged.results)
@@ -224,7 +224,7 @@ def judge_again(folder: Run, say: Notify = lambda text: None) -> Judged:
     return judged
 
 
-def forget_values(folder: Run) -> None:
+def redact_long_values(folder: Run) -> None:
     """Remove an application's long values, which may be private, from a checked history."""
     record = folder.read_record()
     if record.spec.workload == APPLICATION and not record.spec.keep_values:
@@ -233,7 +233,7 @@ def forget_values(folder: Run) -> None:
             workload.redact(folder.history)
 
 
-def report(judged: Judged) -> None:
+def report(judged: CheckedRun) -> None:
     """Write report.html; raises `HistoryError` if it can't be written."""
     keys_of = judged.workload.keys_of
     write_report(judged.run.report, judged.record, judged.results, judged.recorded, keys_of)

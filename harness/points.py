@@ -21,7 +21,7 @@ def sometimes(what: str) -> None:
 
 
 @contextmanager
-def telling(listener: Callable[[str], None]) -> Iterator[None]:
+def subscribe_to_marks(listener: Callable[[str], None]) -> Iterator[None]:
     """Call a listener with each coverage mark that this process reaches during the block."""
     global _listeners
     before = _listeners
@@ -33,8 +33,8 @@ def telling(listener: Callable[[str], None]) -> Iterator[None]:
 
 
 @contextmanager
-def listening() -> Iterator[set[str]]:
+def collect_marks() -> Iterator[set[str]]:
     """Yield a set that collects the coverage marks reached during the block."""
     reached: set[str] = set()
-    with telling(reached.add):
+    with subscribe_to_marks(reached.add):
         yield reached

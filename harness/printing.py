@@ -25,11 +25,13 @@ COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # of 
 
 # Control characters (C0, DEL, C1), line separators, bidirectional controls, surrogates and
 # noncharacters. Zero-width joiners stay, because emoji and Persian need them.
-_NOT_SHOWN: Final = re.compile(
+_UNPRINTABLE: Final = re.compile(
     "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
 )
 # GitHub obeys `::name::` at the start of a line, and like Azure and TeamCity `##[name]` within it.
-_COMMAND: Final = re.compile(r"^((?:\s|\x1b\[[\d;]*m)*):(?=:[a-z])|#(?=#(?:vso|teamcity)?\[)", re.I)
+_CI_COMMAND: Final = re.compile(
+    r"^((?:\s|\x1b\[[\d;]*m)*):(?=:[a-z])|#(?=#(?:vso|teamcity)?\[)", re.I
+)
 
 
 class Styled(NamedTuple):
@@ -40,9 +42,9 @@ class Styled(NamedTuple):
     bold: bool = False
 
 
-def as_shown(text: str) -> str:
+def escape_unprintable(text: str) -> str:
     """Escape line breaks, control characters and other invisible characters."""
-    return _NOT_SHOWN.sub(lambda found: _escape(found[0]), text)
+    return _UNPRINTABLE.sub(lambda found: _escape(found[0]), text)
 
 
 def _escape(character: str) -> str:
@@ -52,18 +54,18 @@ def _escape(character: str) -> str:
     return character.encode("unicode_escape").decode()
 
 
-def as_line(*parts: str | Styled) -> str:
+def format_safe_line(*parts: str | Styled) -> str:
     """Join parts into one styled line, escaping control characters and CI log commands."""
     line = "".join(
-        as_shown(part)
+        escape_unprintable(part)
         if isinstance(part, str)
-        else click.style(as_shown(part.text), fg=part.colour, bold=part.bold or None)
+        else click.style(escape_unprintable(part.text), fg=part.colour, bold=part.bold or None)
         for part in parts
     )
-    return _COMMAND.sub(lambda found: f"{found[1] or ''}\\x{ord(found[0][-1]):02x}", line)
+    return _CI_COMMAND.sub(lambda found: f"{found[1] or ''}\\x{ord(found[0][-1]):02x}", line)
 
 
-def shown(path: Path) -> str:
+def display_path(path: Path) -> str:
     """Return a path relative to the working directory, if it is inside it."""
     try:
         return str(path.resolve().relative_to(Path.cwd()))
@@ -75,26 +77,26 @@ def command_line(words: Iterable[str]) -> str:
     """Format a command for pasting into a shell. Arguments with unprintable characters use the
     `$'…'` quoting of bash and zsh.
     """
-    return " ".join(map(_word, words))
+    return " ".join(map(_quote_shell_arg, words))
 
 
-def _word(word: str) -> str:
-    if as_shown(word) == word:
+def _quote_shell_arg(word: str) -> str:
+    if escape_unprintable(word) == word:
         return shlex.quote(word)
     escaped = word.replace("\\", "\\\\").replace("'", "\\'")
-    return f"$'{as_shown(escaped)}'"
+    return f"$'{escape_unprintable(escaped)}'"
 
 
 def echo(*parts: str | Styled, err: bool = False) -> None:
     """Print a line, given in parts."""
-    click.echo(as_line(*parts), err=err)
+    click.echo(format_safe_line(*parts), err=err)
 
 
 def echo_data(line: str) -> None:
     """Print a line of JSON or EDN with unsafe characters as Unicode escapes. They occur only in
     strings, so the parsed value is unchanged.
     """
-    line = _NOT_SHOWN.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
+    line = _UNPRINTABLE.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
     click.echo(re.sub(r"#(?=#(?:vso|teamcity)?\[)", r"\\u0023", line))
 
 

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 
 from harness.errors import UsageError
-from harness.inputs.code import place, said
-from harness.inputs.search_path import admit_users_modules
+from harness.inputs.search_path import make_user_modules_importable
+from harness.inputs.user_errors import describe_exception, locate_user_error
 
 _OWN_PACKAGES = ("harness", "targets")
 # Attributes that a class given as module:Class must have.
@@ -40,25 +40,29 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
 
     Raises `UsageError`. For an unknown name, the error lists the registered names and `others`.
     """
-    found = _registered(group)
+    found = _entry_points_by_name(group)
     name = name if name in found else compat().current_name(group, name)
     kind = group.rpartition(".")[2].removesuffix("s")
     if name in found:
         try:
             return compat().adapt(kind, found[name].load())
         except ImportError as e:  # For example, a user's package shadows one of ours.
-            raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
+            raise UsageError(
+                f"cannot load the {kind} {name!r}: {locate_user_error(e) or describe_exception(e)}"
+            ) from e
     if ":" in name:
         module, _, attribute = name.partition(":")
         if module.endswith(".py"):
             raise UsageError(
                 f"{name!r}: pass a module, not a file: {Path(module).stem}:{attribute}"
             )
-        admit_users_modules()
+        make_user_modules_importable()
         try:
             cls = getattr(importlib.import_module(module), attribute)
         except Exception as e:  # importing a module may raise anything
-            raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
+            raise UsageError(
+                f"cannot load the {kind} {name!r}: {locate_user_error(e) or describe_exception(e)}"
+            ) from e
         if not isinstance(cls, type):
             raise UsageError(f"cannot load the {kind} {name!r}: it is not a class")
         cls = compat().adapt(kind, cls)
@@ -69,20 +73,25 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
         return cls
     known = dict.fromkeys([*sorted(found), *others])
     raise UsageError(
-        f"unknown {kind} {name!r}{meant(name, known)}; available: {', '.join(known)}, or pass "
+        f"unknown {kind} {name!r}{did_you_mean(name, known)}; available: "
+        f"{', '.join(known)}, or pass "
         "module:Class"
     )
 
 
 @functools.cache
-def built_in(group: str, name: str) -> Any:
+def load_built_in(group: str, name: str) -> Any:
     """Return the class that this package registers under a name, or None. Unlike `load`, this never
     imports a user's code. Raises `ImportError` if a plug-in lacks a library."""
-    ours = (e for e in _all().select(group=group, name=name) if e.module.startswith("harness."))
+    ours = (
+        e
+        for e in _all_entry_points().select(group=group, name=name)
+        if e.module.startswith("harness.")
+    )
     return next((entry_point.load() for entry_point in ours), None)
 
 
-def meant(name: str, known: Iterable[str]) -> str:
+def did_you_mean(name: str, known: Iterable[str]) -> str:
     """Return a "did you mean" suffix with the closest known name, or "" if none is close."""
     near = difflib.get_close_matches(name, list(known), 1)
     return f" (did you mean {near[0]!r}?)" if near else ""
@@ -90,7 +99,7 @@ def meant(name: str, known: Iterable[str]) -> str:
 
 def names(group: str) -> list[str]:
     """Return the names that are registered in an entry point group, sorted."""
-    return sorted(_registered(group))
+    return sorted(_entry_points_by_name(group))
 
 
 @functools.cache
@@ -105,7 +114,7 @@ def plugins() -> list[Any]:
         installed(): The servers on this machine, as rows for `harness doctor`.
     """
     found = []
-    for entry in _registered("harness.plugins").values():
+    for entry in _entry_points_by_name("harness.plugins").values():
         with contextlib.suppress(ImportError):  # other databases work without this plug-in
             found.append(entry.load())
     return found
@@ -113,7 +122,7 @@ def plugins() -> list[Any]:
 
 def usable_names(group: str) -> list[str]:
     """Return `names`, without the built-in classes that need a missing library or plug-in."""
-    return [name for name in names(group) if not _lacks_library(_registered(group)[name])]
+    return [name for name in names(group) if not _lacks_library(_entry_points_by_name(group)[name])]
 
 
 def _lacks_library(entry_point: EntryPoint) -> bool:
@@ -129,21 +138,21 @@ def _lacks_library(entry_point: EntryPoint) -> bool:
 def _in_absent_plugin(module: str) -> bool:
     """Return whether a module belongs to the package of a plug-in that cannot be imported."""
     present = {plugin.__name__ for plugin in plugins()}
-    absent = {entry.module for entry in _registered("harness.plugins").values()} - present
+    absent = {entry.module for entry in _entry_points_by_name("harness.plugins").values()} - present
     return any(f"{module}.".startswith(f"{each.rpartition('.')[0]}.") for each in absent)
 
 
 def compat() -> Any:
     """Return the module that adapts names, classes and documents to earlier releases."""
-    return _registered("harness.compat")["plugins"].load()
+    return _entry_points_by_name("harness.compat")["plugins"].load()
 
 
 @functools.cache
-def _registered(group: str) -> Mapping[str, EntryPoint]:
-    return {e.name: e for e in _all().select(group=group)}
+def _entry_points_by_name(group: str) -> Mapping[str, EntryPoint]:
+    return {e.name: e for e in _all_entry_points().select(group=group)}
 
 
 @functools.cache
-def _all() -> Any:  # the return type changed after Python 3.11
+def _all_entry_points() -> Any:  # the return type changed after Python 3.11
     """Return all entry points. Scanning for a single group would be no faster."""
     return entry_points()

@@ -10,23 +10,23 @@ from typing import Any, Literal
 import msgspec
 
 from harness.errors import UsageError
-from harness.inputs.addresses import PORT, read
-from harness.inputs.credentials import login_of
+from harness.inputs.addresses import PORT, parse_server_addresses
+from harness.inputs.credentials import merge_credentials
 from harness.inputs.placement import Place as Place  # was made here, as `environment_of`
 from harness.inputs.placement import environment_of as environment_of
-from harness.inputs.placement import named, naming
-from harness.inputs.typed import listed, seconds
+from harness.inputs.placement import named_node_count, node_naming_option
+from harness.inputs.quantities import parse_duration_s, split_list
 
-NODES = 3
+DEFAULT_NODE_COUNT = 3
 ALL, NONE = "all", "none"  # Special values of --nemesis.
 # The default workload, and the workload that records a user's application.
-WORKLOAD, APPLICATION = "register", "application"
-APPLICATION_S = 600.0
-DRIVEN = "counter"
+DEFAULT_WORKLOAD, APPLICATION = "register", "application"
+APPLICATION_TIME_LIMIT_S = 600.0
+DEFAULT_DRIVER_WORKLOAD = "counter"
 SENTINEL_PORT = 26379
 VALUE_SIZE_MAX = 10**7
 KEYS_MAX = 10**6
-PROCESSES_MAX = 64
+MAX_CLIENT_PROCESSES = 64
 # Fields of a specification, and the options of the command line that set them.
 FLAGS = {
     "concurrency": "concurrency",
@@ -61,7 +61,7 @@ FLAGS = {
 }
 
 
-class World(msgspec.Struct, frozen=True, kw_only=True):
+class SimulatorConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The simulator's configuration, generated from the seed before the target is created.
 
     Attributes:
@@ -163,7 +163,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     expect: Literal["valid", "invalid"] = "valid"
     beyond_tolerance: bool = False
     plan: str | None = None
-    world: World | None = None
+    world: SimulatorConfig | None = None
     place: Place = Place()
     fault_commands: dict[str, str] = {}
     bug: str | None = None
@@ -194,11 +194,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             self._read_addresses(self.addresses)
         self._set(
             environment=environment_of(self.environment, self.place, self.addresses),
-            nemesis=fault_names(self.nemesis),
-            workload=self.workload or usual_workload(self.application, self.driver),
+            nemesis=normalize_fault_names(self.nemesis),
+            workload=self.workload or default_workload(self.application, self.driver),
         )
         if self.application is not None:
-            self._take_application()
+            self._apply_application_time_limit()
         self._check()
 
     def _set(self, **fields: Any) -> None:
@@ -220,16 +220,16 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         """Normalize addresses to `host:port,…`, and take the user name and TLS setting from
         URLs.
         """
-        parsed = read(text, port=usual_port(self.target))
+        parsed = parse_server_addresses(text, port=default_server_port(self.target))
         if parsed.password is not None:
             raise UsageError(
                 "--nodes: the URL must not contain a password, because the specification is saved "
                 "with the results: pass the password separately"
             )
-        login = login_of(parsed, self.username, tls=self.tls)
+        login = merge_credentials(parsed, self.username, tls=self.tls)
         self._set(addresses=parsed.text, username=login.username, tls=login.tls)
 
-    def _take_application(self) -> None:
+    def _apply_application_time_limit(self) -> None:
         """Use the application's repeat duration (--for) as the time limit of the run."""
         if self.workload != APPLICATION:
             raise UsageError("--application replaces the workload: remove --workload")
@@ -246,11 +246,12 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 self.rate == 0 or 0.001 <= self.rate <= 1e9,
                 "--rate must be 0, or between 0.001 and 1e9 operations per second",
             ),
-            *self._checks_of_times(),
+            *self._duration_checks(),
             (
                 self.client_processes is None
-                or 1 <= self.client_processes <= min(PROCESSES_MAX, self.concurrency),
-                f"--client-processes must be between 1 and --concurrency, at most {PROCESSES_MAX}",
+                or 1 <= self.client_processes <= min(MAX_CLIENT_PROCESSES, self.concurrency),
+                "--client-processes must be between 1 and --concurrency, at most "
+                f"{MAX_CLIENT_PROCESSES}",
             ),
             (
                 self.clients != "stubborn" or self.concurrency > 2,
@@ -307,14 +308,14 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 raise UsageError(message)
 
     def _check_nodes(self) -> None:
-        names = naming(self.place)
+        names = node_naming_option(self.place)
         if names is not None and self.nodes not in (None, self.node_count):
             raise UsageError(
                 f"{names.flag} already sets the number of nodes, one per {names.node}: "
                 "remove --nodes"
             )
 
-    def _checks_of_times(self) -> list[tuple[bool, str]]:
+    def _duration_checks(self) -> list[tuple[bool, str]]:
         return [
             (0 < self.time_limit_s <= 1e6, "--time-limit must be between 0 and 1e6 seconds"),
             (
@@ -340,10 +341,10 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     def node_count(self) -> int:
         if self.addresses is not None:
             return len(self.addresses.split(","))
-        named_count = named(self.place)
+        named_count = named_node_count(self.place)
         if named_count is not None:
             return named_count
-        return NODES if self.nodes is None else int(self.nodes)
+        return DEFAULT_NODE_COUNT if self.nodes is None else int(self.nodes)
 
     @property
     def fault_interval_s(self) -> float:
@@ -357,7 +358,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     @property
     def directory_name(self) -> str:
-        return directory_name(self.system, played(self.workload, self.driver), self.faults)
+        return directory_name(self.system, workload_label(self.workload, self.driver), self.faults)
 
     @property
     def faults(self) -> str:
@@ -387,11 +388,15 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         elif self.nodes is not None and "nodes" not in randomized:
             words += ["--nodes", str(self.nodes)]
         # Applications have their own default time limit, and `--for` overrides it.
-        own = {} if self.application is None else {"time_limit_s": self.repeat_s or APPLICATION_S}
+        own = (
+            {}
+            if self.application is None
+            else {"time_limit_s": self.repeat_s or APPLICATION_TIME_LIMIT_S}
+        )
         for name, flag in FLAGS.items():
             value = getattr(self, name)
             if value != own.get(name, getattr(defaults, name)) and name not in randomized:
-                words += [f"--{flag}", _typed(value)]
+                words += [f"--{flag}", _format_option_value(value)]
         if self.storm:
             words.append("--storm")
         if self.beyond_tolerance:
@@ -415,22 +420,22 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         return shlex.join(words)
 
 
-def _typed(value: object) -> str:
+def _format_option_value(value: object) -> str:
     return repr(value).removesuffix(".0") if isinstance(value, float) else str(value)
 
 
-def fault_names(text: str) -> str:
+def normalize_fault_names(text: str) -> str:
     """Strip spaces around comma-separated fault names. Custom names may contain inner spaces."""
     return ",".join(name.strip() for name in text.split(","))
 
 
-def usual_workload(application: str | None, driver: str | None) -> str:
+def default_workload(application: str | None, driver: str | None) -> str:
     if application is not None:
         return APPLICATION
-    return WORKLOAD if driver is None else DRIVEN
+    return DEFAULT_WORKLOAD if driver is None else DEFAULT_DRIVER_WORKLOAD
 
 
-def usual_port(target: str) -> int:
+def default_server_port(target: str) -> int:
     """Return the port to assume for addresses without one."""
     return SENTINEL_PORT if target == "sentinel" else PORT
 
@@ -440,7 +445,7 @@ def system_name(target: str, program: str | None) -> str:
     return PurePath(program.split()[0]).name if program and program.strip() else target
 
 
-def played(workload: str, driver: str | None) -> str:
+def workload_label(workload: str, driver: str | None) -> str:
     """Return the workload's name, followed by the driver's name if there is one."""
     return workload if driver is None else f"{workload}-{PurePath(driver.partition(' ')[0]).name}"
 
@@ -463,7 +468,7 @@ def parse_concurrency(text: str, nodes: int) -> int:
 
 def parse_counts(option: str, text: str) -> list[int]:
     """Return the numbers in `1,10,50`, sorted; raises `UsageError`."""
-    items = listed(text)
+    items = split_list(text)
     if not items or not all(word.isdecimal() and 0 < int(word) <= 10**6 for word in items):
         raise UsageError(f"{option} {text}: expected positive integers such as 1,10,50")
     return sorted({int(word) for word in items})
@@ -477,7 +482,7 @@ def parse_options(texts: tuple[str, ...], flag: str = "--option") -> dict[str, s
         if not equals or not name:
             raise UsageError(f"{flag} {text}: expected NAME=VALUE, such as appendonly=yes")
         if name.endswith(("-ms", "-milliseconds")) and not value.isdecimal():
-            given_ms = seconds(value, f"{flag} {name}", bare="ms") * 1000
+            given_ms = parse_duration_s(value, f"{flag} {name}", bare="ms") * 1000
             if not math.isclose(given_ms, round(given_ms)):
                 raise UsageError(f"{flag} {text}: expected a whole number of milliseconds")
             value = str(round(given_ms))

@@ -12,13 +12,13 @@ from typing import Final, Literal
 
 Valid = bool | Literal["unknown"]
 UNKNOWN: Final = "unknown"
-WORDS: Final[dict[Valid, str]] = {True: "valid", False: "invalid", UNKNOWN: "unknown"}
+VERDICT_NAMES: Final[dict[Valid, str]] = {True: "valid", False: "invalid", UNKNOWN: "unknown"}
 
 PASSED, FAILED, UNDECIDED = 0, 1, 2
 CODES: Final[dict[Valid, int]] = {True: PASSED, False: FAILED, UNKNOWN: UNDECIDED}
 INTERRUPTED, UNREACHABLE, USAGE, CRASH = 130, 253, 254, 255
 WITHOUT_VERDICT: Final = (INTERRUPTED, UNREACHABLE, USAGE, CRASH)
-_FROM_THE_BEST = (PASSED, UNDECIDED, FAILED, *WITHOUT_VERDICT)
+_CODES_BY_SEVERITY = (PASSED, UNDECIDED, FAILED, *WITHOUT_VERDICT)
 
 
 def worst(verdicts: Iterable[Valid]) -> Valid:
@@ -31,4 +31,4 @@ def worst(verdicts: Iterable[Valid]) -> Valid:
 
 def worst_code(codes: Iterable[int]) -> int:
     """Return the worst exit code."""
-    return max(codes, key=_FROM_THE_BEST.index)
+    return max(codes, key=_CODES_BY_SEVERITY.index)

@@ -51,7 +51,7 @@ class Bugs(dict[str, Bug]):
 
         return add
 
-    def described(self) -> Mapping[str, str]:
+    def descriptions(self) -> Mapping[str, str]:
         """Return the description of each bug, by name."""
         return {name: bug.about for name, bug in self.items()}
 
@@ -68,7 +68,7 @@ def plant(bug: Bug, hit: Hit) -> Callable[[], None]:
     return lambda: setattr(bug.owner, bug.method, right)
 
 
-class Planted:
+class ActiveBug:
     """The deliberate bug of a run, if any.
 
     A simulation patches this process. Real processes are started with the arguments in `argv`.
@@ -97,7 +97,7 @@ class Planted:
         return self._hits + sum(int(n) for text in logs for n in _LINE.findall(text or ""))
 
 
-class Logged:
+class BugHitLogger:
     """Counts a bug's hits in a real process and logs them.
 
     The first eight are logged individually, then only powers of two, so a killed process can leave

@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 import redis.exceptions as rx
 
 from harness.environments.protocol import Environment
-from harness.errors import EnvironmentFailed, LoginRefused, NotDone
+from harness.errors import EnvironmentFailed, LoginRefused, NotExecuted
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection, WrongReply, replies
 
 POLL_S = 0.02
@@ -30,8 +30,8 @@ class ControlPath:
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
         """Return a node's reply to a command.
 
-        Raises `EnvironmentFailed` on a timeout, and `NotDone` on an error reply or if the command
-        was never sent.
+        Raises `EnvironmentFailed` on a timeout, and `NotExecuted` on an error reply or if the
+        command was never sent.
         """
         (reply,) = await self.ask_all(node, command, timeout_s=timeout_s)
         return reply
@@ -55,12 +55,12 @@ class ControlPath:
                 await connection.close()
             cause = e.__cause__ if isinstance(e, ConnectFailed) else e
             if isinstance(cause, rx.AuthenticationError):
-                raise LoginRefused.by(node, cause) from e
+                raise LoginRefused.from_error(node, cause) from e
             why = str(e) or f"nothing came within {timeout_s:g} s"
             connected = not isinstance(e, ConnectFailed)
             self._last_errors[node] = f"{commands[0][0]}: {why}" if connected else why
             had_none = len(commands) == 1 and isinstance(e, ConnectFailed | rx.ResponseError)
-            kind = NotDone if had_none else EnvironmentFailed
+            kind = NotExecuted if had_none else EnvironmentFailed
             raise kind(f"{node} did not answer {commands[0][0]}: {why}") from e
         self._last_errors.pop(node, None)
         unused: RedisConnection | None = connection
@@ -110,7 +110,7 @@ class ControlPath:
                 raise EnvironmentFailed(f"{node} {what} after {timeout_s:.0f} s{why}")
             await asyncio.sleep(POLL_S)
 
-    async def answers(self, node: str) -> bool:
+    async def is_responsive(self, node: str) -> bool:
         """Return whether a node replies to ROLE. Raises `LoginRefused`, which is permanent."""
         try:
             replies.role(await self.ask(node, "ROLE", timeout_s=1.0))
@@ -129,7 +129,7 @@ class ControlPath:
         self._connections.clear()
 
 
-class Refreshed(Generic[T]):
+class PolledValue(Generic[T]):
     """The result of polling nodes, refreshed in the background when it is stale.
 
     Only one poll runs at a time, so a poll that waited for a dead node cannot overwrite a newer
@@ -160,7 +160,7 @@ class Refreshed(Generic[T]):
                 if changes == self._changes:
                     return keep()
 
-    def outdate(self) -> None:
+    def invalidate(self) -> None:
         """Discard the poll in flight and repeat it, because the polled state has just changed."""
         self._changes += 1
 
@@ -179,16 +179,16 @@ class Refreshed(Generic[T]):
 
 @contextlib.contextmanager
 def suppress_unless_refused() -> Iterator[None]:
-    """Ignore a missing reply, whose effect the caller checks later. `NotDone` propagates."""
+    """Ignore a missing reply, whose effect the caller checks later. `NotExecuted` propagates."""
     try:
         yield
-    except NotDone:
+    except NotExecuted:
         raise
     except EnvironmentFailed:
         pass
 
 
-def fields(info: Any) -> dict[str, str]:
+def parse_info_fields(info: Any) -> dict[str, str]:
     """Return the fields of a reply to INFO."""
     lines = (line.partition(":") for line in str(info).splitlines())
     return {name: value.strip() for name, colon, value in lines if colon}

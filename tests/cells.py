@@ -24,7 +24,7 @@ from harness.redis.binaries import find_server
 from tests.support.dockerd import Engine, docker_engine
 from tests.support.hosts import ssh_hosts
 
-AT_ONCE = 3
+MAX_PARALLEL_ENVIRONMENTS = 3
 NODES = 4  # the minimum for a majorities-ring partition
 FAULTS = ("partition-one", "partition-primary", "partition-halves", "partition-minority",
           "partition-ring", "partition-bridge", "partition-one-way", "partition-client", "slow",
@@ -37,7 +37,7 @@ IMPOSSIBLE = {("local", "lossy"): "a proxy loses none"}
 
 
 @dataclass
-class Place:
+class EnvironmentSetup:
     """The settings for runs in one environment. `options` is keyed by target."""
 
     name: str
@@ -49,28 +49,28 @@ class Place:
 
 def main() -> None:
     folder, wanted = Path(sys.argv[1]).absolute(), sys.argv[2:]
-    with contextlib.ExitStack() as stack, ThreadPoolExecutor(AT_ONCE) as threads:
-        places = [p for p in all_places(folder, stack) if not wanted or p.name in wanted]
-        columns = list(threads.map(lambda place: column(place, folder), places))
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(MAX_PARALLEL_ENVIRONMENTS) as threads:
+        places = [p for p in all_environments(folder, stack) if not wanted or p.name in wanted]
+        columns = list(threads.map(lambda place: measure_environment(place, folder), places))
     print("| fault | " + " | ".join(place.name for place in places) + " |")
     print("|---" * (1 + len(places)) + "|")
     for fault, *cells in zip((*FAULTS, *OF_LOG), *columns, strict=True):
         print(f"| `{fault}` | " + " | ".join(cells) + " |")
 
 
-def column(place: Place, folder: Path) -> list[str]:
+def measure_environment(place: EnvironmentSetup, folder: Path) -> list[str]:
     """Run every fault in an environment, and return what each cell says."""
     cells = []
     for fault in (*FAULTS, *OF_LOG):
         targets = TARGETS if fault not in OF_LOG else TARGETS[-1:]
         cells.append(
             IMPOSSIBLE.get((place.name, fault))
-            or ", ".join(cell(place, target, fault, folder) for target in targets)
+            or ", ".join(measure_fault(place, target, fault, folder) for target in targets)
         )
     return cells
 
 
-def cell(place: Place, target: str, fault: str, folder: Path) -> str:
+def measure_fault(place: EnvironmentSetup, target: str, fault: str, folder: Path) -> str:
     """Run one kind of fault, and return how many of its injections had an effect."""
     options = [*place.options[target], *(DURABLE if place.durable and target != "memorydb" else ())]
     argv = [
@@ -89,26 +89,31 @@ def cell(place: Place, target: str, fault: str, folder: Path) -> str:
     return f"{count.get('effective', 0)}/{count.get('injected', 0)}"
 
 
-def all_places(folder: Path, stack: contextlib.ExitStack) -> Iterator[Place]:
+def all_environments(folder: Path, stack: contextlib.ExitStack) -> Iterator[EnvironmentSetup]:
     count = ("--nodes", str(NODES))
-    yield Place("local", dict.fromkeys(TARGETS, count))
-    yield Place("netns", dict.fromkeys(TARGETS, (*count, "--env", "netns")))
+    yield EnvironmentSetup("local", dict.fromkeys(TARGETS, count))
+    yield EnvironmentSetup("netns", dict.fromkeys(TARGETS, (*count, "--env", "netns")))
     engine = stack.enter_context(docker_engine(folder / "docker"))
     own = dict.fromkeys(TARGETS, (*count, "--env", "docker"))
-    yield Place("docker", own, engine.prefix, engine.env)
-    attached = {t: ("--env", "docker", "--compose-project", composed(engine, t)) for t in TARGETS}
-    yield Place("docker attached", attached, engine.prefix, engine.env, False)
+    yield EnvironmentSetup("docker", own, engine.prefix, engine.env)
+    attached = {
+        t: ("--env", "docker", "--compose-project", start_compose_project(engine, t))
+        for t in TARGETS
+    }
+    yield EnvironmentSetup("docker attached", attached, engine.prefix, engine.env, False)
     hosts = stack.enter_context(ssh_hosts(folder / "hosts", NODES))
     ssh = ("--env", "ssh", *hosts.options)
-    yield Place("ssh", {"redis": ssh, "valkey": (*ssh, "--upload"), "memorydb": ssh})
+    yield EnvironmentSetup("ssh", {"redis": ssh, "valkey": (*ssh, "--upload"), "memorydb": ssh})
 
 
-def composed(engine: Engine, target: str) -> str:
+def start_compose_project(engine: Engine, target: str) -> str:
     """Start servers as a compose file would; return the name of the project."""
     client, project = engine.client(), f"cells-{target}"
     if target == "memorydb":
         changes = [f"ENV PYTHONPATH={PACKAGES}", *(f"ENV {n}={v!r}" for n, v in SECRETS.items())]
-        engine.compose(image.ensure(client, package_files(), changes), project, reference(NODES))
+        engine.compose(
+            image.ensure(client, package_files(), changes), project, memorydb_commands(NODES)
+        )
         return project
     binary = find_server(target)
     server = [str(binary), "--protected-mode", "no", "--repl-diskless-sync-delay", "0",
@@ -120,7 +125,7 @@ def composed(engine: Engine, target: str) -> str:
     return project
 
 
-def reference(nodes: int) -> dict[str, Sequence[str]]:
+def memorydb_commands(nodes: int) -> dict[str, Sequence[str]]:
     """Return the commands of the reference's processes, by service."""
     start = [str(Path(sys.executable).resolve()), "-m", "targets.memorydb_py"]
     azs = [word for i in (1, 2, 3) for word in ("--az", f"az{i}=az{i}:7000")]

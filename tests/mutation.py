@@ -55,7 +55,7 @@ FAILURES = 8  # after which those that are left are looked at
 FIRST = "tests/conftest.py"  # stands for a failure to import it
 
 
-class Broken(NamedTuple):
+class FileMutant(NamedTuple):
     """A mutant in a file. `tests`: those of `make test` that run its line."""
 
     path: Path
@@ -63,7 +63,7 @@ class Broken(NamedTuple):
     tests: frozenset[str]
 
 
-class Copy:
+class SourceTreeCopy:
     """A copy of the tree, with a virtual environment that finds the sources there."""
 
     def __init__(self, folder: Path) -> None:
@@ -94,7 +94,7 @@ class Copy:
         (self.folder / "settings").write_text(SETTINGS.format(folder=self.folder))
 
     @contextlib.contextmanager
-    def broken(self, by: Collection[Broken]) -> Iterator[None]:
+    def broken(self, by: Collection[FileMutant]) -> Iterator[None]:
         """Have some mutants in the sources."""
         sources = {each.path: each.path.read_bytes() for each in by}
         times = {path: path.stat() for path in sources}
@@ -112,7 +112,7 @@ class Copy:
                 path.write_bytes(source)
                 os.utime(path, ns=(times[path].st_atime_ns, times[path].st_mtime_ns))
 
-    def failing(self, tests: Sequence[str], by: Collection[Broken], *options: str) -> list[str]:
+    def failing(self, tests: Sequence[str], by: Collection[FileMutant], *options: str) -> list[str]:
         """Return those of some tests that fail with some mutants. One that never ends has failed,
         too: a loop may catch the exception of `--timeout`, and the test then passes, or goes on."""
         listed = self.folder / "tests"
@@ -171,10 +171,10 @@ class Copy:
         return any(seconds > TEST_S for _, seconds in self.told().values())
 
 
-class Runs:
+class LineCoverage:
     """Which tests of `make test` run a line. `seconds`: of tests that pass."""
 
-    def __init__(self, copy: Copy) -> None:
+    def __init__(self, copy: SourceTreeCopy) -> None:
         folder = copy.folder
         measured = folder / "passed.json"
         if not measured.exists():
@@ -197,7 +197,7 @@ class Runs:
         }
 
 
-def drawn(tree: Path, runs: Runs, rng: random.Random) -> Iterator[Broken]:
+def sample_mutants(tree: Path, runs: LineCoverage, rng: random.Random) -> Iterator[FileMutant]:
     """Yield mutants from one package after the other, at most one of a line."""
     packages = defaultdict(list)
     for top in ("harness", "targets"):
@@ -208,7 +208,7 @@ def drawn(tree: Path, runs: Runs, rng: random.Random) -> Iterator[Broken]:
                 lines[each.line].append(each)
             for line, its in lines.items():
                 its_tests = tests.get(line, frozenset())
-                packages[path.parent].append(Broken(path, rng.choice(its), its_tests))
+                packages[path.parent].append(FileMutant(path, rng.choice(its), its_tests))
     for choices in packages.values():
         rng.shuffle(choices)
     while packages:
@@ -218,7 +218,7 @@ def drawn(tree: Path, runs: Runs, rng: random.Random) -> Iterator[Broken]:
                 del packages[package]
 
 
-def alone(copy: Copy, broken: Broken, runs: Runs) -> str | None:
+def find_killing_test(copy: SourceTreeCopy, broken: FileMutant, runs: LineCoverage) -> str | None:
     """Return a test that fails with a mutant, and passes without it; None if there is none among
     the quickest."""
     taken, spent = [], 0.0
@@ -231,7 +231,7 @@ def alone(copy: Copy, broken: Broken, runs: Runs) -> str | None:
     return next((test for test in failed if not copy.failing([test], [])), None)
 
 
-class Tried:
+class MutantResults:
     """The outcomes of mutants that were tried alone, kept in a file."""
 
     def __init__(self, path: Path) -> None:
@@ -239,24 +239,24 @@ class Tried:
         lines = path.read_text().splitlines() if path.exists() else []
         self._known: dict[str, str | None] = dict(map(json.loads, lines))
 
-    def of(self, broken: Broken, find: Callable[[], str | None]) -> str | None:
+    def of(self, broken: FileMutant, find: Callable[[], str | None]) -> str | None:
         name = f"{broken.path}:{broken.mutant.start}:{broken.mutant}"
         if name not in self._known:
             self.add(broken, find())
         return self._known[name]
 
-    def add(self, broken: Broken, test: str | None) -> None:
+    def add(self, broken: FileMutant, test: str | None) -> None:
         name = f"{broken.path}:{broken.mutant.start}:{broken.mutant}"
         self._known[name] = test
         with self._path.open("a") as file:
             file.write(json.dumps([name, test]) + "\n")
 
 
-def together(
-    copy: Copy, left: Sequence[Broken], tests: Sequence[str]
-) -> Iterator[tuple[Broken, str]]:
+def run_combined_mutants(
+    copy: SourceTreeCopy, left: Sequence[FileMutant], tests: Sequence[str]
+) -> Iterator[tuple[FileMutant, str]]:
     """Yield each mutant that tests notice while all are in the sources, with such a test."""
-    found: dict[Broken, str] = {}
+    found: dict[FileMutant, str] = {}
     options = ("--numprocesses=auto", f"--maxfail={FAILURES}")
     remaining = list(tests)
     while remaining and len(found) < len(left):
@@ -270,7 +270,7 @@ def together(
             suspects = [each for each in listed if each not in found]
             # Each halving starts pytest, so begin with the few mutants whose lines the test runs.
             reached = [each for each in suspects if test in each.tests]
-            by = noticed(copy, reached, test) or noticed(copy, suspects, test)
+            by = bisect_mutants(copy, reached, test) or bisect_mutants(copy, suspects, test)
             found |= dict.fromkeys(by, test)
             yield from ((each, test) for each in by)
             again += [test] if by else []
@@ -279,14 +279,14 @@ def together(
             break
 
 
-def noticed(copy: Copy, by: Sequence[Broken], test: str) -> list[Broken]:
+def bisect_mutants(copy: SourceTreeCopy, by: Sequence[FileMutant], test: str) -> list[FileMutant]:
     """Bisect the mutants, and return one that makes the test fail, if any does."""
     if not by or not copy.failing([test], by, "--numprocesses=0"):
         return []
     if len(by) == 1:
         return list(by)
     half = len(by) // 2
-    return noticed(copy, by[:half], test) or noticed(copy, by[half:], test)
+    return bisect_mutants(copy, by[:half], test) or bisect_mutants(copy, by[half:], test)
 
 
 def main() -> None:
@@ -295,28 +295,28 @@ def main() -> None:
     parser.add_argument("--count", type=int, default=100)
     parser.add_argument("--seed", type=int, default=1)
     given = parser.parse_args()
-    copy = Copy(given.folder.resolve())
+    copy = SourceTreeCopy(given.folder.resolve())
     if not copy.tree.exists():
         copy.make()
-    runs = Runs(copy)
-    tried = Tried(copy.folder / "tried")
-    every = list(islice(drawn(copy.tree, runs, random.Random(given.seed)), given.count))
+    runs = LineCoverage(copy)
+    tried = MutantResults(copy.folder / "tried")
+    every = list(islice(sample_mutants(copy.tree, runs, random.Random(given.seed)), given.count))
 
-    def tell(how: str, broken: Broken, test: str = "") -> None:
+    def tell(how: str, broken: FileMutant, test: str = "") -> None:
         where = f"{broken.path.relative_to(copy.tree)}:{broken.mutant.line}"
         print(f"{how}\t{where}\t{broken.mutant}\t{test}", flush=True)
 
     left = list(every)
     for broken in every:
-        if test := tried.of(broken, lambda broken=broken: alone(copy, broken, runs)):
+        if test := tried.of(broken, lambda broken=broken: find_killing_test(copy, broken, runs)):
             tell("make test", broken, test)
             left.remove(broken)
-    for broken, test in together(copy, tuple(left), copy.tests(QUICK)):
+    for broken, test in run_combined_mutants(copy, tuple(left), copy.tests(QUICK)):
         tried.add(broken, test)
         tell("make test", broken, test)
         left.remove(broken)
     quick = given.count - len(left)
-    for broken, test in together(copy, tuple(left), copy.tests(OTHERS)):
+    for broken, test in run_combined_mutants(copy, tuple(left), copy.tests(OTHERS)):
         tell("make test-all alone", broken, test)
         left.remove(broken)
     for broken in left:

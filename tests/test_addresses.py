@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.errors import UsageError
-from harness.inputs.addresses import joined, read
-from harness.inputs.credentials import Credentials, login_of
+from harness.inputs.addresses import format_server_addresses, parse_server_addresses
+from harness.inputs.credentials import Credentials, merge_credentials
 from harness.spec import Spec
 
 
@@ -34,7 +34,7 @@ from harness.spec import Spec
     ],
 )
 def test_each_way_to_write_an_address_is_read(text: str, found: list[tuple[str, int]]) -> None:
-    assert read(text).addresses == found
+    assert parse_server_addresses(text).addresses == found
 
 
 def test_default_port_comes_from_the_target() -> None:
@@ -54,7 +54,7 @@ def test_default_port_comes_from_the_target() -> None:
     ],
 )
 def test_a_url_has_user_password_and_tls(text: str, login: tuple[str | None, str, bool]) -> None:
-    found = read(text)
+    found = parse_server_addresses(text)
     assert (found.username, found.password, found.tls) == login
     assert login[1] not in repr(found) + found.text
 
@@ -78,7 +78,7 @@ def test_a_url_has_user_password_and_tls(text: str, login: tuple[str | None, str
 )
 def test_invalid_address_gives_a_one_line_error(text: str, said: str) -> None:
     with pytest.raises(UsageError) as refused:
-        read(text)
+        parse_server_addresses(text)
     assert said in str(refused.value)
     assert str(refused.value).startswith("--nodes: ")
 
@@ -88,7 +88,7 @@ SECRET = "xq7"
 
 def error_of(text: str) -> str:
     try:
-        read(text)
+        parse_server_addresses(text)
     except UsageError as e:
         return str(e)
     return ""
@@ -113,17 +113,17 @@ PATHS = st.text(st.characters(codec="utf-8", exclude_characters="/\0"), min_size
 def test_addresses_round_trip_through_text(
     addresses: list[tuple[str, int]],
 ) -> None:
-    assert read(joined(addresses)).addresses == addresses
+    assert parse_server_addresses(format_server_addresses(addresses)).addresses == addresses
 
 
 def test_options_and_addresses_may_not_contradict_each_other() -> None:
-    found = read("redis://ann:secret@db1")
-    assert login_of(found, "ann", "secret").password == "secret"
+    found = parse_server_addresses("redis://ann:secret@db1")
+    assert merge_credentials(found, "ann", "secret").password == "secret"
     for given_too in ({"username": "bob"}, {"password": "other"}, {"tls": True}):
         with pytest.raises(UsageError):
-            login_of(found, **given_too)  # type: ignore[arg-type]
+            merge_credentials(found, **given_too)  # type: ignore[arg-type]
     with pytest.raises(UsageError, match="a Unix socket cannot use TLS"):
-        login_of(read("/run/redis.sock"), tls=True)
+        merge_credentials(parse_server_addresses("/run/redis.sock"), tls=True)
 
 
 def test_a_specification_takes_addresses_for_nodes() -> None:

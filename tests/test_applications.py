@@ -28,7 +28,7 @@ from harness.history.events import Doubt, operations
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
 from harness.redis.application.running.program import Program
-from harness.redis.application.running.variables import LEADING, variables
+from harness.redis.application.running.variables import DATABASE_VARIABLES, variables
 from harness.results import Run
 from harness.running.redaction import Redactor
 from harness.spec import Spec
@@ -70,7 +70,7 @@ def test_stopping_an_application_stops_its_children(tmp_path: Path, exits: bool)
     async def main() -> int | None:
         running = asyncio.create_task(made.run())
         if not exits:
-            while not made.said() and not running.done():
+            while not made.output_tail() and not running.done():
                 await asyncio.sleep(0.01)
             running.cancel()
         try:
@@ -79,7 +79,7 @@ def test_stopping_an_application_stops_its_children(tmp_path: Path, exits: bool)
             return None
 
     assert asyncio.run(main()) == (7 if exits else None)
-    said = made.said()
+    said = made.output_tail()
     assert said[0].startswith("started ")
     assert not exits or said[1] == "1 failed, (redacted)"
     child = int(said[0].split()[1])
@@ -97,7 +97,7 @@ def test_an_application_gets_no_address_of_another_database(
     page = (Path(__file__).parents[1] / "docs" / "application-reference.md").read_text()
     told = set(re.findall(r"`(REDIS_\w+)`", page))
     assert len(told) > 8
-    for name in {*told, *LEADING}:
+    for name in {*told, *DATABASE_VARIABLES}:
         monkeypatch.setenv(name, "/other/ca.pem")
     monkeypatch.setenv("SSL_CERT_FILE", "/other/bundle.pem")
     monkeypatch.setenv("NODE_EXTRA_CA_CERTS", "/my/own.pem")
@@ -109,7 +109,9 @@ def test_an_application_gets_no_address_of_another_database(
 
     assert asyncio.run(Program("env", log, {"REDIS_URL": "ours"}, guard).run()) == 0
     env = dict(line.split("=", 1) for line in log.read_text().splitlines() if "=" in line)
-    assert {name: env[name] for name in {*told, *LEADING} if name in env} == {"REDIS_URL": "ours"}
+    assert {name: env[name] for name in {*told, *DATABASE_VARIABLES} if name in env} == {
+        "REDIS_URL": "ours"
+    }
     assert "SSL_CERT_FILE" not in env
     assert (env["NODE_EXTRA_CA_CERTS"], env["REDIS_TIMEOUT"]) == ("/my/own.pem", "3")
 
@@ -126,8 +128,8 @@ SECRET = 'pa"ss\\w0rd é&/ %25<'
     ],
 )  # fmt: skip
 def test_a_password_is_hidden_in_all_its_forms(printed: str) -> None:
-    assert Redactor(SECRET).in_text(f"to {printed}!").strip("to !'\"") == "(redacted)"
-    assert Redactor(None).in_text(printed) == printed
+    assert Redactor(SECRET).redact_text(f"to {printed}!").strip("to !'\"") == "(redacted)"
+    assert Redactor(None).redact_text(printed) == printed
 
 
 PRINTS_IN_PARTS = """

@@ -15,7 +15,7 @@ from tests.simulation.worlds import world
 from tests.test_runs import run
 
 
-class Connecting:
+class ConcurrentConnectCounter:
     """Counts how many connect at the same time."""
 
     now = most = done = 0
@@ -29,7 +29,7 @@ class Connecting:
 
 
 def test_concurrent_connects_are_limited_per_node() -> None:
-    nodes = {"n1": Connecting(), "n2": Connecting()}
+    nodes = {"n1": ConcurrentConnectCounter(), "n2": ConcurrentConnectCounter()}
     limit = ConnectLimit()
 
     async def scenario() -> None:
@@ -65,8 +65,14 @@ def test_clients_are_connected_when_their_time_begins(nothing_left: Path) -> Non
     """Connecting 200 clients takes this harness a second; at once, those of little patience gave
     up."""
     _, made = run(
-        nothing_left, target="tests.extensions.late:SlowToConnect", nodes=1, concurrency=200,
-        time_limit_s=1, timeout_s=0.5, rate=1000, binary=str(server("redis-7.0")),
-    )  # fmt: skip
+        nothing_left,
+        target="tests.extensions.delayed_replies:SlowToConnect",
+        nodes=1,
+        concurrency=200,
+        time_limit_s=1,
+        timeout_s=0.5,
+        rate=1000,
+        binary=str(server("redis-7.0")),
+    )
     early = [op for op in read_history(made.history)[0] if op.time < 10**9 and op.error]
     assert not [op.error for op in early if "connect" in str(op.error)]

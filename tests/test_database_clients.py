@@ -18,7 +18,7 @@ from harness.testing.database import Database
 pytestmark = pytest.mark.real
 
 
-def until_it_works(call: Callable[[], Any]) -> Any:
+def retry_until_success(call: Callable[[], Any]) -> Any:
     """Return what a call returns, as soon as it raises nothing."""
     deadline = time.monotonic() + 60
     while True:
@@ -30,11 +30,11 @@ def until_it_works(call: Callable[[], Any]) -> Any:
             time.sleep(0.1)
 
 
-def of_cluster(database: Database) -> Any:
+def cluster_client(database: Database) -> Any:
     return RedisCluster(*database.address("n1"), socket_timeout=1)
 
 
-def of_sentinel(database: Database) -> Any:
+def sentinel_client(database: Database) -> Any:
     sentinel = Sentinel([database.address(f"sentinel{i}") for i in (1, 2, 3)], socket_timeout=1)
     (name,) = sentinel.sentinels[0].sentinel_masters()
     return sentinel.master_for(name, socket_timeout=1)
@@ -43,8 +43,8 @@ def of_sentinel(database: Database) -> Any:
 @pytest.mark.parametrize(
     ("spec", "client_of"),
     [
-        (Spec(target="cluster", nodes=6, options={"shards": "3"}), of_cluster),
-        (Spec(target="sentinel", nodes=3), of_sentinel),
+        (Spec(target="cluster", nodes=6, options={"shards": "3"}), cluster_client),
+        (Spec(target="sentinel", nodes=3), sentinel_client),
     ],
     ids=["cluster", "sentinel"],
 )
@@ -58,5 +58,5 @@ def test_a_client_that_finds_the_nodes_survives_the_kill_of_a_primary(
         old = database.primary()
         with database.fault("kill", victim=old) as done:
             assert done["node"] == old
-            assert until_it_works(lambda: client.set("a", 2))
+            assert retry_until_success(lambda: client.set("a", 2))
         assert client.get("a") == b"2"

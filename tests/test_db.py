@@ -141,7 +141,7 @@ class Listening(harness.Database):
         return harness.ProcessSpec(name=node, node=node, main=main)
 
 
-class Electing(Listening):
+class ElectingDatabase(Listening):
     """`elected`: what `leaders` returns or raises; None if it hangs."""
 
     elected: Any = ["n2"]
@@ -194,7 +194,7 @@ def test_starting_waits_until_nodes_accept_connections(tmp_path: Path) -> None:
 def test_the_topology_follows_the_leaders(
     elected: Any, primary: str | None, rival: str | None, tmp_path: Path
 ) -> None:
-    async def steps(database: Electing) -> None:
+    async def steps(database: ElectingDatabase) -> None:
         await database.start()
         assert not database.leaderless
         assert database.topology().primaries == ["n2"]
@@ -204,7 +204,7 @@ def test_the_topology_follows_the_leaders(
             (shard,) = database.topology().shards
         assert (shard.primary, shard.rival) == (primary, rival)
 
-    simulate(Electing, tmp_path, steps)
+    simulate(ElectingDatabase, tmp_path, steps)
 
 
 @pytest.mark.parametrize(
@@ -217,12 +217,12 @@ def test_the_topology_follows_the_leaders(
     ],
 )
 def test_starting_fails_without_a_leader(elected: Any, message: str, tmp_path: Path) -> None:
-    async def steps(database: Electing) -> None:
+    async def steps(database: ElectingDatabase) -> None:
         database.elected = elected
         with pytest.raises(EnvironmentFailed, match=message):
             await database.start()
 
-    simulate(Electing, tmp_path, steps)
+    simulate(ElectingDatabase, tmp_path, steps)
 
 
 def test_settling_reports_a_node_that_has_exited(tmp_path: Path) -> None:

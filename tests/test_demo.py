@@ -14,10 +14,10 @@ from harness import pipeline
 from harness.cli import run_command
 from harness.errors import EnvironmentFailed, UsageError
 from harness.redis import demo
-from harness.redis.demo import SIDES, Side, drawing, scenarios
-from harness.redis.demo.outcome import Outcome, panels_of, play
+from harness.redis.demo import SIDES, DemoRun, drawing, scenarios
+from harness.redis.demo.outcome import Outcome, execute_demo_run, panels_of
 from harness.redis.demo.page import write_page
-from harness.redis.demo.script import Story
+from harness.redis.demo.script import ScriptRecorder
 from harness.redis.demo.transcript import Command, Transcript
 from harness.results import plan_run
 from harness.spec import Spec
@@ -44,10 +44,10 @@ MISPLACED = """[...document.querySelectorAll("svg.demo text")].filter(text => {
   const box = text.parentElement.querySelector("rect").getBoundingClientRect();
   return !own.width || own.left < box.left || own.right > box.right;
 }).map(text => text.textContent)"""
-ON_REAL_SERVERS = Side.spec
+ON_REAL_SERVERS = DemoRun.spec
 
 
-def simulated(side: Side, binary: str | None = None) -> Spec:
+def simulated(side: DemoRun, binary: str | None = None) -> Spec:
     target = "redis-model" if side.target == "redis" else side.target
     spec = ON_REAL_SERVERS(side)
     return msgspec.structs.replace(spec, target=target, environment="simulated", seed=1)
@@ -56,14 +56,14 @@ def simulated(side: Side, binary: str | None = None) -> Spec:
 @pytest.fixture(scope="module")
 def outcomes(tmp_path_factory: pytest.TempPathFactory) -> list[Outcome]:
     results = tmp_path_factory.mktemp("demo")
-    return [play(side, simulated(side), plan_run(results, side.name)) for side in SIDES]
+    return [execute_demo_run(side, simulated(side), plan_run(results, side.name)) for side in SIDES]
 
 
 @pytest.fixture
 def results(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A results directory for `demo.run`, which then simulates its servers."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Side, "spec", simulated)
+    monkeypatch.setattr(DemoRun, "spec", simulated)
     monkeypatch.setattr(demo, "find_server", Path)
     return Path("results")
 
@@ -105,7 +105,7 @@ def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcom
 
 def test_the_picture_of_the_readme_is_current(outcomes: list[Outcome]) -> None:
     """The picture is drawn from real servers, so this also compares those with the simulation."""
-    drawn = drawing.picture(panels_of(outcomes[:2]))
+    drawn = drawing.standalone_svg(panels_of(outcomes[:2]))
     assert drawn == PICTURE.read_text(encoding="utf-8"), "run: python docs/demo_picture.py"
     assert ElementTree.fromstring(drawn).get("width") == "830"
 
@@ -160,14 +160,14 @@ def test_without_redis_the_other_runs_are_still_shown(
 def test_a_script_that_fails_keeps_its_transcript(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def get(self: Story, client: object) -> None:
+    async def get(self: ScriptRecorder, client: object) -> None:
         raise OSError("broken")
 
-    monkeypatch.setattr(Story, "get", get)
-    outcome = play(SIDES[0], simulated(SIDES[0]), plan_run(tmp_path, "demo"))
+    monkeypatch.setattr(ScriptRecorder, "get", get)
+    outcome = execute_demo_run(SIDES[0], simulated(SIDES[0]), plan_run(tmp_path, "demo"))
     assert isinstance(outcome.error, EnvironmentFailed)
     assert outcome.transcript.replies("A") == ["OK", "2", "OK", "no reply"]
-    assert "no reply" in drawing.picture(outcome.panels)
+    assert "no reply" in drawing.standalone_svg(outcome.panels)
 
 
 def test_a_reply_is_text_on_the_page(outcomes: list[Outcome], tmp_path: Path) -> None:
@@ -190,8 +190,8 @@ def test_the_page_is_legible_in_a_browser(
     page.unfold()
     assert page.value(MISPLACED) == []
     assert page.value("document.documentElement.scrollWidth") <= NARROW
-    assert page.complaints() == []
-    assert page.barriers() == []
+    assert page.console_messages() == []
+    assert page.accessibility_violations() == []
 
 
 def test_the_help_says_that_the_scenario_is_the_same(capsys: pytest.CaptureFixture[str]) -> None:

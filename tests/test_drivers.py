@@ -22,13 +22,13 @@ from harness.errors import UsageError
 from harness.history.record import Plan, PlannedFault, Results
 from harness.redis.application.running.program import Program
 from harness.redis.checkers.client_cache import STALE
-from harness.redis.checkers.driver import INVENTED, TWICE
+from harness.redis.checkers.driver import APPLIED_TWICE, REPLY_INVENTED
 from harness.redis.drivers import BUILT_IN
 from harness.redis.drivers.calls import COMMANDS
 from harness.redis.drivers.protocol import Driver, DriverReply
 from harness.spec import Spec
 from tests.conftest import ROOT, require
-from tests.support.external_servers import ask
+from tests.support.external_servers import send_command
 from tests.support.live import redis_server
 
 CARELESS = shlex.join([sys.executable, str(Path(__file__).parent / "drivers" / "careless.py")])
@@ -61,7 +61,7 @@ def test_a_careful_driver_is_valid(workload: str, nothing_left: Path) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize(("how", "kind"), [("twice", TWICE), ("lies", INVENTED)])
+@pytest.mark.parametrize(("how", "kind"), [("twice", APPLIED_TWICE), ("lies", REPLY_INVENTED)])
 def test_driver_errors_are_distinguished_from_server_errors(
     how: str, kind: str, nothing_left: Path
 ) -> None:
@@ -116,10 +116,10 @@ def test_driver_output_hides_the_password_and_driver_exits_on_eof(tmp_path: Path
 def test_external_servers_keep_only_their_original_data(nothing_left: Path) -> None:
     (nothing_left / "data").mkdir()
     with redis_server(nothing_left / "data") as port:
-        ask(port, "SET", "theirs", "1")
+        send_command(port, "SET", "theirs", "1")
         results = play(nothing_left, "redis-py", workload="set", nodes=f"{LOOPBACK}:{port}")
         assert results.valid is True, results.why
-        assert ask(port, "KEYS", "*") == ["theirs"]
+        assert send_command(port, "KEYS", "*") == ["theirs"]
 
 
 @pytest.mark.real

@@ -27,7 +27,7 @@ def mark(f: str) -> list[Line]:
     return [("invoke", NEMESIS, f, None), ("info", NEMESIS, f, None)]
 
 
-def lost(process: int, f: str, asked: Any) -> list[Line]:
+def indeterminate_op(process: int, f: str, asked: Any) -> list[Line]:
     return op(process, f, asked, type="info")
 
 
@@ -49,52 +49,102 @@ LAST_20 = ended(op(50, "read", [0, None], [0, list(range(20, 40))]))
 SETS = flat([op(0, "set", [k, 1000]) for k in range(40)])
 HISTORIES: dict[str, tuple[str, list[Line], bool | str]] = {
     "a right set": ("set", ADDS + READS + LEFT, True),
-    "an add of unknown outcome is read and gone": ("set", ADDS + READS + lost(3, "add", [0, 99])
-        + op(1, "read", [0, None], [0, [*EVERY, 99]]) + LEFT, False),
-    "an element whose add failed is read": ("set", ADDS + READS
+    "an add of unknown outcome is read and gone": (
+        "set",
+        ADDS
+        + READS
+        + indeterminate_op(3, "add", [0, 99])
+        + op(1, "read", [0, None], [0, [*EVERY, 99]])
+        + LEFT,
+        False,
+    ),
+    "an element whose add failed is read": (
+        "set",
+        ADDS
+        + READS
         + op(3, "add", [0, 99], type="fail")
-        + op(1, "read", [0, None], [0, [*EVERY, 99]]) + LEFT, False),
-    "an element that nobody added is read": ("set", ADDS + READS
-        + op(1, "read", [0, None], [0, [*EVERY, 777]]) + LEFT, False),
-    "an element is twice in a read in mid-run": ("set", ADDS + READS
-        + op(1, "read", [0, None], [0, [*EVERY, 5, 5]]) + LEFT, False),
-    "every increment answers 1": ("counter",
+        + op(1, "read", [0, None], [0, [*EVERY, 99]])
+        + LEFT,
+        False,
+    ),
+    "an element that nobody added is read": (
+        "set",
+        ADDS + READS + op(1, "read", [0, None], [0, [*EVERY, 777]]) + LEFT,
+        False,
+    ),
+    "an element is twice in a read in mid-run": (
+        "set",
+        ADDS + READS + op(1, "read", [0, None], [0, [*EVERY, 5, 5]]) + LEFT,
+        False,
+    ),
+    "every increment answers 1": (
+        "counter",
         flat([op(0, "add", [0, 1], [0, [1, 1]]) for _ in range(30)])
         + flat([op(1, "read", [0, None], [0, 30]) for _ in range(10)])
-        + ended(op(50, "read", [0, None], [0, 30])), False),
-    "reads go up and down": ("counter",
+        + ended(op(50, "read", [0, None], [0, 30])),
+        False,
+    ),
+    "reads go up and down": (
+        "counter",
         flat([op(0, "add", [0, 1], [0, [1, k + 1]]) for k in range(30)])
-        + flat([lost(p, "add", [0, 5]) for p in range(10, 20)])
+        + flat([indeterminate_op(p, "add", [0, 5]) for p in range(10, 20)])
         + flat([op(1, "read", [0, None], [0, 80]) for _ in range(10)])
-        + op(1, "read", [0, None], [0, 30]) + op(1, "read", [0, None], [0, 80])
-        + ended(op(50, "read", [0, None], [0, 80])), False),
-    "a right counter": ("counter",
+        + op(1, "read", [0, None], [0, 30])
+        + op(1, "read", [0, None], [0, 80])
+        + ended(op(50, "read", [0, None], [0, 80])),
+        False,
+    ),
+    "a right counter": (
+        "counter",
         flat([op(0, "add", [0, 1], [0, [1, k + 1]]) for k in range(30)])
         + flat([op(1, "read", [0, None], [0, 30]) for _ in range(10)])
-        + ended(op(50, "read", [0, None], [0, 30])), True),
-    "last in, first out": ("queue", PUSHES
+        + ended(op(50, "read", [0, None], [0, 30])),
+        True,
+    ),
+    "last in, first out": (
+        "queue",
+        PUSHES
         + flat([op(1, "pop", [0, None], [0, 39 - k]) for k in range(20)])
-        + ended(op(50, "read", [0, None], [0, list(range(20))])), False),
-    "pops of nothing while 40 are there": ("queue", PUSHES
-        + flat([[("invoke", 2, "pop", [0, None]), ("ok", 2, "pop", [0, None])]
-                for _ in range(20)]) + POPS + LAST_20, False),
+        + ended(op(50, "read", [0, None], [0, list(range(20))])),
+        False,
+    ),
+    "pops of nothing while 40 are there": (
+        "queue",
+        PUSHES
+        + flat([[("invoke", 2, "pop", [0, None]), ("ok", 2, "pop", [0, None])] for _ in range(20)])
+        + POPS
+        + LAST_20,
+        False,
+    ),
     "popped before it was pushed": ("queue", POPS + PUSHES + LAST_20, False),
     "a right queue": ("queue", PUSHES + POPS + LAST_20, True),
-    "a lock granted to five at once": ("lock",
+    "a lock granted to five at once": (
+        "lock",
         flat([op(k % 5, "acquire", [0, [k, None]], [0, [k, k + 1]]) for k in range(40)])
         + flat([op(0, "release", [0, k]) for k in range(6)])
-        + ended(op(50, "read", [0, None], [0, 40])), False),
-    "keys with a time to live are never there": ("ttl", SETS
-        + flat([[("invoke", 1, "read", [k, None]), ("ok", 1, "read", [k, None])]
-                for k in range(40)])
-        + ended([("invoke", 50, "read", [0, None]), ("ok", 50, "read", [0, None])]), False),
-    "keys with a time to live have wrong values": ("ttl", SETS
+        + ended(op(50, "read", [0, None], [0, 40])),
+        False,
+    ),
+    "keys with a time to live are never there": (
+        "ttl",
+        SETS
+        + flat(
+            [[("invoke", 1, "read", [k, None]), ("ok", 1, "read", [k, None])] for k in range(40)]
+        )
+        + ended([("invoke", 50, "read", [0, None]), ("ok", 50, "read", [0, None])]),
+        False,
+    ),
+    "keys with a time to live have wrong values": (
+        "ttl",
+        SETS
         + flat([op(1, "read", [k, None], [k, 999]) for k in range(1, 40)])
-        + ended([("invoke", 50, "read", [0, None]), ("ok", 50, "read", [0, None])]), False),
-}  # fmt: skip
+        + ended([("invoke", 50, "read", [0, None]), ("ok", 50, "read", [0, None])]),
+        False,
+    ),
+}
 
 
-def judged(
+def check_run_folder(
     folder: Path, workload: str, lines: list[Line], *, cut: range = range(0), **record: Any
 ) -> Results:
     folder.mkdir(exist_ok=True)
@@ -115,22 +165,22 @@ def judged(
 @pytest.mark.parametrize("name", HISTORIES)
 def test_a_history_written_by_hand_gets_the_right_verdict(tmp_path: Path, name: str) -> None:
     workload, lines, valid = HISTORIES[name]
-    results = judged(tmp_path, workload, lines)
+    results = check_run_folder(tmp_path, workload, lines)
     assert results.valid is valid, results.why
 
 
 def test_a_history_with_a_part_cut_out_is_never_valid(tmp_path: Path) -> None:
     lines = ADDS + READS + LEFT
     at = len(ADDS) + 2
-    results = judged(tmp_path, "set", lines, cut=range(at, at + 2))
+    results = check_run_folder(tmp_path, "set", lines, cut=range(at, at + 2))
     assert results.valid == "unknown"
     assert f"lines {at} to {at + 1} are missing from the history" in results.why
 
 
 def test_a_run_whose_nodes_were_not_compared_is_unknown(tmp_path: Path) -> None:
-    old = judged(tmp_path / "old", "set", ADDS + READS + LEFT)
+    old = check_run_folder(tmp_path / "old", "set", ADDS + READS + LEFT)
     assert old.valid is True
     assert old.claims["copies"].judged is False
-    new = judged(tmp_path / "new", "set", ADDS + READS + LEFT, compares=True)
+    new = check_run_folder(tmp_path / "new", "set", ADDS + READS + LEFT, compares=True)
     assert new.claims["copies"].valid == "unknown"
     assert new.valid == "unknown"

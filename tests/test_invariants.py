@@ -48,7 +48,7 @@ def breaks(monkeypatch: pytest.MonkeyPatch):
     return arrange
 
 
-def simulated(folder: Path, **given) -> pipeline.Judged:
+def simulated(folder: Path, **given) -> pipeline.CheckedRun:
     spec = Spec(target="memorydb", environment="simulated", workload="set", seed=1, rate=50,
                 time_limit_s=3, **given)  # fmt: skip
     pipeline.run(spec, Run(folder))
@@ -98,7 +98,7 @@ def test_run_reports_intact_invariants(tmp_path: Path) -> None:
     assert (results.valid, claim.valid, claim.judged) == (True, True, False)
 
 
-class Checking(Redis):
+class BrokenInvariantTarget(Redis):
     """A real server whose last replica logs a broken invariant when it is killed."""
 
     broken_invariant = "invariant: "
@@ -118,10 +118,10 @@ def test_real_run_continues_after_a_broken_invariant(
 ) -> None:
     def kill_when_clients_start(event: object) -> None:
         if isinstance(event, PhaseBegan) and event.phase == "drive":
-            os.kill(int(Checking.pid_file.read_text()), signal.SIGKILL)
+            os.kill(int(BrokenInvariantTarget.pid_file.read_text()), signal.SIGKILL)
 
-    monkeypatch.setattr(Checking, "pid_file", tmp_path / "n3.pid")
-    kind = f"{__name__}:{Checking.__name__}"
+    monkeypatch.setattr(BrokenInvariantTarget, "pid_file", tmp_path / "n3.pid")
+    kind = f"{__name__}:{BrokenInvariantTarget.__name__}"
     binary = str(server("redis-7.0", "redis-6.2"))
     folder = Run(tmp_path / "run")
     spec = Spec(target=kind, binary=binary, workload="set", time_limit_s=2, rate=100)

@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.history.record import Acted, Verdict
+from harness.history.record import FaultCoverage, Verdict
 from harness.results import plan_run
 from harness.results.listing import entries
 from harness.spec import Spec
@@ -24,7 +24,7 @@ def test_line_qualifies_a_fault_only_if_its_effect_was_limited(
     (line,) = entries(tmp_path)
     assert (line.nemesis, line.faults) == ("partition", "")
     results = run.read_results()
-    results.tested = replace(results.tested, faults={"partition": Acted(only_clients=True)})
+    results.tested = replace(results.tested, faults={"partition": FaultCoverage(only_clients=True)})
     run.write_results(results)
     (line,) = entries(tmp_path)
     assert (line.nemesis, line.faults) == ("partition", "partition (clients only)")

@@ -23,7 +23,7 @@ WRITING = ("register", "wait", "set", "counter", "queue", "lock", "ttl", "rw-reg
 READING = tuple(w for w in WRITING if w not in ("counter", "lock"))  # what they wrote
 # For each defect and workload, the checks of which at least one must fail. An empty set means only
 # that the run must not be valid.
-LIES: dict[type[lying.LyingNode], dict[str, set[str]]] = {
+LIES: dict[type[lying.FaultyNode], dict[str, set[str]]] = {
     lying.StoresNothing: {
         "register": {"linearizable"}, "wait": {"linearizable"}, "set": {"set"},
         "counter": {"counter"}, "queue": {"queue"}, "lock": set(), "ttl": {"ttl"},
@@ -78,7 +78,7 @@ CASES = [
 ]
 
 
-def judged(
+def run_and_check(
     folder: Path,
     target: str,
     workload: str,
@@ -96,9 +96,11 @@ def judged(
 
 @pytest.mark.parametrize(("kind", "workload", "seconds"), CASES)
 def test_faulty_server_is_never_valid(
-    tmp_path: Path, kind: type[lying.LyingNode], workload: str, seconds: float
+    tmp_path: Path, kind: type[lying.FaultyNode], workload: str, seconds: float
 ) -> None:
-    results = judged(tmp_path, f"tests.extensions.lying:Target{kind.__name__}", workload, seconds)
+    results = run_and_check(
+        tmp_path, f"tests.extensions.lying:Target{kind.__name__}", workload, seconds
+    )
     assert results.valid is not True, results.claims
     claims = LIES[kind][workload]
     if claims:
@@ -108,7 +110,7 @@ def test_faulty_server_is_never_valid(
 
 @pytest.mark.parametrize("workload", [w if w == "lock" else soak(w) for w in WRITING])
 def test_model_without_the_defect_is_valid(tmp_path: Path, workload: str) -> None:
-    results = judged(tmp_path, "tests.extensions.lying:Lying", workload)
+    results = run_and_check(tmp_path, "tests.extensions.lying:FaultyRedisModel", workload)
     assert results.valid is True, results.why
 
 
@@ -121,7 +123,7 @@ def test_random_commands_detect_a_faulty_engine(
     tmp_path: Path, kind: type[lying_engine.LyingEngine], seed: int
 ) -> None:
     target = f"tests.extensions.lying_engine:Target{kind.__name__}"
-    run = judged(tmp_path, target, "commands", 8, seed=seed)
+    run = run_and_check(tmp_path, target, "commands", 8, seed=seed)
     assert (run.valid, run.claims["linearizable"].valid) == (False, False), run.why
 
 
@@ -135,7 +137,7 @@ def test_a_replica_with_a_different_string_is_found(tmp_path: Path, seed: int) -
     ))  # fmt: skip
     for engine, valid in (("LyingEngine", True), ("Diverges", False)):
         target = f"tests.extensions.lying_engine:Target{engine}"
-        run = judged(tmp_path, target, "commands", 0.5, seed=seed, plan=plan)
+        run = run_and_check(tmp_path, target, "commands", 0.5, seed=seed, plan=plan)
         assert (run.valid, run.claims["copies"].valid) == (valid, valid), run.why
 
 
@@ -147,11 +149,11 @@ def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:
     ))  # fmt: skip
     for engine, violated in (("LyingEngine", False), ("Intersects", True)):
         target = f"tests.extensions.lying_engine:Target{engine}"
-        claim = judged(tmp_path, target, "commands", 0.5, plan=plan).claims["linearizable"]
+        claim = run_and_check(tmp_path, target, "commands", 0.5, plan=plan).claims["linearizable"]
         assert (claim.valid is False) == violated, claim.why
 
 
 @pytest.mark.soak
 def test_random_commands_accept_a_correct_engine(tmp_path: Path) -> None:
-    results = judged(tmp_path, "tests.extensions.lying_engine:TargetLyingEngine", "commands")
+    results = run_and_check(tmp_path, "tests.extensions.lying_engine:TargetLyingEngine", "commands")
     assert results.valid is True, results.why

@@ -11,7 +11,7 @@ import pytest
 from harness import pipeline
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.extensions.lying_waits import LIES, Told
+from tests.extensions.injected_bugs import LIES, BugScenario
 from tests.support.exploration import seeds, soak
 from tests.support.scripted import simulate
 
@@ -40,7 +40,7 @@ def test_scripted_operations_detect_an_incorrect_reply(
     assert told.claim in violated()
 
 
-def is_found_by_a_generated_run(folder: Path, told: Told, seed: int) -> bool:
+def is_found_by_a_generated_run(folder: Path, told: BugScenario, seed: int) -> bool:
     spec = Spec(
         target="memorydb", environment="simulated", workload=told.workload, seed=seed,
         time_limit_s=3, rate=150.0, concurrency=20, options=OPTIONS,

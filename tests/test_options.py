@@ -12,7 +12,7 @@ from harness.errors import LoginRefused, UsageError
 from harness.redis.binaries import find_server
 from harness.spec import Place, Spec
 from harness.testing.database import Database
-from harness.testing.options import spec_of
+from harness.testing.options import spec_from_options
 
 
 @pytest.mark.parametrize(
@@ -35,13 +35,13 @@ from harness.testing.options import spec_of
     ],
 )  # fmt: skip
 def test_arguments_have_the_names_of_options_or_fields(options: dict[str, Any], spec: Spec) -> None:
-    assert spec_of(options) == (spec, None)
+    assert spec_from_options(options) == (spec, None)
 
 
 def test_a_password_is_given_apart() -> None:
-    spec, password = spec_of({"nodes": "rediss://zoë:日本@db1"})
+    spec, password = spec_from_options({"nodes": "rediss://zoë:日本@db1"})
     assert (spec.username, spec.tls, password) == ("zoë", True, "日本")
-    assert spec_of({"nodes": "db1", "user": "ann", "password": "word"})[1] == "word"
+    assert spec_from_options({"nodes": "db1", "user": "ann", "password": "word"})[1] == "word"
 
 
 @pytest.mark.parametrize(
@@ -57,13 +57,13 @@ def test_a_password_is_given_apart() -> None:
 )
 def test_wrong_arguments_are_refused(options: dict[str, Any], said: str) -> None:
     with pytest.raises(UsageError) as refused:
-        spec_of(options)
+        spec_from_options(options)
     assert said in str(refused.value)
 
 
 @pytest.mark.real
 def test_a_database_takes_its_password(tmp_path: Path) -> None:
-    spec, password = spec_of({"nodes": 1, "password": "日本"})
+    spec, password = spec_from_options({"nodes": 1, "password": "日本"})
     with Database(spec, tmp_path / "run", password=password) as database:
         host, port = database.address("n1")
         with redis.Redis(host, port, password="日本") as client:
@@ -71,7 +71,7 @@ def test_a_database_takes_its_password(tmp_path: Path) -> None:
         with redis.Redis(host, port) as client, pytest.raises(redis.AuthenticationError):
             client.ping()
     program = f"{find_server('redis')} --port {{port}} --requirepass word"
-    spec, _ = spec_of({"nodes": 1, "command": program})
+    spec, _ = spec_from_options({"nodes": 1, "command": program})
     with (
         pytest.raises(LoginRefused, match="set the password with"),
         Database(spec, tmp_path / "second"),

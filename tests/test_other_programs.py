@@ -16,7 +16,7 @@ import redis
 
 from harness import pipeline
 from harness.environments.ports import Ports
-from harness.history.application_events import OthersSeen, TrafficSeen
+from harness.history.application_events import TrafficSeen, UnrecordedTrafficSeen
 from harness.history.files import read_history
 from harness.history.record import Results
 from harness.history.recorded import Recorded
@@ -97,7 +97,7 @@ def port(tmp_path: Path, any_server: Path) -> Iterator[int]:
 
 
 def run(
-    folder: Path, port: int, application: str, kind=OthersSeen, **options
+    folder: Path, port: int, application: str, kind=UnrecordedTrafficSeen, **options
 ) -> tuple[Results, Any]:
     """Run an application against a port. Also return the events about foreign clients, or events of
     another kind.
@@ -113,7 +113,7 @@ def run(
 
 def test_application_commands_are_not_counted_as_foreign(tmp_path: Path, port: int) -> None:
     results, seen = run(tmp_path, port, BUSY)
-    assert seen == OthersSeen()
+    assert seen == UnrecordedTrafficSeen()
     assert results.claims["kept-writes"].valid is True, results.why
 
 

@@ -21,7 +21,7 @@ from harness.nemesis.process import Kill
 from harness.nemesis.system import System
 from harness.nemesis.victims import resolve
 from harness.results import Run, plan_run
-from harness.running.assembly import Parts, assemble
+from harness.running.assembly import RunParts, assemble
 from harness.spec import Spec
 from tests.support.exploration import seeds
 
@@ -29,12 +29,12 @@ RUNS = 20  # per target and night
 TARGETS = ("redis-model", "memorydb")
 
 
-def parts(target: str, seed: int, folder: Path, **given) -> Parts:
+def parts(target: str, seed: int, folder: Path, **given) -> RunParts:
     spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", **given)
     return assemble(spec, folder)
 
 
-def check(made: Parts) -> None:
+def check(made: RunParts) -> None:
     """Assert that every kind in a plan is available, at least one disturbs what the run depends on,
     and all faults are within the time limit."""
     plan, limit_s = made.plan, made.spec.time_limit_s

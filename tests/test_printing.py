@@ -17,7 +17,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.printing import Styled, as_line, as_shown, command_line, echo_data
+from harness.printing import Styled, command_line, echo_data, escape_unprintable, format_safe_line
 from harness.report.template import rendered
 from tests.conftest import ROOT
 
@@ -30,7 +30,7 @@ TEXTS = st.lists(st.sampled_from(PIECES) | st.characters(), max_size=8).map("".j
 
 @given(st.lists(st.builds(Styled, TEXTS, st.sampled_from([None, "red"])) | TEXTS, max_size=3))
 def test_printed_line_has_no_control_characters(parts: list[str | Styled]) -> None:
-    line = CODES.sub("", as_line(*parts))
+    line = CODES.sub("", format_safe_line(*parts))
     assert len(line.splitlines()) <= 1
     assert not {unicodedata.category(each) for each in line} & {"Cc", "Cs", "Zl", "Zp"}
     assert not {unicodedata.bidirectional(each) for each in line} & {"RLO", "LRO", "RLI", "LRI"}
@@ -52,7 +52,7 @@ def test_printed_line_has_no_control_characters(parts: list[str | Styled]) -> No
     ],
 )
 def test_ordinary_text_stays_as_it_is(text: str) -> None:
-    assert as_line(text) == text
+    assert format_safe_line(text) == text
 
 
 @pytest.mark.parametrize(
@@ -62,13 +62,13 @@ def test_ordinary_text_stays_as_it_is(text: str) -> None:
      (os.fsdecode(b"caf\xe9"), r"caf\xe9"), ("\t\x7f\x9b", r"\t\x7f\x9b")],
 )  # fmt: skip
 def test_invisible_characters_are_escaped(text: str, shown: str) -> None:
-    assert as_shown(text) == shown
+    assert escape_unprintable(text) == shown
 
 
 def test_a_printed_command_can_be_pasted() -> None:
     words = ["a b", "it's", "a\n::error::", "it's\x1b[8m\\n", "\u202eé", os.fsdecode(b"caf\xe9\n")]
     line = command_line(["printf", r"%s\0", *words])
-    assert as_line(line) == line
+    assert format_safe_line(line) == line
     env = {**os.environ, "LC_ALL": "C.UTF-8"}
     done = subprocess.run(["bash", "-c", line], capture_output=True, env=env, check=True)
     assert [os.fsdecode(word) for word in done.stdout.split(b"\0")] == [*words, ""]
@@ -81,7 +81,7 @@ def test_json_keeps_its_values(text: str) -> None:
         patched.setattr("click.echo", printed.append)
         echo_data(json.dumps([text], ensure_ascii=False))
     assert json.loads(printed[0]) == [text]
-    assert as_line(printed[0]) == printed[0]
+    assert format_safe_line(printed[0]) == printed[0]
 
 
 def test_pages_make_bidi_marks_visible(tmp_path: Path) -> None:

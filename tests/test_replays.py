@@ -48,7 +48,7 @@ def in_a_fresh_process(tmp_path: Path, of: Spec, *flags: str, python: str = sys.
     return json.loads(done.stdout)
 
 
-def here(tmp_path: Path, of: Spec) -> dict:
+def hashes_in_this_process(tmp_path: Path, of: Spec) -> dict:
     run = Run(tmp_path / f"here-{random.getrandbits(40)}")
     execute(of, run)
     hashes: dict = msgspec.to_builtins(run.read_hashes())
@@ -58,15 +58,15 @@ def here(tmp_path: Path, of: Spec) -> dict:
 @pytest.mark.real
 @pytest.mark.parametrize("seed", seeds(2))
 def test_fresh_processes_give_the_same_run(tmp_path: Path, seed: int) -> None:
-    first = here(tmp_path, spec(seed))
+    first = hashes_in_this_process(tmp_path, spec(seed))
     assert first["events"] > 500
     assert in_a_fresh_process(tmp_path, spec(seed)) == first
     assert in_a_fresh_process(tmp_path, spec(seed), "no-hiredis") == first
 
 
 def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_path: Path) -> None:
-    runs = [here(tmp_path, spec(seed)) for seed in seeds(5)]
-    assert [here(tmp_path, spec(seed)) for seed in seeds(5)] == runs
+    runs = [hashes_in_this_process(tmp_path, spec(seed)) for seed in seeds(5)]
+    assert [hashes_in_this_process(tmp_path, spec(seed)) for seed in seeds(5)] == runs
     assert len({run["trace"] for run in runs}) == len(runs)
 
 
@@ -74,7 +74,9 @@ def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_pat
 @pytest.mark.timeout(3600)
 def test_many_seeds_are_reproducible(tmp_path: Path) -> None:
     for seed in seeds(20, nightly=20):
-        assert here(tmp_path, spec(seed)) == in_a_fresh_process(tmp_path, spec(seed)), seed
+        assert hashes_in_this_process(tmp_path, spec(seed)) == in_a_fresh_process(
+            tmp_path, spec(seed)
+        ), seed
 
 
 @pytest.mark.soak
@@ -95,7 +97,7 @@ def test_other_pythons_give_the_same_run(tmp_path: Path) -> None:
     if others == [""]:
         pytest.skip("HARNESS_PYTHONS names no other Python")
     for seed in seeds(5, nightly=5):
-        first = here(tmp_path, spec(seed))
+        first = hashes_in_this_process(tmp_path, spec(seed))
         for python in others:
             assert in_a_fresh_process(tmp_path, spec(seed), python=python) == first
 

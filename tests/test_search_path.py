@@ -13,13 +13,13 @@ import pytest
 
 from harness.cli import run_command
 from harness.errors import UsageError
-from harness.inputs.code import place, said
 from harness.inputs.search_path import (
-    admit_users_modules,
+    make_user_modules_importable,
     namesake,
     python_command,
     with_users_path,
 )
+from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.registry import load
 from tests.conftest import ROOT
 
@@ -51,7 +51,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 def failure(*call: str) -> Exception:
     """Return what a function of one of the modules raises."""
     module, *names = call
-    admit_users_modules()
+    make_user_modules_importable()
     found = __import__(module)
     for name in names:
         found = getattr(found, name)
@@ -61,11 +61,15 @@ def failure(*call: str) -> Exception:
 
 
 def test_an_error_in_the_users_code_names_file_line_and_function(folder: Path) -> None:
-    assert place(failure("spec", "Mine", "spec")) == "spec.py:3, in spec: KeyError: 'port'"
+    assert (
+        locate_user_error(failure("spec", "Mine", "spec")) == "spec.py:3, in spec: KeyError: 'port'"
+    )
     error = failure("data", "read")  # raised by Python, called by the user
-    assert (place(error) or "").startswith("data.py:5, in read: JSONDecodeError: Expecting")
+    assert (locate_user_error(error) or "").startswith(
+        "data.py:5, in read: JSONDecodeError: Expecting"
+    )
     group = ExceptionGroup("several", [ValueError(), error])
-    assert place(group) == place(error)
+    assert locate_user_error(group) == locate_user_error(error)
 
 
 TARGET = """
@@ -114,8 +118,8 @@ def test_harness_error_is_not_blamed_on_user_code(folder: Path) -> None:
     assert own is not None
     # The frame of this test is the only one that is not ours.
     assert own.__traceback__ is not None
-    assert place(own.with_traceback(own.__traceback__.tb_next)) is None
-    assert said(own) == "ModuleNotFoundError: No module named 'nowhere'"
+    assert locate_user_error(own.with_traceback(own.__traceback__.tb_next)) is None
+    assert describe_exception(own) == "ModuleNotFoundError: No module named 'nowhere'"
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from harness.checkers.verdict import Verdict
 from harness.history import events, read_history
 from harness.history.application_events import TrafficSeen
 from harness.history.record import Plan, PlannedFault, Results
-from harness.inputs.addresses import joined
+from harness.inputs.addresses import format_server_addresses
 from harness.redis.application.running.phase import environment_of
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
@@ -24,7 +24,7 @@ from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.phases import recording_phases
 from harness.spec import Spec
-from harness.testing.controller import Controller
+from harness.testing.controller import FaultController
 from tests.conftest import require
 
 pytestmark = pytest.mark.real
@@ -32,7 +32,7 @@ SHOP = Path(__file__).resolve().parent / "shop"
 TESTS = f"{sys.executable} -m pytest -q -p no:cacheprovider --confcutdir={SHOP} {SHOP}"
 
 
-def day(
+def run_shop(
     folder: Path, monkeypatch, seconds: float, *, plan=None, phases=None, **options
 ) -> tuple[Results, Run]:
     """Run the shop application for the given number of seconds."""
@@ -51,11 +51,11 @@ async def lose_all_orders(run: RunContext) -> None:
     """
     env = environment_of(run)
     async with recorded(run, env):
-        database = Controller(run)
+        database = FaultController(run)
         (old,) = run.target.topology().primaries
         await database.inject(f"partition {old}", {}, None)
         (sentinel,) = (name for name, host in run.env.processes.items() if host == old != name)
-        known = {"REDIS_SENTINELS": joined([env.public_address(sentinel)])}
+        known = {"REDIS_SENTINELS": format_server_addresses([env.public_address(sentinel)])}
         log = run.folder.path / "logs" / "application.log"
         shop = Program(
             run.spec.application, log, variables(env, run.target, known),
@@ -66,20 +66,20 @@ async def lose_all_orders(run: RunContext) -> None:
             await asyncio.sleep(0.05)
         await database.inject(f"kill {old}", {}, None)
         await database.heal()
-        database.record()
+        database.save_fault_plan()
 
 
-def losing_day(folder: Path, monkeypatch, shop: str = TESTS) -> Verdict:
+def check_run_with_lost_orders(folder: Path, monkeypatch, shop: str = TESTS) -> Verdict:
     """Return `kept-writes` of a day whose orders are all lost after the shop has closed."""
     phases = recording_phases(lose_all_orders)
-    results, _ = day(
+    results, _ = run_shop(
         folder, monkeypatch, 1, application=shop, target="sentinel", plan=Plan(), phases=phases
     )
     return results.claims["kept-writes"]
 
 
 def test_all_shop_commands_are_checked_and_valid(tmp_path: Path, monkeypatch) -> None:
-    results, run = day(tmp_path, monkeypatch, 1, seed=1)
+    results, run = run_shop(tmp_path, monkeypatch, 1, seed=1)
     assert results.valid is True, results.why
     assert results.claims["application"].evidence["code"] == 0
     history, _ = read_history(run.history)
@@ -91,7 +91,7 @@ def test_all_shop_commands_are_checked_and_valid(tmp_path: Path, monkeypatch) ->
 
 
 def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkeypatch) -> None:
-    kept = losing_day(tmp_path, monkeypatch)
+    kept = check_run_with_lost_orders(tmp_path, monkeypatch)
     assert kept.valid is False, kept.why
     assert any("HSET order:{" in each["sentence"] for each in kept.evidence["findings"]), kept.why
 
@@ -102,7 +102,7 @@ def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
         PlannedFault(at_s=1, fault="partition-primary", until_s=3),
         PlannedFault(at_s=2, fault="kill", arguments={"victim": "primary"}, until_s=3),
     ))  # fmt: skip
-    results, _ = day(tmp_path, monkeypatch, 5, seed=1, target="memorydb", plan=plan)
+    results, _ = run_shop(tmp_path, monkeypatch, 5, seed=1, target="memorydb", plan=plan)
     assert results.valid is True, results.why
     told = results.claims["application"].evidence
     assert told["code"] == 0 or "confirmed, sold" in str(told["output"]), told
@@ -116,6 +116,6 @@ def test_sentinel_loses_orders_of_a_shop_in_javascript(tmp_path: Path, monkeypat
     require(
         found.returncode == 0, "no node or ioredis: apt install nodejs npm; npm install ioredis"
     )
-    kept = losing_day(tmp_path, monkeypatch, f"node {SHOP / 'shop.cjs'}")
+    kept = check_run_with_lost_orders(tmp_path, monkeypatch, f"node {SHOP / 'shop.cjs'}")
     assert kept.valid is False, kept.why
     assert any("hset order:{" in each["sentence"] for each in kept.evidence["findings"]), kept.why

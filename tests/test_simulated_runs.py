@@ -21,15 +21,15 @@ from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
 from harness.nemesis import catalogue
 from harness.pipeline import execute
-from harness.points import listening
+from harness.points import collect_marks
 from harness.results import Run, plan_run
 from harness.running.assembly import assemble
 from harness.running.resolving import resolved
 from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel
+from tests.support.anomaly_scenarios import STORIES, Story, play
 from tests.support.exploration import seeds
 from tests.support.fault_plans import LOSSY_FAILOVER
-from tests.support.stories import STORIES, Story, play
 
 WORKLOADS = ["register", "wait", "replica-reads", "set", "counter"]
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}
@@ -45,7 +45,7 @@ def run(folder: Path, *, plan: Plan | None = None, **given) -> tuple[Results, Ru
 
 
 def lossy_failover(folder: Path, workload: str, seed: int) -> Results:
-    with listening() as reached:
+    with collect_marks() as reached:
         results, _ = run(folder, workload=workload, plan=LOSSY_FAILOVER, time_limit_s=4, seed=seed)
     assert "a replica was promoted that faults separated from its primary" in reached
     return results
@@ -251,21 +251,21 @@ def test_trace_is_refused_outside_of_simulated_runs(tmp_path, capsys) -> None:
 # --- what a seed draws
 
 
-def drawn(seed: int, **given) -> Spec:
+def randomized_spec(seed: int, **given) -> Spec:
     return resolved(Spec(target="redis-model", environment="simulated", nemesis="all", seed=seed,
                          **given))  # fmt: skip
 
 
 def kinds(seed: int, tmp_path: Path, **given) -> list[str]:
-    return assemble(drawn(seed, **given), tmp_path).plan.kinds
+    return assemble(randomized_spec(seed, **given), tmp_path).plan.kinds
 
 
 def test_seeds_draw_different_tests_and_every_kind_of_fault(tmp_path: Path) -> None:
-    specs = [drawn(seed) for seed in range(300)]
+    specs = [randomized_spec(seed) for seed in range(300)]
     assert len({(spec.nodes, spec.world) for spec in specs}) > 290
     assert len({spec.nodes for spec in specs}) >= 5
     plans = [kinds(seed, tmp_path) for seed in range(100)]
-    possible = {f.name for f in catalogue.every() if f.traits.in_all} - {
+    possible = {f.name for f in catalogue.all_faults() if f.traits.in_all} - {
         "wipe",
         "damage",
         "upgrade",
@@ -297,13 +297,13 @@ def test_drawn_faults_are_possible_on_the_number_of_nodes(seed: int, tmp_path: P
     plan = kinds(seed, tmp_path, time_limit_s=10.0, nodes=1)
     assert "failover" not in plan
     assert set(plan) - {"clock-drift", "clock-jump"}, "something that any server notices"
-    spec = drawn(seed, time_limit_s=10.0)
+    spec = randomized_spec(seed, time_limit_s=10.0)
     assert spec.nodes is not None
     assert spec.nodes >= 2, "WAIT needs a replica"
 
 
 def test_settings_of_the_user_are_not_drawn() -> None:
-    spec = drawn(0, nodes=2, interval_s=0.7)
+    spec = randomized_spec(0, nodes=2, interval_s=0.7)
     assert (spec.nodes, spec.interval_s) == (2, 0.7)
     assert "--nodes 2" in spec.command()
     assert "--interval 0.7" in spec.command()
@@ -335,7 +335,7 @@ def test_the_report_says_that_it_was_simulated_and_what_was_drawn(tmp_path: Path
 
 def test_a_run_uses_the_drawn_settings(tmp_path: Path) -> None:
     for seed in (1, 2, 3):
-        made = assemble(drawn(seed), tmp_path / "run")
+        made = assemble(randomized_spec(seed), tmp_path / "run")
         world, env = made.spec.world, made.env
         assert world is not None
         assert isinstance(env, SimulatedEnvironment)
@@ -345,7 +345,7 @@ def test_a_run_uses_the_drawn_settings(tmp_path: Path) -> None:
         link = env.world.network.link("n1", "n2")
         assert link.bytes_per_s == world.bytes_per_s
         assert len(env.nodes) == made.spec.nodes
-    worlds = [drawn(seed).world for seed in range(100)]
+    worlds = [randomized_spec(seed).world for seed in range(100)]
     for field in ("reads_percent", "client_hosts", "service_ns", "high_ns"):
         assert len({getattr(world, field) for world in worlds}) >= 4, field
 

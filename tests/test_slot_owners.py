@@ -9,11 +9,11 @@ from unittest.mock import Mock
 
 import msgspec
 
-from harness.redis.probes.slot_owners import MovesByHand, owners
+from harness.redis.probes.slot_owners import HarnessDrivenMigration, wait_for_slot_agreement
 from harness.topology import Topology
 
 
-class Scattered:
+class InterleavedSlotsCluster:
     """A cluster of which every other slot belongs to another shard. `odd`: as one node says."""
 
     def topology(self) -> Topology:
@@ -30,7 +30,7 @@ class Scattered:
 def test_scattered_slots_fit_into_a_line_and_differences_show() -> None:
     def seen(*nodes: str) -> Any:
         clock = Mock(side_effect=range(0, 10**15, 10**11))  # so that it gives up at once
-        return asyncio.run(owners(Scattered(), nodes, [], clock))  # type: ignore[arg-type]
+        return asyncio.run(wait_for_slot_agreement(InterleavedSlotsCluster(), nodes, [], clock))  # type: ignore[arg-type]
 
     same, other = seen("n1", "n2"), seen("n1", "odd")
     assert len(msgspec.json.encode(same)) < 4000
@@ -40,7 +40,7 @@ def test_scattered_slots_fit_into_a_line_and_differences_show() -> None:
 
 def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
     """The migration finishes after 40 s, while the nodes are being queried."""
-    clock, one = Mock(return_value=0), Scattered()
+    clock, one = Mock(return_value=0), InterleavedSlotsCluster()
 
     def moves() -> list[str]:
         return ["5461-10921 from s2 to s3"] if clock.return_value < 40 * 10**9 else []
@@ -50,8 +50,8 @@ def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
         clock.return_value += 10**10  # on a busy machine
         return found
 
-    target = Mock(spec=MovesByHand, unfinished_moves=moves, moves_under_way=slowly,
+    target = Mock(spec=HarnessDrivenMigration, unfinished_moves=moves, moves_under_way=slowly,
                   owners=one.owners, topology=one.topology)  # fmt: skip
-    seen = asyncio.run(owners(target, ["n1"], [], clock))
+    seen = asyncio.run(wait_for_slot_agreement(target, ["n1"], [], clock))
     assert seen.moving == seen.by_hand == []
     assert seen.after_ms > 40_000

@@ -11,9 +11,9 @@ import pytest
 from harness import pipeline
 from harness.errors import UsageError
 from harness.history.record import PlannedFault
-from harness.history.sentences import did
+from harness.history.sentences import describe_fault_action
 from harness.nemesis.compound import PartitionTurn
-from harness.points import listening
+from harness.points import collect_marks
 from harness.results import plan_run
 from harness.running.assembly import assemble
 from harness.spec import Spec
@@ -27,7 +27,7 @@ SIMULATED = {"target": "memorydb", "environment": "simulated"}
 KINDS = ("kill", "pause", "partition-log")  # no cycle has the first two
 
 
-def judged(folder: Path, **given) -> pipeline.Judged:
+def run_and_check(folder: Path, **given) -> pipeline.CheckedRun:
     spec = Spec(**SIMULATED | {"workload": "counter", "rate": 50} | given)
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run)
@@ -60,8 +60,8 @@ def test_a_storm_has_no_cycles_to_draw_or_to_rest_between(given: dict) -> None:
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("nemesis", ["wipe-behind,power-all", soak("wipe,partition-az,kill")])
 def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str, seed: int) -> None:
-    with listening() as reached:
-        run = judged(tmp_path, nemesis=nemesis, storm=True, interval_s=1.5, time_limit_s=15,
+    with collect_marks() as reached:
+        run = run_and_check(tmp_path, nemesis=nemesis, storm=True, interval_s=1.5, time_limit_s=15,
                      rate=20, seed=seed)  # fmt: skip
     assert "a wiped AZ was readmitted" in reached
     ends = [ended for _, ended in run.recorded.events.faults() if ended is not None]
@@ -83,7 +83,7 @@ def test_a_storm_does_not_wait_long_for_a_primary_that_it_prevents(tmp_path: Pat
     )
 
     def healed_s(**given) -> float:
-        run = judged(tmp_path, plan=str(plan), time_limit_s=4, interval_s=0.2, **given)
+        run = run_and_check(tmp_path, plan=str(plan), time_limit_s=4, interval_s=0.2, **given)
         return run.recorded.events.faults()[0][1].time / 1e9
 
     assert healed_s(storm=True) < 1.1
@@ -123,10 +123,12 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
     given = {"plan": plan_file(tmp_path, planned), "time_limit_s": 1.8, "seed": seed,
              "options": options, "rate": 200}  # fmt: skip
     turn_at_the_next_renewal(monkeypatch)
-    right = judged(tmp_path, **given)
+    right = run_and_check(tmp_path, **given)
     assert right.results.valid is True, right.results.why
     began, _ = right.recorded.events.faults()[0]
-    assert "after the other direction was blocked for" in str(did("partition-turn", began.what.did))
+    assert "after the other direction was blocked for" in str(
+        describe_fault_action("partition-turn", began.what.did)
+    )
 
     extend, delays_ns = Lease._extend, []
 
@@ -136,7 +138,7 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
         lease.until += delays_ns[-1]
 
     monkeypatch.setattr(Lease, "_extend", from_the_answer)
-    wrong = judged(tmp_path, **given)
+    wrong = run_and_check(tmp_path, **given)
     assert max(delays_ns) >= deaf_ms * MS > (backoff_ms - lease_ms + JITTER_MS) * MS
     assert wrong.results.claims["one-primary"].valid is False
 
@@ -149,7 +151,7 @@ def test_wiped_az_that_votes_immediately_causes_data_loss(
                         arguments={"number": 2, "behind_ms": 450})  # fmt: skip
     given = {"plan": plan_file(tmp_path, wipe), "time_limit_s": 3, "seed": seed,
              "options": {"lease-ms": "200", "backoff-ms": "350", "snapshots": "60"}}  # fmt: skip
-    assert judged(tmp_path, **given).results.valid is True
+    assert run_and_check(tmp_path, **given).results.valid is True
     make = Store._make
     monkeypatch.setattr(Store, "_make", lambda store, create: make(store, True))
-    assert judged(tmp_path, **given).results.valid is False
+    assert run_and_check(tmp_path, **given).results.valid is False

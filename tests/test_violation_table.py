@@ -13,7 +13,7 @@ from harness.history.record import Results, Verdict
 from harness.inputs.suggestions import Suggestion, options_of
 from harness.report.advice import advice
 from harness.violations import RANKS, TYPES, type_of
-from harness.violations.wording import _compiled
+from harness.violations.wording import _compile_template
 from tests.support.claims import record
 
 
@@ -24,7 +24,7 @@ def test_an_entry_is_well_formed(id: str) -> None:
     assert type.rank in RANKS
     assert type.heading or not type.summary
     for template in (type.sentence, type.heading, type.summary):
-        _compiled(template)
+        _compile_template(template)
 
 
 def test_every_type_with_a_sentence_is_reported_by_some_checker() -> None:

@@ -17,7 +17,7 @@ import msgspec
 
 from harness.errors import Interrupted, UsageError
 from harness.inputs.files import to_utf8
-from harness.printing import shown
+from harness.printing import display_path
 from harness.results import write_json, write_whole
 
 
@@ -82,7 +82,7 @@ class StateFile(Generic[S]):
 
     def interrupted(self, folder: Path) -> Interrupted:
         """Return the error for Ctrl-C, with the command that resumes the campaign."""
-        resume = f"harness {self.command} --resume {shlex.quote(shown(folder))}"
+        resume = f"harness {self.command} --resume {shlex.quote(display_path(folder))}"
         return Interrupted(f"interrupted; to continue, run: {resume}")
 
 

@@ -23,13 +23,13 @@ from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.journal import StateFile
 from harness.campaigns.workers import collect_files, run_process, unpack
 from harness.errors import UsageError
-from harness.history.sentences import counted
-from harness.inputs.code import said
+from harness.history.sentences import format_count
 from harness.inputs.files import read_toml
 from harness.inputs.search_path import python_command
+from harness.inputs.user_errors import describe_exception
 from harness.results import Run, write_json
 from harness.results.listing import FAILED, Entry
-from harness.spec import WORKLOAD, directory_name
+from harness.spec import DEFAULT_WORKLOAD, directory_name
 from harness.verdicts import CRASH, WITHOUT_VERDICT
 
 FORMAT: Final = 1
@@ -70,15 +70,22 @@ class Cell(NamedTuple):
 
     @property
     def name(self) -> str:
-        return directory_name(self.target, self.workload or WORKLOAD, self.nemesis)
+        return directory_name(self.target, self.workload or DEFAULT_WORKLOAD, self.nemesis)
 
     def error_entry(self, why: str) -> Entry:
         """Return the entry in `failed.json` of a run without a verdict."""
         return Entry(
-            path="", test=self.name, target=self.target, version="",
-            workload=self.workload or WORKLOAD, nemesis=self.nemesis, seed=self.seed, started="",
-            verdict="error", why=why,
-        )  # fmt: skip
+            path="",
+            test=self.name,
+            target=self.target,
+            version="",
+            workload=self.workload or DEFAULT_WORKLOAD,
+            nemesis=self.nemesis,
+            seed=self.seed,
+            started="",
+            verdict="error",
+            why=why,
+        )
 
     def argv(self, results: Path) -> list[str]:
         return python_command(
@@ -155,7 +162,8 @@ def read_state(folder: Path) -> MatrixState:
     if len(state.runs) != len(state.cells):
         raise UsageError(
             f"--resume {folder}: {STATE.name} is damaged: it lists "
-            f"{counted(len(state.runs), 'run')} for {counted(len(state.cells), 'combination')}, "
+            f"{format_count(len(state.runs), 'run')} for "
+            f"{format_count(len(state.cells), 'combination')}, "
             "but must have one entry for each"
         )
     return state
@@ -207,6 +215,6 @@ def _download(future: Future[tuple[CellResult, bytes]], folder: Path) -> CellRes
     try:
         result, files = future.result()
     except Exception as e:  # for example, the run has killed every worker that tried it
-        return CellResult(CRASH, None, said(e))
+        return CellResult(CRASH, None, describe_exception(e))
     unpack(files, folder)
     return result

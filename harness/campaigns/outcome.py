@@ -11,10 +11,10 @@ import msgspec
 from harness import pipeline
 from harness.errors import HarnessError, UsageError
 from harness.history.events import ProcessEnded
-from harness.hunting import hunting_of
+from harness.hunting import hunt_config_of
 from harness.judging.violations import violations
-from harness.pipeline import Judged
-from harness.points import listening
+from harness.pipeline import CheckedRun
+from harness.points import collect_marks
 from harness.results import Run
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, Valid
@@ -80,7 +80,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 def run_one(spec: Spec, folder: Path) -> Outcome:
     """Execute and check a run in a new folder. Raises `UsageError` for an impossible spec."""
     run, began = Run(folder), time.process_time()
-    with listening() as reached:
+    with collect_marks() as reached:
         try:
             pipeline.execute(spec, run, password=os.environ.get(PASSWORD))
             outcome = outcome_of(pipeline.judge(run))
@@ -94,16 +94,16 @@ def run_one(spec: Spec, folder: Path) -> Outcome:
     )  # fmt: skip
 
 
-def outcome_of(judged: Judged) -> Outcome:
+def outcome_of(judged: CheckedRun) -> Outcome:
     """Summarize a checked run."""
     results, record = judged.results, judged.record
-    hunting = hunting_of(record.spec.target, record.spec.program)
+    hunting = hunt_config_of(record.spec.target, record.spec.program)
     elected = results.tested is not None and results.tested.failovers
     faults = [*record.faults, *(["failover"] if elected else [])]
     found = [
         each
         for each in (violations(results, judged.recorded) if results.valid is False else ())
-        if not hunting.breaks(each.claim, faults, record.spec.options)
+        if not hunting.fails_by_design(each.claim, faults, record.spec.options)
     ]
     worst = results.claims[found[0].claim].headline if found else None
     signatures = (Signature(claim=v.claim, id=v.id, kind=v.kind, cause=v.cause) for v in found)

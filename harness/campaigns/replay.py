@@ -82,8 +82,8 @@ def replay(run: Run) -> Replay:
         second = replayed.read_hashes()
         found = [first_difference("history", run.history, replayed.history)]
         if second.trace != first.trace:
-            found.append(_in_trace(run, replayed, Path(folder)))
-        changed = list(_other_versions(record, replayed))
+            found.append(_first_trace_difference(run, replayed, Path(folder)))
+        changed = list(_changed_versions(record, replayed))
         notes += changed
         if first != second and changed:
             notes.append(
@@ -107,7 +107,7 @@ def _repeat(record: RunRecord, into: Run) -> None:
     execute(record.spec, into, plan=record.whole_plan, trace=True)
 
 
-def _in_trace(run: Run, replayed: Run, folder: Path) -> Difference | None:
+def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> Difference | None:
     if run.trace.exists():
         return first_difference("trace", run.trace, replayed.trace)
     third = Run(folder / "third")
@@ -134,7 +134,7 @@ def _lines(path: Path) -> Iterator[str]:
             yield line.rstrip("\n")
 
 
-def _other_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
+def _changed_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
     """Yield the software versions that have changed. A seed reproduces a run only with the same
     code."""
     new = replayed.read_record().versions

@@ -30,7 +30,7 @@ LOG = "selftest.jsonl"
 NO_BUG = "none"  # the unmodified target
 
 
-class Search(msgspec.Struct, frozen=True):
+class BugSearch(msgspec.Struct, frozen=True):
     """The search for one bug. `budget_s` is CPU time."""
 
     target: str
@@ -95,7 +95,7 @@ class Selftest:
             (folder / LOG).unlink(missing_ok=True)
         self.results = {each.bug: each for each in read_entries(folder / LOG, SearchResult)}
 
-    def run(self, searches: Sequence[Search], executor: Executor) -> Iterator[SearchResult]:
+    def run(self, searches: Sequence[BugSearch], executor: Executor) -> Iterator[SearchResult]:
         """Execute the searches that have no result yet, and yield each result once it is stored."""
         jobs = (Job(s.bug, partial(isolated, collect_files, find_bug, s)) for s in searches)
         for bug, future in execute(jobs, executor, completed=set(self.results)):
@@ -106,7 +106,7 @@ class Selftest:
             yield result
 
 
-def find_bug(search: Search, folder: Path) -> SearchResult:
+def find_bug(search: BugSearch, folder: Path) -> SearchResult:
     """Fuzz until a run fails or the budget is spent, and keep the failing run in `folder`. With
     `NO_BUG`, a failure is a false positive or an unknown bug."""
     result = SearchResult(bug=search.bug, found=False)
@@ -132,7 +132,7 @@ def find_bug(search: Search, folder: Path) -> SearchResult:
             result.command = spec.command()
             result.found = bug is None or _is_caused_by_bug(outcome)
             result.accused = not result.found
-            pipeline.report(pipeline.judged_before(run))
+            pipeline.report(pipeline.load_checked_run(run))
         else:
             shutil.rmtree(folder / search.bug, ignore_errors=True)  # including the `latest` links
         result.cpu_s = round(time.process_time() - started, 1)

@@ -31,8 +31,8 @@ from typing import Any, TypeVar
 
 from harness.campaigns.engine import Executor
 from harness.errors import Unreachable, UsageError
-from harness.inputs.code import said
 from harness.inputs.search_path import python_command, with_users_path
+from harness.inputs.user_errors import describe_exception
 
 T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
@@ -262,7 +262,7 @@ def _reply(call: bytes) -> bytes:
         try:
             pickle.loads(reply := pickle.dumps((False, e)))  # some exceptions cannot be unpickled
         except Exception:
-            reply = pickle.dumps((False, RuntimeError(said(e))))
+            reply = pickle.dumps((False, RuntimeError(describe_exception(e))))
         return reply
 
 

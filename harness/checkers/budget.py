@@ -16,7 +16,7 @@ POLL_INTERVAL_S: Final = 0.02
 REPEAT_INTERRUPT_S: Final = 0.5  # until a swallowed interrupt is raised again
 # A native search stops by itself at the limit. This factor gives it time to do so before it is
 # interrupted.
-GRACE: Final = 1.1
+GRACE_FACTOR: Final = 1.1
 
 
 class BudgetExceeded(BaseException):
@@ -57,7 +57,7 @@ class Meter:
         return "memory" if self._used > grace * self._bytes else None
 
 
-class limited:
+class enforce_limits:
     """A context manager that raises `BudgetExceeded` in its body soon after a limit is exceeded.
 
     It uses SIGALRM, so it can interrupt only the main thread. Code in this file, and code called
@@ -91,7 +91,7 @@ class limited:
             if frame.f_code.co_filename == __file__:
                 return  # the timer fires again soon
             frame = frame.f_back
-        if (what := self._meter.over(GRACE)) is not None:
+        if (what := self._meter.over(GRACE_FACTOR)) is not None:
             signal.setitimer(signal.ITIMER_REAL, REPEAT_INTERRUPT_S, REPEAT_INTERRUPT_S)
             raise BudgetExceeded(what)
 

@@ -22,8 +22,8 @@ from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded
 from harness.history.operations import CRASHED, Pair
 from harness.history.record import Scope
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, measured
-from harness.history.wording import named
+from harness.history.sentences import describe_fault_effect, format_count
+from harness.history.wording import label_faults
 
 _NUMBER: Final = re.compile(r"\d+")
 
@@ -100,11 +100,12 @@ class Coverage:
             reported = "; ".join(missing)
             missing += [why for why in _client_exception(recorded) if why not in reported]
             return Verdict(valid=UNKNOWN, why="; ".join(missing), evidence=evidence)
-        why = f"{counted(ok, 'operation')} succeeded"
+        why = f"{format_count(ok, 'operation')} succeeded"
         if faults:
             why += "; " + ", ".join(
                 (
-                    f"{c.effective} of {counted(c.injected, f'{named(kind, self._tested)} fault')} "
+                    f"{c.effective} of "
+                    f"{format_count(c.injected, f'{label_faults(kind, self._tested)} fault')} "
                     "had an effect"
                 )
                 for kind, c in faults.items()
@@ -117,14 +118,15 @@ class Coverage:
         if ok < self._min_ok:
             why = most_common_failure(recorded.pairs)
             yield (
-                f"only {counted(ok, 'operation')} succeeded, but --require-ok is {self._min_ok}: "
+                f"only {format_count(ok, 'operation')} succeeded, but --require-ok is "
+                f"{self._min_ok}: "
                 f"{why}"
             )
         for kind, required in self._min_faults.items():
             effective = faults.get(kind, FaultCount()).effective
             if effective < required:
                 yield (
-                    f"only {counted(effective, f'{kind} fault')} had an effect, but "
+                    f"only {format_count(effective, f'{kind} fault')} had an effect, but "
                     f"--require-fault asks for {required}"
                 )
 
@@ -139,7 +141,7 @@ class Coverage:
                 why = most_common_failure([p for p in tried if p.invoke.f == f])
                 why = "" if CRASHED in why else f": {why}"  # `check` reports a crash once
                 count = (
-                    f"only {counted(succeeded, f'{f} operation')}"
+                    f"only {format_count(succeeded, f'{f} operation')}"
                     if succeeded
                     else f"no {f} operation"
                 )
@@ -171,7 +173,7 @@ class Coverage:
             unread = _keys_without_final_read(recorded, final)
             if unread:
                 reads = [p for p in recorded.pairs if p.invoke.index >= final]
-                keys = counted(len(unread), "key")
+                keys = format_count(len(unread), "key")
                 yield f"no final read succeeded for {keys}: {most_common_failure(reads)}"
         if not recorded.events.of(Ended):
             yield "the run did not complete"
@@ -192,7 +194,7 @@ def most_common_failure(pairs: Sequence[Pair]) -> str:
     by_pattern = Counter(_NUMBER.sub("0", reason) for reason in reasons)
     pattern, count = by_pattern.most_common(1)[0]
     example = next(reason for reason in reasons if _NUMBER.sub("0", reason) == pattern)
-    return f"{count:,} of {counted(len(pairs), 'attempt')} ended with: {example}"
+    return f"{count:,} of {format_count(len(pairs), 'attempt')} ended with: {example}"
 
 
 def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str:
@@ -203,7 +205,9 @@ def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str
     """
     faults = [pair for pair in recorded.events.faults() if pair[0].what.fault == kind]
     reasons = [began.what.skipped for began, _ in faults] if not count.injected else []
-    reasons += [measured(ended.what.effect) for _, ended in faults if ended is not None]
+    reasons += [
+        describe_fault_effect(ended.what.effect) for _, ended in faults if ended is not None
+    ]
     reasons += [began.error for began, _ in faults]
     reasons += [e.error for e in recorded.events.of(FaultEnded) if e.what.fault == kind]
     if not faults and recorded.events.of(ApplicationEnded):

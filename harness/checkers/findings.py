@@ -14,8 +14,8 @@ from harness.checkers.verdict import Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import did
-from harness.violations import ViolationType, counted, type_of
+from harness.history.sentences import describe_fault_action
+from harness.violations import ViolationType, format_violation_count, type_of
 from harness.violations.wording import (
     answered_by,
     at_node,
@@ -28,8 +28,18 @@ from harness.violations.wording import (
 )
 
 __all__ = [
-    "Finding", "Findings", "Row", "TableBuilder", "answered_by", "at_node", "counted", "ended",
-    "keys_of", "nodes_of", "process_of", "seconds",
+    "Finding",
+    "Findings",
+    "Row",
+    "TableBuilder",
+    "answered_by",
+    "at_node",
+    "ended",
+    "format_violation_count",
+    "keys_of",
+    "nodes_of",
+    "process_of",
+    "seconds",
 ]  # fmt: skip
 
 MAX_DETAILED_FINDINGS = 20  # violations stored in detail; the rest are only counted
@@ -318,7 +328,9 @@ class TableBuilder:
                     begin_s=began.time / 1e9,
                     end_s=None if until is None else until / 1e9,
                     who=began.what.fault,
-                    what=str(did(began.what.fault, began.what.did))[:MAX_FAULT_CHARS],
+                    what=str(describe_fault_action(began.what.fault, began.what.did))[
+                        :MAX_FAULT_CHARS
+                    ],
                     fault=began.what.number,
                 )
             )

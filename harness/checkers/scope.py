@@ -19,17 +19,17 @@ from harness.checkers.durability.ledger import Ledger
 from harness.checkers.durability.write_risk import RiskWindow, failovers, primary_terms
 from harness.history.application_events import TrafficSeen
 from harness.history.events import (
-    Compared,
     Event,
     FaultBegan,
     FaultEnded,
+    ReplicasCompared,
     RolesSeen,
     SlotsSeen,
 )
 from harness.history.operations import Op
-from harness.history.record import Acted, Change, Looked, RunRecord, Scope
+from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, RunRecord, Scope
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, listed
+from harness.history.sentences import format_count, join_with_and
 
 BUS: Final = "/bus"  # suffix of the endpoints of a cluster bus link
 CLIENTS: Final = "clients"
@@ -99,7 +99,7 @@ def untested(scope: Scope, record: RunRecord) -> Iterator[str]:
     if spec.max_loss_s is not None and changes and not any(f.at_risk for f in changes):
         yield (
             "--max-loss was not tested: no acknowledged write was at risk of being lost in the "
-            f"run's {counted(len(changes), 'failover')}; increase --rate"
+            f"run's {format_count(len(changes), 'failover')}; increase --rate"
         )
 
 
@@ -123,18 +123,18 @@ def _listed_by_user(nodes: Sequence[str], record: RunRecord) -> Iterator[str]:
 
 def _node_coverage(
     recorded: Recorded, nodes: Sequence[str], answered: Mapping[str, None]
-) -> Looked:
+) -> NodeCoverage:
     """Classify each node by the strongest way in which it was tested."""
     compared = [
         node
-        for event in recorded.events.of(Compared)
+        for event in recorded.events.of(ReplicasCompared)
         if event.error is None and event.what.error is None and event.what.keys
         for node in (event.what.primary, *event.what.replicas)
     ]
     queried = [c.node for e in recorded.events.of(RolesSeen) for c in e.what.changes if c.role]
     for event in recorded.events.of(SlotsSeen):
         queried += [node for node, owners in event.what.owners.items() if owners is not None]
-    found = Looked()
+    found = NodeCoverage()
     for node in dict.fromkeys([*nodes, *answered]):
         lists = ((answered, found.answered), (compared, found.compared), (queried, found.asked))
         next((category for seen, category in lists if node in seen), found.unseen).append(node)
@@ -162,13 +162,13 @@ class _FaultEffects:
                 blocked.setdefault(self._link_kind(link), set()).add(frozenset(link.split(">")))
         return {kind: len(links) for kind, links in sorted(blocked.items())}
 
-    def by_fault(self) -> dict[str, Acted]:
+    def by_fault(self) -> dict[str, FaultCoverage]:
         """Return the summed effects of each fault kind, in alphabetical order."""
-        found: dict[str, Acted] = {}
+        found: dict[str, FaultCoverage] = {}
         reached: dict[str, bool] = {}  # by kind: whether it affected more than client links
         for began, ended in self._faults:
             kind = began.what.fault
-            acted = found.setdefault(kind, Acted())
+            acted = found.setdefault(kind, FaultCoverage())
             acted.injected += began.happened
             if ended is not None and ended.what.effective:
                 acted.effective += 1
@@ -198,7 +198,7 @@ def bypassed_disks(recorded: Recorded) -> Iterator[str]:
     """Yield why the verdict is unknown if a power loss could not undo unsynced writes."""
     ends = [e.what for e in recorded.events.of(FaultEnded) if e.what.effect.get("bypassed")]
     if ends:
-        faults = listed(sorted({end.fault for end in ends}))
+        faults = join_with_and(sorted({end.fault for end in ends}))
         reasons = list(dict.fromkeys(why for end in ends for why in end.effect["bypassed"]))
         yield (
             f"the fault {faults} could not discard unsynced writes, because the harness could not "
@@ -210,9 +210,11 @@ def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
     """Yield a warning if clock faults hit servers whose monotonic clock is the CPU's counter."""
     ends = [e.what for e in recorded.events.of(FaultEnded) if "monotonic_clock" in e.what.effect]
     if ends:
-        faults = listed(sorted({end.fault for end in ends}))
-        nodes = listed(sorted({end.effect["node"] for end in ends}))
-        clocks = listed(sorted({end.effect["monotonic_clock"].partition(" @")[0] for end in ends}))
+        faults = join_with_and(sorted({end.fault for end in ends}))
+        nodes = join_with_and(sorted({end.effect["node"] for end in ends}))
+        clocks = join_with_and(
+            sorted({end.effect["monotonic_clock"].partition(" @")[0] for end in ends})
+        )
         yield (
             f"{faults} affected only the wall clock of {nodes}: the server reads its monotonic "
             f"clock directly from the CPU's counter ({clocks}), which clock faults cannot change"
@@ -222,7 +224,7 @@ def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
 # --- failovers
 
 
-def _failovers(recorded: Recorded, workload: KeyedWorkload) -> list[Change] | None:
+def _failovers(recorded: Recorded, workload: KeyedWorkload) -> list[FailoverRecord] | None:
     """Return the failovers by time; None if the history does not record the primaries."""
     found = failovers(recorded, workload.reads)
     if not found:
@@ -243,6 +245,8 @@ def _failovers(recorded: Recorded, workload: KeyedWorkload) -> list[Change] | No
         )
 
     return [
-        Change(shard=shard, old=old, new=new, at_s=time / 1e9, at_risk=sum(map(at_risk, windows)))
+        FailoverRecord(
+            shard=shard, old=old, new=new, at_s=time / 1e9, at_risk=sum(map(at_risk, windows))
+        )
         for shard, old, new, time, windows in found
     ]

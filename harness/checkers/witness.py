@@ -202,7 +202,7 @@ def diagnosis_of_anomaly(name: str, keys: Sequence[Any], cycle: int = 0) -> Diag
     return Diagnosis(id=id, keys=keys, heading=heading, summary=summary)
 
 
-def holds(evidence: Mapping[str, Any]) -> Sequence[str]:
+def strongest_satisfied_models(evidence: Mapping[str, Any]) -> Sequence[str]:
     """Return the strongest models or levels that were found to hold, if the evidence has them."""
     found = evidence.get("holds")
     return found if isinstance(found, list) else []

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import click
 
-from harness.cli.completion import registered
+from harness.cli.completion import name_completer
 from harness.cli.parameters import Command
 from harness.errors import UsageError
-from harness.history.sentences import did, measured
+from harness.history.sentences import describe_fault_action, describe_fault_effect
 from harness.printing import echo, echo_json
-from harness.testing.launcher import ask
+from harness.testing.launcher import send_control_request
 from harness.testing.state_file import find_database
 
 NAME = click.option(
@@ -34,7 +34,7 @@ NAME = click.option(
     },
 )
 @click.argument("words", nargs=-1, required=True, metavar="FAULT [NODE] [ARGUMENT=VALUE]…",
-                shell_complete=registered("harness.faults"))  # fmt: skip
+                shell_complete=name_completer("harness.faults"))  # fmt: skip
 @click.option(
     "--for",
     "for_s",
@@ -62,12 +62,15 @@ def fault(words: tuple[str, ...], for_s: str | None, name: str | None, as_json: 
     request = {"fault": " ".join(positional), **arguments} | (
         {} if for_s is None else {"for": for_s}
     )
-    reply = ask(find_database(name), "POST", "/faults", request)
+    reply = send_control_request(find_database(name), "POST", "/faults", request)
     if as_json:
         echo_json(reply)
         return 0
     ends = "" if for_s is None else f"; will be healed after {reply['for_s']:g} s"
-    echo(f"{reply['number']}  {reply['fault']}: {did(reply['fault'], reply['did'])}{ends}")
+    echo(
+        f"{reply['number']}  {reply['fault']}: "
+        f"{describe_fault_action(reply['fault'], reply['did'])}{ends}"
+    )
     return 0
 
 
@@ -88,14 +91,14 @@ def heal(number: int | None, name: str | None, as_json: bool) -> int:
     NUMBER is the number that `harness fault` printed. Without it, all active faults are healed. The
     command returns when all nodes are running again.
     """
-    healed = ask(
+    healed = send_control_request(
         find_database(name), "DELETE", "/faults" if number is None else f"/faults/{number}"
     )
     for each in healed:
         if as_json:
             echo_json(each)
             continue
-        effect = measured(each["effect"]) or "the fault had an effect"
+        effect = describe_fault_effect(each["effect"]) or "the fault had an effect"
         effect = effect if each["effective"] else "the fault had no effect"
         echo(f"{each['number']}  {each['fault']} healed: {effect}")
     if not healed and not as_json:

@@ -12,24 +12,24 @@ import msgspec
 
 from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
-from harness.checkers.history_files.check import Reading, check_file, explanation_lines
+from harness.checkers.history_files.check import HistoryFileOptions, check_file, explanation_lines
 from harness.checkers.history_files.initial_values import read_per_key
 from harness.checkers.history_files.model_matching import ALL, check_all, model_lines
 from harness.checkers.history_files.orders import orders
 from harness.checkers.isolation import LEVELS
-from harness.cli.completion import registered
-from harness.cli.mapping import field_options, mapping_options
-from harness.cli.output.checks import Row, failed, print_csv, print_json, print_rows
+from harness.cli.completion import name_completer
+from harness.cli.field_mapping import field_options, mapping_options
+from harness.cli.output.checks import Row, error_row, print_csv, print_json, print_rows
 from harness.cli.output.screen import VERBOSE
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
 from harness.errors import HistoryError, Interrupted, UsageError
 from harness.formats import FORMATS
-from harness.formats.folders import histories, is_run
+from harness.formats.folders import find_history_files, is_run_folder
 from harness.history.operations import History
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.inputs.files import create_folder_of
 from harness.results import find_run
 from harness.verdicts import UNKNOWN, worst_code
@@ -38,7 +38,7 @@ from harness.verdicts import UNKNOWN, worst_code
 # files.
 if TYPE_CHECKING:
     from harness.checkers.witness import Witness
-    from harness.pipeline import Judged
+    from harness.pipeline import CheckedRun
     from harness.report.history_page import CheckedHistory
 
 
@@ -71,7 +71,7 @@ if TYPE_CHECKING:
 @click.option(
     "--model",
     default=None,
-    shell_complete=registered("harness.models", ALL, *LEVELS, *MODELS, *convergence.MODELS),
+    shell_complete=name_completer("harness.models", ALL, *LEVELS, *MODELS, *convergence.MODELS),
     metavar="NAME",
     help="Data type, isolation level or consistency model to check against. A data type, such as "
     "register, is checked for linearizability. `all` tries every model that fits the history; see "
@@ -193,15 +193,17 @@ def command(
     the worst verdict: 0 valid, 1 invalid, 2 unknown.
     """
     reading, options = None, field_options(params)
-    paths = _found(files, params["format_name"])
+    paths = _find_histories(files, params["format_name"])
     if model is None and (options or merge):
         raise UsageError("--field, --operation, --outcome and --merge require --model")
     if model is not None:
-        value = None if initial is None else _value(initial)
-        reading = Reading(model=model, initial=value, observe_differed=differed == "observe",
-                      options=options, **params)  # fmt: skip
+        value = None if initial is None else _parse_json_or_string(initial)
+        observe = differed == "observe"
+        reading = HistoryFileOptions(
+            model=model, initial=value, observe_differed=observe, options=options, **params
+        )
         if merge:
-            first, *others = _parts(paths)
+            first, *others = _files_to_merge(paths)
             paths, reading = [first], dataclasses.replace(reading, merge=others)
     if report is not None and reading is None and len(paths) > 1:
         raise UsageError(
@@ -210,14 +212,14 @@ def command(
         )
     if form == "csv":
         print_csv(None)
-    judging = _Judging(reading, report, explain=explain, several=len(paths) > 1)
+    judging = _BatchChecker(reading, report, explain=explain, several=len(paths) > 1)
     alone, report_path = len(paths) == 1 and form is None, None
     # All files share one progress line, because a memory limit may leave no room for more threads.
     with LiveLine() as live:
         for number, path in enumerate(paths, 1):
             live(f"checking {number} of {len(paths)}: {path}" if paths[1:] else f"checking {path}")
             try:
-                row = judging.row(path, live, alone=alone)
+                row = judging.check_and_record(path, live, alone=alone)
             except KeyboardInterrupt:
                 live("")
                 if form is None and judging.rows:
@@ -225,7 +227,7 @@ def command(
                 raise Interrupted(f"interrupted while checking {path}") from None
             if form is not None:
                 (print_json if form == "json" else print_csv)(row)
-        if _are_parts(judging.processes):
+        if _look_like_per_client_logs(judging.processes):
             live(
                 "warning: these files have different clients and look like parts of one history; "
                 "each was checked alone: pass --merge to check them together\n"
@@ -244,31 +246,39 @@ def command(
     return worst_code([row.exit_code for row in judging.rows])
 
 
-def _found(files: Sequence[Path], format_name: str | None) -> list[Path]:
+def _find_histories(files: Sequence[Path], format_name: str | None) -> list[Path]:
     """Expand folders to the histories in them. A folder without histories is returned as is."""
     found: list[Path] = []
     for path in files:
-        within = histories(path, format_name) if path.is_dir() and not is_run(path) else []
+        within = (
+            find_history_files(path, format_name)
+            if path.is_dir() and not is_run_folder(path)
+            else []
+        )
         found += within or [path]
     return found
 
 
-def _parts(found: Sequence[Path]) -> list[Path]:
+def _files_to_merge(found: Sequence[Path]) -> list[Path]:
     """Return the files to merge, each once. Raises `UsageError`."""
     for path in found:
         if path.is_dir():
-            why = "a run folder cannot be merged" if is_run(path) else "no history in this folder"
+            why = (
+                "a run folder cannot be merged"
+                if is_run_folder(path)
+                else "no history in this folder"
+            )
             raise UsageError(f"--merge: {path}: {why}")
     return list({path.resolve(): path for path in found}.values())
 
 
-def _are_parts(processes: Sequence[frozenset[str]]) -> bool:
+def _look_like_per_client_logs(processes: Sequence[frozenset[str]]) -> bool:
     """Return whether files with these processes look like the logs of different clients."""
     are_disjoint = sum(map(len, processes)) == len(frozenset().union(*processes))
     return len(processes) > 1 and (are_disjoint or all(len(clients) == 1 for clients in processes))
 
 
-class _Judging:
+class _BatchChecker:
     """Checks history files one at a time and collects the results.
 
     Attributes:
@@ -278,10 +288,10 @@ class _Judging:
     """
 
     def __init__(
-        self, how: Reading | None, report: Path | None, *, explain: bool, several: bool
+        self, how: HistoryFileOptions | None, report: Path | None, *, explain: bool, several: bool
     ) -> None:
         self.rows: list[Row] = []
-        self.shown: list[CheckedHistory] = []
+        self.report_entries: list[CheckedHistory] = []
         self.processes: list[frozenset[str]] = []
         self._noted: set[str] = set()
         self._how = how
@@ -289,18 +299,18 @@ class _Judging:
         self._explain = explain
         self._several = several
 
-    def row(self, path: Path, live: LiveLine, *, alone: bool) -> Row:
+    def check_and_record(self, path: Path, live: LiveLine, *, alone: bool) -> Row:
         """Check a history and return its output row. A `UsageError` becomes an error row, so that
         the other files are still checked; with `alone`, it is raised.
         """
         try:
-            row = self._judged(path, live)
+            row = self._check_path(path, live)
         except UsageError as e:
             if alone:
                 raise
-            row = failed(str(path), str(e))
+            row = error_row(str(path), str(e))
             if self._report is not None:
-                self._show(str(path), Verdict(valid=UNKNOWN, why=str(e)), None)
+                self._add_to_report(str(path), Verdict(valid=UNKNOWN, why=str(e)), None)
         for note in row.notes:
             text = note.removeprefix(f"{path}: ")
             if text not in self._noted or not text.startswith("fields used"):
@@ -321,15 +331,15 @@ class _Judging:
         from harness.report.history_page import write_histories
 
         live("writing the report")
-        write_histories(self._report, self._how.model, self.shown)
+        write_histories(self._report, self._how.model, self.report_entries)
         return self._report
 
-    def _judged(self, path: Path, live: LiveLine) -> Row:
+    def _check_path(self, path: Path, live: LiveLine) -> Row:
         how = self._how
-        if path.is_dir() and not is_run(path):
+        if path.is_dir() and not is_run_folder(path):
             raise UsageError(f"{path}: no history in this folder")
         if how is None:
-            run = _judged_again(path, (lambda text: None) if self._several else live)
+            run = _recheck_run(path, (lambda text: None) if self._several else live)
             if self._report is not None:
                 from harness.report.page import write_report
 
@@ -341,14 +351,16 @@ class _Judging:
         assert subject is not None
         if self._several and not subject.ours and found.operations and subject.form.source:
             self.processes += filter(None, [subject.processes])
-        others = how.merge if len(how.merge) < 2 else [f"{counted(len(how.merge), 'other file')}"]
+        others = (
+            how.merge if len(how.merge) < 2 else [f"{format_count(len(how.merge), 'other file')}"]
+        )
         name = " + ".join(map(str, (path, *others)))
         if self._report is not None:
             try:
                 _ = found.recorded.pairs  # the check itself may only have scanned the file
             except HistoryError as e:
                 raise UsageError(str(e)) from e
-            self._show(name, verdict, found.recorded, orders(found))
+            self._add_to_report(name, verdict, found.recorded, orders(found))
         results = Results(valid=verdict.valid, why=verdict.why, expect="valid",
                           claims={how.model: verdict}, warnings=list(found.warnings))  # fmt: skip
         lines = model_lines(verdict)
@@ -356,7 +368,7 @@ class _Judging:
         return Row(file=name, results=results, operations=found.operations, explanation=lines,
                    notes=subject.known_layout.notes)  # fmt: skip
 
-    def _show(
+    def _add_to_report(
         self, name: str, verdict: Verdict, recorded: Recorded | None, orders: Sequence[Witness] = ()
     ) -> None:
         """Add a history to the HTML report.
@@ -369,21 +381,23 @@ class _Judging:
 
         failed = recorded is None
         some = Recorded(History()) if recorded is None else recorded
-        self.shown.append(CheckedHistory(name, verdict, some, failed=failed, orders=orders))
+        self.report_entries.append(
+            CheckedHistory(name, verdict, some, failed=failed, orders=orders)
+        )
 
 
-def _judged_again(path: Path, say: Callable[[str], None]) -> Judged:
+def _recheck_run(path: Path, say: Callable[[str], None]) -> CheckedRun:
     from harness import pipeline
 
     try:
-        return pipeline.judge_again(find_run(path), say)
+        return pipeline.recheck_run(find_run(path), say)
     except RecursionError:
         raise UsageError(f"{path}: a value is nested too deeply") from None
     except MemoryError:
         raise UsageError(f"{path}: not enough memory to check this run") from None
 
 
-def _value(text: str) -> Any:
+def _parse_json_or_string(text: str) -> Any:
     try:
         return msgspec.json.decode(text)
     except msgspec.DecodeError:

@@ -13,9 +13,9 @@ from typing import Any
 import click
 
 from harness.cli.help import GroupedHelp, Row
-from harness.cli.output.screen import Lasting, echo_prose
+from harness.cli.output.screen import PipeSafeStdout, echo_prose
 from harness.errors import HarnessError, Interrupted, Unreachable, UsageError
-from harness.inputs import code as users_code
+from harness.inputs import user_errors as users_code
 from harness.printing import echo
 from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
 
@@ -51,7 +51,7 @@ GROUPS: Mapping[str, str] = {
 }
 
 
-def _imported(name: str) -> Any:
+def _import_command(name: str) -> Any:
     module = COMMANDS[name][0]
     if module is not None:
         module, _, attribute = module.partition(":")
@@ -61,7 +61,7 @@ def _imported(name: str) -> Any:
     return load("harness.commands", name)
 
 
-class Commands(GroupedHelp, click.Group):
+class LazyCommandGroup(GroupedHelp, click.Group):
     """A group that imports a command to call it, but not to list it."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -74,7 +74,7 @@ class Commands(GroupedHelp, click.Group):
         gc_was_enabled = gc.isenabled()
         gc.disable()
         try:
-            command: click.Command = _imported(cmd_name)
+            command: click.Command = _import_command(cmd_name)
         finally:
             if gc_was_enabled:
                 gc.enable()
@@ -85,9 +85,9 @@ class Commands(GroupedHelp, click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         unknown = args and args[0] not in COMMANDS and not args[0].startswith("-")
         if unknown and not ctx.resilient_parsing:  # shell completion must print no errors
-            from harness.registry import meant
+            from harness.registry import did_you_mean
 
-            ctx.fail(f"no such command {args[0]!r}{meant(args[0], COMMANDS)}")
+            ctx.fail(f"no such command {args[0]!r}{did_you_mean(args[0], COMMANDS)}")
         return super().resolve_command(ctx, args)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -107,7 +107,7 @@ class Commands(GroupedHelp, click.Group):
 
 
 @click.group(
-    cls=Commands,
+    cls=LazyCommandGroup,
     context_settings={"max_content_width": 100},
     examples={
         "Watch Redis lose a value that a client has read": "harness demo",
@@ -133,38 +133,40 @@ def cli() -> None:
 def run_command(args: list[str]) -> int:
     """Run a command line and return its exit code."""
     original_stdout = sys.stdout
-    sys.stdout = Lasting(original_stdout)
+    sys.stdout = PipeSafeStdout(original_stdout)
     try:
         code = cli.main(args=args, prog_name="harness", standalone_mode=False)
         return code if isinstance(code, int) else 0
     except click.UsageError as e:
         where = f" (see `{e.ctx.command_path} --help`)" if e.ctx is not None else ""
-        return _failed(USAGE, " ".join(e.format_message().split()) + where)
+        return _report_error(USAGE, " ".join(e.format_message().split()) + where)
     except UsageError as e:
-        return _failed(USAGE, str(e))
+        return _report_error(USAGE, str(e))
     except Interrupted as e:
-        return _failed(INTERRUPTED, str(e))
+        return _report_error(INTERRUPTED, str(e))
     except (click.Abort, KeyboardInterrupt):
-        return _failed(INTERRUPTED, "interrupted")
+        return _report_error(INTERRUPTED, "interrupted")
     except Unreachable as e:
-        return _failed(UNREACHABLE, str(e))
+        return _report_error(UNREACHABLE, str(e))
     except HarnessError as e:
-        return _failed(CRASH, str(e))
+        return _report_error(CRASH, str(e))
     except SystemExit as e:  # click exits after shell completion, and after a broken pipe
         if os.environ.get("_HARNESS_COMPLETE") and isinstance(e.code, int):
             return e.code
-        return _failed(CRASH, "cannot write the output: broken pipe")
+        return _report_error(CRASH, "cannot write the output: broken pipe")
     except Exception as e:
-        if (user_code_error := users_code.place(e)) is not None:
-            return _failed(USAGE, user_code_error)
+        if (user_code_error := users_code.locate_user_error(e)) is not None:
+            return _report_error(USAGE, user_code_error)
         traceback.print_exc()
-        what = users_code.said(e)
-        return _failed(CRASH, f"this is a bug in the harness itself; please report it: {what}")
+        what = users_code.describe_exception(e)
+        return _report_error(
+            CRASH, f"this is a bug in the harness itself; please report it: {what}"
+        )
     finally:
         sys.stdout = original_stdout
 
 
-def _failed(code: int, message: str) -> int:
+def _report_error(code: int, message: str) -> int:
     # The message of an interruption ends with the command to resume, which must stay in one line.
     (echo if code == INTERRUPTED else echo_prose)(f"harness: {message}", err=True)
     return code

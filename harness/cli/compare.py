@@ -10,7 +10,7 @@ from harness.cli.output import screen
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import UsageError
-from harness.history.sentences import counted, listed
+from harness.history.sentences import format_count, join_with_and
 from harness.report.overview import Test, differences, tests
 from harness.results.listing import entries
 
@@ -49,12 +49,12 @@ def command(before: Path, after: Path) -> int:
         screen.echo_prose(f"{name}: {'; '.join(changed) or 'same verdicts'}")
         worse += [name] * is_worse
     if screen.is_terminal():
-        subject = f"{counted(len(names), 'test')} compared"
+        subject = f"{format_count(len(names), 'test')} compared"
         if worse:
-            reason = f"Worse, missing, or new and not valid: {listed(worse, 5)}."
-            screen.show(screen.closing("worse", subject, reason))
+            reason = f"Worse, missing, or new and not valid: {join_with_and(worse, 5)}."
+            screen.show(screen.closing_block("worse", subject, reason))
         else:
-            screen.show(screen.closing("not worse", subject, colour="green"))
+            screen.show(screen.closing_block("not worse", subject, colour="green"))
     return int(bool(worse))
 
 

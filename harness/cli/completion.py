@@ -11,20 +11,20 @@ from harness.registry import names
 Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
-def registered(group: str, *others: str) -> Complete:
+def name_completer(group: str, *others: str) -> Complete:
     """Return a shell completer for the names in an entry point group, plus `others`."""
-    return lambda context, option, typed: _beginning(typed, [*names(group), *others])
+    return lambda context, option, typed: _with_prefix(typed, [*names(group), *others])
 
 
-def registered_list(group: str, *others: str) -> Complete:
+def name_list_completer(group: str, *others: str) -> Complete:
     """Return a function that completes the last of several names with commas between them."""
 
     def complete(context: click.Context, option: click.Parameter, typed: str) -> list[str]:
         before, comma, last = typed.rpartition(",")
-        return [f"{before}{comma}{name}" for name in _beginning(last, [*names(group), *others])]
+        return [f"{before}{comma}{name}" for name in _with_prefix(last, [*names(group), *others])]
 
     return complete
 
 
-def _beginning(typed: str, known: Iterable[str]) -> list[str]:
+def _with_prefix(typed: str, known: Iterable[str]) -> list[str]:
     return [name for name in known if name.startswith(typed)]

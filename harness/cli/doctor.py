@@ -16,7 +16,7 @@ from typing import Any
 import click
 
 from harness.cli.parameters import Command
-from harness.cli.servers import place_options
+from harness.cli.server_options import deployment_options
 from harness.environments.guard import clean_leftovers
 from harness.environments.protocol import LooksAtHosts
 from harness.environments.shell import require
@@ -35,19 +35,19 @@ class Finding:
     detail: str
 
 
-def examine() -> Iterator[Finding]:
+def examine_machine() -> Iterator[Finding]:
     """Yield all findings, the most needed first; absent tools raise nothing."""
     yield Finding("python", sys.version_info >= (3, 11), platform.python_version())
-    yield Finding("cores and memory", True, f"{os.cpu_count()} cores, {_memory()}")
+    yield Finding("cores and memory", True, f"{os.cpu_count()} cores, {_total_memory()}")
     yield from (Finding(*found) for plugin in plugins() for found in plugin.installed())
     uvloop = importlib.util.find_spec("uvloop") is not None
     yield Finding(
         "uvloop", uvloop, "" if uvloop else "the built-in servers use asyncio's default event loop"
     )
-    yield _tool("C++ compiler", ("c++", "--version"))
+    yield _check_tool("C++ compiler", ("c++", "--version"))
     yield from environments()
-    yield _netem()
-    yield _chromium()
+    yield _check_netem()
+    yield _check_chromium()
 
 
 def _run(command: tuple[str, ...]) -> tuple[bool, str]:
@@ -61,17 +61,17 @@ def _run(command: tuple[str, ...]) -> tuple[bool, str]:
     return done.returncode == 0, output.splitlines()[0] if output else ""
 
 
-def _tool(what: str, command: tuple[str, ...]) -> Finding:
+def _check_tool(what: str, command: tuple[str, ...]) -> Finding:
     present, output = _run(command)
     return Finding(what, present, output)
 
 
-def _command(what: str, command: tuple[str, ...], detail: str) -> Finding:
+def _check_command(what: str, command: tuple[str, ...], detail: str) -> Finding:
     present, output = _run(command)
     return Finding(what, present, detail if present else output)
 
 
-def _netem() -> Finding:
+def _check_netem() -> Finding:
     """Test netem in a new network namespace, so that the machine's network is not affected."""
     command = (
         "unshare",
@@ -80,17 +80,17 @@ def _netem() -> Finding:
         "-c",
         "ip link set lo up && tc qdisc add dev lo root netem delay 1ms",
     )
-    return _command("tc netem", command, "works")
+    return _check_command("tc netem", command, "works")
 
 
-def _chromium() -> Finding:
+def _check_chromium() -> Finding:
     for name in ("chromium", "chromium-browser", "google-chrome"):
         if shutil.which(name):
-            return _tool("Chromium", (name, "--version"))
+            return _check_tool("Chromium", (name, "--version"))
     return Finding("Chromium", False, "not on PATH (needed only for this project's browser tests)")
 
 
-def _memory() -> str:
+def _total_memory() -> str:
     try:
         size = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     except (ValueError, OSError):
@@ -101,14 +101,14 @@ def _memory() -> str:
 def environments() -> Iterator[Finding]:
     """Yield for each environment whether it works here, or what is missing, and the remedy."""
     yield Finding("--env local", True, "always available")
-    for name, check in (("netns", _netns), ("docker", _docker), ("ssh", _ssh)):
+    for name, check in (("netns", _check_netns), ("docker", _check_docker), ("ssh", _check_ssh)):
         try:
             yield Finding(f"--env {name}", True, check())
         except UsageError as e:
             yield Finding(f"--env {name}", False, str(e))
 
 
-def _netns() -> str:
+def _check_netns() -> str:
     if sys.platform != "linux":
         raise UsageError("network namespaces require Linux: use --env local")
     if os.geteuid() != 0:
@@ -120,7 +120,7 @@ def _netns() -> str:
     return "network namespaces can be created"
 
 
-def _docker() -> str:
+def _check_docker() -> str:
     from harness.environments.docker.engine import connect, require_tools
 
     version = connect().version()["Version"]
@@ -128,7 +128,7 @@ def _docker() -> str:
     return f"engine {version}"
 
 
-def _ssh() -> str:
+def _check_ssh() -> str:
     from harness.environments.ssh.examine import HOW
 
     found, output = _run(("ssh-add", "-l"))
@@ -168,7 +168,7 @@ def clean() -> list[str]:
     },
 )
 @click.option("--clean", "cleans", is_flag=True, help="Clean up after killed runs.")
-@place_options(lambda option: option.looked_at)
+@deployment_options(lambda option: option.looked_at)
 def command(cleans: bool, **given: Any) -> int:
     """Show which servers and tools are available on this machine."""
     if cleans:
@@ -177,7 +177,7 @@ def command(cleans: bool, **given: Any) -> int:
         return 0
     place = Place(**given)
     kind = load("harness.environments", environment_of(None, place, None))
-    findings = examine()
+    findings = examine_machine()
     if isinstance(kind, LooksAtHosts):
         findings = (Finding(*found) for found in asyncio.run(kind.look_at(place)))
     for finding in findings:

@@ -11,7 +11,7 @@ from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command
 from harness.results import find_run
-from harness.testing.launcher import end
+from harness.testing.launcher import stop_background_database
 from harness.testing.state_file import find_database
 
 
@@ -38,8 +38,8 @@ def command(name: str | None, outputs: Outputs) -> int:
     valid, 1 if it is invalid, and 2 if the verdict is unknown.
     """
     entry = find_database(name)
-    run_index = outputs.begin(entry.name)
+    run_index = outputs.announce_runs(entry.name)
     with LiveLine(quiet=outputs.form != "text") as line:
         line(f"stopping {entry.name} and checking the recorded commands")
-        run = find_run(Path(end(entry).run))
+        run = find_run(Path(stop_background_database(entry).run))
     return outputs.add(run_index, run.read_results(), run).code

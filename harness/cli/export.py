@@ -10,25 +10,25 @@ from urllib.parse import quote
 import click
 
 from harness import printing
-from harness.cli.mapping import field_options, mapping_options
+from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import HistoryError, UsageError
 from harness.formats import detect, read_files
 from harness.formats.exports import (
-    Shaped,
+    ExportedEvent,
     by_key,
     has_transactions,
-    shaped,
+    to_exported_events,
     write_edn,
     write_json,
     write_table,
 )
-from harness.formats.layout import FieldOptions, Layout, Reading
-from harness.formats.own import is_in_run
+from harness.formats.layout import FieldOptions, Layout, ReaderOptions
+from harness.formats.native_jsonl import is_in_run
 from harness.history import NEMESIS, History, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 
 
 @click.command(
@@ -71,15 +71,17 @@ def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
     try:
         with LiveLine() as live:
             live(f"reading {file}")
-            history, keyed, layout = _read(file, field_options(given), by_key=keys is not None)
+            history, keyed, layout = _read_exportable_history(
+                file, field_options(given), by_key=keys is not None
+            )
         for note in layout.notes:
             printing.echo(f"note: {note}", err=True)
         for warning in layout.warnings:
             printing.echo(f"warning: {warning}", err=True)
-        events = shaped(history, keyed=keyed)
+        events = to_exported_events(history, keyed=keyed)
         keyed = keyed and not has_transactions(history, keyed=True)
         if keys is None:
-            for line in _lines(events, name, keyed):
+            for line in _format_lines(events, name, keyed):
                 printing.echo_data(line)
         elif not keyed:
             raise UsageError(
@@ -87,20 +89,22 @@ def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
                 "pairs; remove --keys"
             )
         else:
-            _write_each(keys, by_key(events), name)
+            _write_file_per_key(keys, by_key(events), name)
     except HistoryError as e:
         raise UsageError(str(e)) from e
     return 0
 
 
-def _read(file: Path, options: FieldOptions, *, by_key: bool) -> tuple[History, bool, Layout]:
+def _read_exportable_history(
+    file: Path, options: FieldOptions, *, by_key: bool
+) -> tuple[History, bool, Layout]:
     """Return a history, whether its values are [key, value] pairs, and its layout.
 
     Operations that replicas served are omitted from a run's history, because they may be stale.
     `by_key` means that the user passed --keys.
     """
     path = file / "history.jsonl" if file.is_dir() else file
-    how = Reading(nil_is_a_value=True, options=options)
+    how = ReaderOptions(nil_is_a_value=True, options=options)
     history, layout = read_files([path], [detect(path, None)], how)
     if not is_in_run(path):
         return history, layout.keyed or (by_key and _has_keys(history.pairs())), layout
@@ -113,7 +117,7 @@ def _read(file: Path, options: FieldOptions, *, by_key: bool) -> tuple[History, 
         history = History(op for op in history if op.process == NEMESIS or id(op) not in others)
         left_out = len(recorded.pairs) - len(primary_pairs)
         layout.warnings.append(
-            f"omitted {counted(left_out, 'operation')} served by replicas from the export"
+            f"omitted {format_count(left_out, 'operation')} served by replicas from the export"
         )
     return history, keyed, layout
 
@@ -122,17 +126,17 @@ def _has_keys(pairs: Sequence[Pair]) -> bool:
     return all(type(p.invoke.value) is list and len(p.invoke.value) == 2 for p in pairs)
 
 
-def _lines(events: Iterator[Shaped], name: str, keyed: bool) -> Iterator[str]:
+def _format_lines(events: Iterator[ExportedEvent], name: str, keyed: bool) -> Iterator[str]:
     if name == "csv":
         return write_table(events, keyed=keyed)
     return (write_edn if name == "edn" else write_json)(events)
 
 
-def _write_each(folder: Path, events: dict[str, list[Shaped]], name: str) -> None:
+def _write_file_per_key(folder: Path, events: dict[str, list[ExportedEvent]], name: str) -> None:
     try:
         folder.mkdir(parents=True, exist_ok=True)
         for key, own in events.items():
-            lines = _lines(iter(own), name, keyed=False)
+            lines = _format_lines(iter(own), name, keyed=False)
             path = folder / f"{quote(key, safe='')[:200]}.{name}"
             path.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
     except OSError as e:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import click
 
-from harness.printing import Styled, as_line, echo
+from harness.printing import Styled, echo, format_safe_line
 
 Row = tuple[str, str]  # a term, such as `--seed N`, and its description
 
@@ -25,7 +25,7 @@ _REMARK: Final = re.compile(r"\s+(\[(?:default|env var).*\])$")
 _RANGE: Final = re.compile(r"\s+\[\S*x[<>]=\d+\]$|; \S*x[<>]=\d+(?=\]$)")
 
 
-def wrapped(text: str, width: int, first: str = "", others: str | None = None) -> list[str]:
+def wrap_help_text(text: str, width: int, first: str = "", others: str | None = None) -> list[str]:
     """Return text as lines with these prefixes. Flags and names are never split at a hyphen."""
     glued = " ".join(text.split()).replace("[default: ", "[default:\0")
     lines = textwrap.wrap(
@@ -35,21 +35,21 @@ def wrapped(text: str, width: int, first: str = "", others: str | None = None) -
     return [line.replace("[default:\0", "[default: ") for line in lines]
 
 
-def columns(rows: Sequence[Row], width: int) -> list[str]:
+def format_two_columns(rows: Sequence[Row], width: int) -> list[str]:
     """Return indented terms, each with its description in a second column."""
     term_width = max((len(term) for term, _ in rows if len(term) <= TERM_MAX), default=4)
     indent = " " * (term_width + 4)
     lines = []
     for term, text in rows:
         if len(term) <= term_width and text.strip():
-            lines += wrapped(text, width, f"  {term:{term_width}}  ", indent)
+            lines += wrap_help_text(text, width, f"  {term:{term_width}}  ", indent)
         else:
-            lines += [f"  {term}", *wrapped(text, width, indent)]
+            lines += [f"  {term}", *wrap_help_text(text, width, indent)]
     return lines
 
 
 def section(title: str, lines: Iterable[str]) -> list[str]:
-    return ["", as_line(Styled(f"{title}:", bold=True)), *lines]
+    return ["", format_safe_line(Styled(f"{title}:", bold=True)), *lines]
 
 
 def _print_short_help(ctx: click.Context, option: click.Parameter, wanted: bool) -> None:
@@ -110,22 +110,25 @@ class GroupedHelp(click.Command):
         """Return the text of `-h` if `short`, otherwise that of `--help`."""
         width = ctx.make_formatter().width
         usage = " ".join([ctx.command_path, *self.collect_usage_pieces(ctx)])
-        lines = [as_line(Styled("Usage:", bold=True), f" {usage}")]
+        lines = [format_safe_line(Styled("Usage:", bold=True), f" {usage}")]
         paragraphs = inspect.cleandoc(self.help or "").split("\n\n")
         for paragraph in paragraphs[:1] if short else paragraphs:
-            lines += ["", *wrapped(paragraph, width)]
+            lines += ["", *wrap_help_text(paragraph, width)]
         for title, rows in self.sections(ctx, short=short).items():
-            lines += section(title, columns(rows, width))
+            lines += section(title, format_two_columns(rows, width))
         examples = []
         for purpose, command in self.examples.items():
-            examples += [*([] if short else wrapped(purpose, width, "  # ")), f"  {command}"]
+            examples += [*([] if short else wrap_help_text(purpose, width, "  # ")), f"  {command}"]
         return lines + (section("Examples", examples) if examples else [])
 
     def sections(self, ctx: click.Context, *, short: bool) -> dict[str, list[Row]]:
         """Return the rows between the description and the examples, by their title."""
         grouped = self.grouped_options() or {"Options": []}
         titles = list(grouped)[:1] if short else list(grouped)
-        rows = {title: [_row(each, ctx, short) for each in grouped[title]] for title in titles}
+        rows = {
+            title: [_option_help_row(each, ctx, short) for each in grouped[title]]
+            for title in titles
+        }
         if short:
             everything = "all options" if len(grouped) > 1 else "the full help"
             rows[titles[0]].append(("--help", f"Show {everything}."))
@@ -135,7 +138,7 @@ class GroupedHelp(click.Command):
         return rows
 
 
-def _row(option: click.Option, ctx: click.Context, short: bool) -> Row:
+def _option_help_row(option: click.Option, ctx: click.Context, short: bool) -> Row:
     record = option.get_help_record(ctx)
     assert record is not None, "hidden options are in no group"
     term, text = record[0], _RANGE.sub("", record[1])

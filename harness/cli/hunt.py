@@ -25,7 +25,7 @@ from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
-from harness.cli.run import given_spec, read_application, read_faults, read_login
+from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
 from harness.errors import HarnessError, UsageError
 from harness.registry import load
 from harness.results import plan_run
@@ -33,11 +33,13 @@ from harness.spec import Spec, parse_concurrency
 
 DEFAULT_BUDGET_S = 600.0
 # Options of `harness run` that a hunt redefines, or that control the output of a single run.
-OWN = frozenset(
+EXCLUDED_RUN_OPTIONS = frozenset(
     {"seed", "test_count", "repeat", "repeat_s", "trace", "results_dir", "expect", "form", "junit",
      "summary", "baseline", "allow_unknown"}
 )  # fmt: skip
-RESUMING = frozenset({"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"})
+ALLOWED_WITH_RESUME = frozenset(
+    {"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"}
+)
 # Defaults to show in --help for the `harness run` options that a hunt does not randomize.
 DEFAULTS = {
     "target": "redis",
@@ -165,7 +167,7 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
         os.environ[PASSWORD] = password  # for the processes of the runs
     read_faults(params)
     read_application(params)
-    spec = given_spec(secrets.randbelow(2**31) if seed is None else seed, **params)
+    spec = unresolved_spec(secrets.randbelow(2**31) if seed is None else seed, **params)
     changes: dict[str, Any] = {"concurrency": parse_concurrency(concurrency, spec.node_count)}
     if params["environment"] is None and spec.environment == "local" and can_simulate(spec):
         changes["environment"] = SIMULATED
@@ -194,7 +196,7 @@ def _refuse_new_options() -> None:
     context = click.get_current_context()
     for option in context.command.params:
         typed = context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
-        if typed and option.name not in RESUMING:
+        if typed and option.name not in ALLOWED_WITH_RESUME:
             raise UsageError(f"--resume reuses the original options: remove {option.opts[0]}")
 
 
@@ -210,4 +212,6 @@ def _without_default(option: click.Parameter) -> click.Parameter:
     return option
 
 
-command.params += [_without_default(p) for p in run_options.params if p.name not in OWN]
+command.params += [
+    _without_default(p) for p in run_options.params if p.name not in EXCLUDED_RUN_OPTIONS
+]

@@ -13,13 +13,13 @@ import click
 from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
 from harness.checkers.isolation import LEVELS
-from harness.cli.help import Row, columns
+from harness.cli.help import Row, format_two_columns
 from harness.cli.parameters import Command
 from harness.db import Database, TargetOptions
 from harness.environments.protocol import CanStart, Environment, EnvironmentOptions
 from harness.errors import HarnessError, UsageError
 from harness.hunting import bugs_of
-from harness.inputs.placement import DECLARED, example
+from harness.inputs.placement import DECLARED_OPTIONS, example_deployment
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo
@@ -28,8 +28,8 @@ from harness.registry import load, usable_names
 # Five nodes are enough for every fault. The addresses are placeholders and are never contacted.
 NODES = 5
 ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, NODES + 1))
-Located = tuple[Database, Environment]
-Places = tuple[dict[str, list[Located]], dict[str, str]]
+Deployment = tuple[Database, Environment]
+Deployments = tuple[dict[str, list[Deployment]], dict[str, str]]
 UNAVAILABLE = "not available on this machine"
 KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults")
 
@@ -57,23 +57,27 @@ def command(kind: str | None, verbose: bool) -> int:
     """
     width = shutil.get_terminal_size().columns - 1
     wraps = kind is not None or sys.stdout.isatty()
-    found = places() if kind is None or (verbose and kind in ("targets", "faults")) else None
+    found = (
+        find_deployments() if kind is None or (verbose and kind in ("targets", "faults")) else None
+    )
     for each in KINDS if kind is None else (kind,):
         for title, rows in sections(each, found):
             echo(Styled(title, bold=True))
             whole = (f"  {name:18} {text}".rstrip() for name, text in rows)
-            for line in columns(rows, width) if wraps else whole:
+            for line in format_two_columns(rows, width) if wraps else whole:
                 echo(line)
     return 0
 
 
-def sections(kind: str, located: Places | None) -> Iterator[tuple[str, list[Row]]]:
+def sections(kind: str, located: Deployments | None) -> Iterator[tuple[str, list[Row]]]:
     """Yield the titles and entries of one of `KINDS`. With `located`, targets and faults say where
     they are available."""
     if kind == "targets":
-        rows = [(name, about(kind, name)) for name in usable_names("harness.targets")]
+        rows = [(name, plugin_summary(kind, name)) for name in usable_names("harness.targets")]
         if located is not None:
-            rows = [(name, f"{text} ({_runs_in(name, *located)})") for name, text in rows]
+            rows = [
+                (name, f"{text} ({_describe_environments(name, *located)})") for name, text in rows
+            ]
         yield "targets (--target)" + (", with their environments" if located else ""), rows
     elif kind == "bugs":
         rows = [
@@ -85,35 +89,40 @@ def sections(kind: str, located: Places | None) -> Iterator[tuple[str, list[Row]
     elif kind == "environments":
         rows = []
         for name in usable_names("harness.environments"):
-            options = ", ".join(options_of(name))
-            rows.append((name, about(kind, name) + (options and f" ({options})")))
+            options = ", ".join(environment_option_help(name))
+            rows.append((name, plugin_summary(kind, name) + (options and f" ({options})")))
         yield "environments (--env)", rows
     elif kind == "workloads":
         yield (
             "workloads (--workload)",
-            [(n, about(kind, n)) for n in usable_names("harness.workloads")],
+            [(n, plugin_summary(kind, n)) for n in usable_names("harness.workloads")],
         )
     elif kind == "models":
-        yield from _models()
+        yield from _model_sections()
     else:
         rows = []
-        for fault in sorted(catalogue.every(), key=lambda each: each.name):
+        for fault in sorted(catalogue.all_faults(), key=lambda each: each.name):
             text = first_sentence(type(fault).__doc__)
             if located is not None:
-                text += f" ({in_words(available(fault, located[0])) or UNAVAILABLE})"
+                supported = format_deployments(deployments_supporting(fault, located[0]))
+                text += f" ({supported or UNAVAILABLE})"
             rows.append((fault.name, text))
         where = ", with the targets and environments that support them" if located else ""
         yield f"faults (--nemesis){where}", rows
 
 
-def _runs_in(target: str, found: Mapping[str, list[Located]], missing: Mapping[str, str]) -> str:
+def _describe_environments(
+    target: str, found: Mapping[str, list[Deployment]], missing: Mapping[str, str]
+) -> str:
     environments = ", ".join(env.name for _, env in found.get(target, ()))
     return environments or f"{UNAVAILABLE}: {missing[target]}"
 
 
-def _models() -> Iterator[tuple[str, list[Row]]]:
+def _model_sections() -> Iterator[tuple[str, list[Row]]]:
     kinds = {
-        "data types": [(name, about("models", name)) for name in usable_names("harness.models")],
+        "data types": [
+            (name, plugin_summary("models", name)) for name in usable_names("harness.models")
+        ],
         "isolation levels": [(n, first_sentence(level.promises)) for n, level in LEVELS.items()],
         "consistency models": [(name, "") for name in MODELS],
         "eventually consistent sets and counters": [
@@ -124,16 +133,16 @@ def _models() -> Iterator[tuple[str, list[Row]]]:
         yield f"{title} (check --model)", rows
 
 
-def about(group: str, name: str) -> str:
+def plugin_summary(group: str, name: str) -> str:
     """Return the first sentence about a registered class."""
     found = load(f"harness.{group}", name)
     of_module = group in ("workloads", "environments")
     return first_sentence(sys.modules[found.__module__].__doc__ if of_module else found.__doc__)
 
 
-def options_of(environment: str) -> dict[str, str]:
+def environment_option_help(environment: str) -> dict[str, str]:
     """Return the help text of each option of a registered environment, by flag."""
-    declared = {o.flag: o.help for o in DECLARED if environment in o.environments}
+    declared = {o.flag: o.help for o in DECLARED_OPTIONS if environment in o.environments}
     own: Mapping[str, str] = getattr(load("harness.environments", environment), "options", {})
     return declared | {f"--env-option {name}": text for name, text in own.items()}
 
@@ -142,18 +151,18 @@ def first_sentence(text: str | None) -> str:
     return " ".join((text or "").split()).split(". ")[0].rstrip(".")
 
 
-def places() -> Places:
+def find_deployments() -> Deployments:
     """Return the environments that each target can run in, and the reason for each unavailable
     target. Nothing is started.
     """
-    found: dict[str, list[Located]] = {}
+    found: dict[str, list[Deployment]] = {}
     missing: dict[str, str] = {}
     with tempfile.TemporaryDirectory() as folder:
         for target in usable_names("harness.targets"):
             for environment in usable_names("harness.environments"):
                 try:
-                    env = _environment(environment, Path(folder) / target)
-                    instance = _target(target, env)
+                    env = _unopened_environment(environment, Path(folder) / target)
+                    instance = _unstarted_target(target, env)
                 except HarnessError as e:
                     missing[target] = str(e)
                 else:
@@ -161,7 +170,7 @@ def places() -> Places:
     return found, missing
 
 
-def _target(name: str, env: Environment) -> Database:
+def _unstarted_target(name: str, env: Environment) -> Database:
     """Return a target that is never started, with several shards if it can have them."""
     kind = load("harness.targets", name)
     if "shards" in kind.settings and isinstance(env, CanStart):
@@ -171,7 +180,7 @@ def _target(name: str, env: Environment) -> Database:
     return instance
 
 
-def _environment(name: str, folder: Path) -> Environment:
+def _unopened_environment(name: str, folder: Path) -> Environment:
     """Construct an environment from placeholder addresses and example options, without opening it.
     Raises `UsageError` if those are not enough.
     """
@@ -179,7 +188,11 @@ def _environment(name: str, folder: Path) -> Environment:
     refused: UsageError | None = None
     for addresses in (None, ADDRESSES):
         options = EnvironmentOptions(
-            nodes=NODES, run_dir=folder, only_listed=True, addresses=addresses, place=example(name)
+            nodes=NODES,
+            run_dir=folder,
+            only_listed=True,
+            addresses=addresses,
+            place=example_deployment(name),
         )
         try:
             instance: Environment = kind(options)
@@ -191,7 +204,9 @@ def _environment(name: str, folder: Path) -> Environment:
     raise refused
 
 
-def available(fault: Fault, found: Mapping[str, Sequence[Located]]) -> dict[str, list[Located]]:
+def deployments_supporting(
+    fault: Fault, found: Mapping[str, Sequence[Deployment]]
+) -> dict[str, list[Deployment]]:
     """Return the targets and environments that a fault is available for."""
     supported = {
         name: [(t, e) for t, e in where if fault.available(t, e) is None]
@@ -200,7 +215,7 @@ def available(fault: Fault, found: Mapping[str, Sequence[Located]]) -> dict[str,
     return {name: where for name, where in supported.items() if where}
 
 
-def in_words(found: Mapping[str, Sequence[Located]]) -> str:
+def format_deployments(found: Mapping[str, Sequence[Deployment]]) -> str:
     """Return targets with their environments: `redis, valkey: local`."""
     by_environments: dict[str, list[str]] = {}
     for name, where in found.items():

@@ -13,7 +13,7 @@ from click.core import ParameterSource
 from harness.campaigns.engine import Executor
 from harness.campaigns.matrix import STATE, Matrix, MatrixState, read_matrix, read_state, run_matrix
 from harness.campaigns.workers import workers
-from harness.cli.completion import registered, registered_list
+from harness.cli.completion import name_completer, name_list_completer
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
@@ -21,15 +21,15 @@ from harness.cli.output.verdict import links
 from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
 from harness.cli.run import command as run_options
 from harness.errors import UsageError
-from harness.history.sentences import counted
-from harness.printing import COLOUR, Styled, echo, shown
+from harness.history.sentences import format_count
+from harness.printing import COLOUR, Styled, display_path, echo
 from harness.report.overview import grouped, table, write_overview
 from harness.results import Run, plan_run
 from harness.results.listing import Entry, entries
 from harness.verdicts import worst_code
 
 # Options of `harness run` that belong to the matrix.
-OWN = frozenset(
+MATRIX_OPTIONS = frozenset(
     {"target", "workload", "nemesis", "seed", "test_count", "repeat", "results_dir", "form",
      "junit", "summary", "baseline", "allow_unknown", "verbose"}
 )  # fmt: skip
@@ -43,7 +43,7 @@ OWN = frozenset(
         flag: f"options of `harness run` go after --: harness matrix -- {flag} …"
         for group in run_options.grouped_options().values()
         for option in group
-        if option.name not in OWN
+        if option.name not in MATRIX_OPTIONS
         for flag in option.opts
     },
     groups={
@@ -65,7 +65,7 @@ OWN = frozenset(
     "--target",
     "targets",
     multiple=True,
-    shell_complete=registered("harness.targets"),
+    shell_complete=name_completer("harness.targets"),
     metavar="NAME",
     help="Database to test. Can be repeated.  [default: redis]",
 )
@@ -73,7 +73,7 @@ OWN = frozenset(
     "--workload",
     "workloads",
     multiple=True,
-    shell_complete=registered("harness.workloads"),
+    shell_complete=name_completer("harness.workloads"),
     metavar="NAME",
     help="Workload to run. Can be repeated.  [default: register]",
 )
@@ -81,7 +81,7 @@ OWN = frozenset(
     "--nemesis",
     "nemeses",
     multiple=True,
-    shell_complete=registered_list("harness.faults", "none", "all"),
+    shell_complete=name_list_completer("harness.faults", "none", "all"),
     metavar="FAULTS",
     help="Faults of one run, such as partition,kill. Repeat the option for runs with other "
     "faults.  [default: none]",
@@ -157,10 +157,10 @@ def command(
     # An interrupted run has been repeated in a new folder.
     found = [each for each in entries(folder) if each.verdict != "running"]
     write_overview(folder / "index.html", found, title=f"{len(state.runs)} runs")
-    if _has_screen(outputs):
-        _print_screen(found, folder, outputs)
+    if _uses_terminal_layout(outputs):
+        _print_for_terminal(found, folder, outputs)
     elif outputs.form != "json":
-        _print(found, folder)
+        _print_plain(found, folder)
     return worst_code(codes)
 
 
@@ -179,17 +179,17 @@ def _matrices(
         else [msgspec.structs.replace(m, options=m.options + options) for m in read_matrix(file)]
     )
     for matrix in matrices:
-        _refuse_own(matrix.options)
+        _validate_run_options(matrix.options)
     return matrices
 
 
-def _refuse_own(options: Sequence[str]) -> None:
+def _validate_run_options(options: Sequence[str]) -> None:
     """Raise `UsageError` for options that `harness run` rejects, or that the matrix sets itself."""
     if "--help" in options or "-h" in options:
         raise UsageError("for the options that can follow --, see `harness run --help`")
     group = click.get_current_context().parent
     context = run_options.make_context("run", list(options), parent=group)
-    for name in sorted(OWN):
+    for name in sorted(MATRIX_OPTIONS):
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
             option = "json or --quiet" if name == "form" else name.removesuffix("_dir")
             option = option.replace("_", "-")
@@ -199,18 +199,18 @@ def _refuse_own(options: Sequence[str]) -> None:
 def _run_all(state: MatrixState, folder: Path, outputs: Outputs, executor: Executor) -> list[int]:
     """Run and print the cells that have no verdict yet. Return the exit codes of all cells."""
     cells = state.cells
-    first = outputs.begin(*(cell.name for cell in cells))
+    first = outputs.announce_runs(*(cell.name for cell in cells))
     codes = [
         outputs.add(first + index, run.read_results(), run).code
         for index, run in state.completed(folder).items()
     ]
 
     def progress() -> str:
-        return f"{len(codes)} of {counted(len(cells), 'run')} finished"
+        return f"{len(codes)} of {format_count(len(cells), 'run')} finished"
 
     results = run_matrix(state, folder, executor, lambda index: outputs.started(first + index))
     try:
-        with LiveLine(quiet=not _has_screen(outputs)) as line:
+        with LiveLine(quiet=not _uses_terminal_layout(outputs)) as line:
             line(progress())
             for index, result in results:
                 line("")
@@ -223,13 +223,13 @@ def _run_all(state: MatrixState, folder: Path, outputs: Outputs, executor: Execu
                     codes.append(outputs.add(first + index, run.read_results(), run).code)
                 line(progress())
     except KeyboardInterrupt as e:
-        if _has_screen(outputs) and outputs.finished:
+        if _uses_terminal_layout(outputs) and outputs.finished:
             outputs.close(progress(), errors=len(codes) - len(outputs.finished), interrupted=True)
         raise STATE.interrupted(folder) from e
     return codes
 
 
-def _has_screen(outputs: Outputs) -> bool:
+def _uses_terminal_layout(outputs: Outputs) -> bool:
     return outputs.form in ("text", "brief") and screen.is_terminal()
 
 
@@ -242,27 +242,27 @@ def _links(entry: Entry, folder: Path) -> dict[str, str]:
     return {name: paths[name] for name in ("report", "again")}
 
 
-def _print_screen(found: Sequence[Entry], folder: Path, outputs: Outputs) -> None:
+def _print_for_terminal(found: Sequence[Entry], folder: Path, outputs: Outputs) -> None:
     """Print the table, the first run of each kind of failure, and the verdict last."""
     echo()
     rows = table(found)
-    fits, figures = max(map(len, rows)) <= screen.size().columns, rows[0].index("valid")
+    fits, figures = max(map(len, rows)) <= screen.terminal_size().columns, rows[0].index("valid")
     for row in rows:  # in a narrow terminal, the figures go below the name of their test
         for line in [row] if fits else [row[:figures].rstrip(), f"  {row[figures:]}"]:
             echo(line)
     for group in grouped(found):
         first = group.runs[0]
         label = Styled(first.verdict, COLOUR.get(first.verdict, "red"))
-        heading = Styled(f"{group.what} ({counted(len(group.runs), 'run')})", bold=True)
+        heading = Styled(f"{group.what} ({format_count(len(group.runs), 'run')})", bold=True)
         screen.show([()], screen.paragraph(label, heading, first.why))
         for name, text in _links(first, folder).items():
-            screen.show(screen.copyable(name, text))
-    screen.show([()], screen.copyable("all runs", shown(folder / "index.html")))
+            screen.show(screen.copyable_line(name, text))
+    screen.show([()], screen.copyable_line("all runs", display_path(folder / "index.html")))
     errors = sum(each.verdict == "error" for each in found)
-    outputs.close(counted(len(found), "run"), errors=errors)
+    outputs.close(format_count(len(found), "run"), errors=errors)
 
 
-def _print(found: Sequence[Entry], folder: Path) -> None:
+def _print_plain(found: Sequence[Entry], folder: Path) -> None:
     """Print a table of verdicts, and the failures by kind."""
     echo()
     for line in table(found):
@@ -274,4 +274,4 @@ def _print(found: Sequence[Entry], folder: Path) -> None:
         for name, text in _links(first, folder).items():
             echo(f"  {name:8}{text}")
     echo()
-    echo(f"all runs  {shown(folder / 'index.html')}")
+    echo(f"all runs  {display_path(folder / 'index.html')}")

@@ -10,11 +10,16 @@ import click
 
 from harness.cli.help import GroupedHelp
 from harness.errors import UsageError
-from harness.inputs.typed import number, seconds, size, whole
+from harness.inputs.quantities import (
+    parse_byte_size,
+    parse_duration_s,
+    parse_quantity,
+    parse_whole_number,
+)
 from harness.printing import echo
 
 
-class _Typed(click.ParamType):  # type: ignore[type-arg]  # before click 8.2 it takes none
+class _QuantityType(click.ParamType):  # type: ignore[type-arg]  # before click 8.2 it takes none
     """Base class of parameter types whose error messages name the option."""
 
     def convert(
@@ -26,7 +31,7 @@ class _Typed(click.ParamType):  # type: ignore[type-arg]  # before click 8.2 it 
         raise NotImplementedError
 
 
-class Time(_Typed):
+class Time(_QuantityType):
     """A duration such as 30s or 2m, converted to seconds.
 
     Args:
@@ -40,37 +45,37 @@ class Time(_Typed):
         self._bare, self._least = bare, least
 
     def read(self, value: str | float, what: str) -> float:
-        found = seconds(value, what, bare=self._bare)
+        found = parse_duration_s(value, what, bare=self._bare)
         if found < self._least:
             raise UsageError(f"{what} {value}: must be at least {self._least:g}s")
         return found
 
 
-class Number(_Typed):
+class Number(_QuantityType):
     """A number such as 500 or 20k."""
 
     name = "number"
 
     def read(self, value: str | float, what: str) -> float:
-        return number(value, what)
+        return parse_quantity(value, what)
 
 
-class Whole(_Typed):
+class WholeNumber(_QuantityType):
     """A whole number such as 500 or 100k."""
 
     name = "number"
 
     def read(self, value: str | float, what: str) -> float:
-        return whole(str(value), what)
+        return parse_whole_number(str(value), what)
 
 
-class Size(_Typed):
+class Size(_QuantityType):
     """A number of bytes, such as 100 or 10kB."""
 
     name = "size"
 
     def read(self, value: str | float, what: str) -> float:
-        return size(str(value), what)
+        return parse_byte_size(str(value), what)
 
 
 # The options of `harness run` that name the system under test.
@@ -120,7 +125,7 @@ class Command(GroupedHelp):
         try:
             values, _, passed_params = self.make_parser(ctx).parse_args(args=list(args))
         except click.NoSuchOption as e:
-            flag = self._meant(e.option_name)
+            flag = self._suggest_flag(e.option_name)
             if flag in self.refused:
                 guess = "" if flag == e.option_name else f" (did you mean {flag!r}?)"
                 raise UsageError(f"{e.option_name}{guess}: {self.refused[flag]}") from e
@@ -131,13 +136,13 @@ class Command(GroupedHelp):
             ) from e
         for option in dict.fromkeys(passed_params):
             if (option.metavar or "").startswith(("NAME=", "NAME ")):
-                _tell_repeated_names(option, values[option.name])
+                _warn_repeated_names(option, values[option.name])
             once = isinstance(option, click.Option) and not (option.multiple or option.is_flag)
             if once:
-                tell(option.opts[0], passed_params.count(option))
+                warn_if_repeated(option.opts[0], passed_params.count(option))
         return super().parse_args(ctx, args)
 
-    def _meant(self, typed: str) -> str:
+    def _suggest_flag(self, typed: str) -> str:
         """Return the flag that an unknown one most likely stands for, or "". Of several synonyms,
         the one that comes first in the help wins."""
         grouped = self.grouped_options().values()
@@ -159,14 +164,14 @@ class Command(GroupedHelp):
         return by_name[near[0]] if near else ""
 
 
-def _tell_repeated_names(option: click.Parameter, values: Sequence[str | Sequence[str]]) -> None:
+def _warn_repeated_names(option: click.Parameter, values: Sequence[str | Sequence[str]]) -> None:
     """Warn about names that occur in several `NAME=VALUE` or `NAME VALUE` arguments."""
     names = [v.partition("=")[0] if isinstance(v, str) else v[0] for v in values]
     for name in dict.fromkeys(names):
-        tell(f"{option.opts[0]} {name}", names.count(name))
+        warn_if_repeated(f"{option.opts[0]} {name}", names.count(name))
 
 
-def tell(what: str, times: int) -> None:
+def warn_if_repeated(what: str, times: int) -> None:
     """Warn that only the last value is used if an option was passed more than once."""
     if times > 1:
         echo(f"harness: {what} was passed {times} times; using the last value", err=True)

@@ -11,7 +11,7 @@ from harness.cli.output import screen
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.history.record import Hashes
-from harness.history.sentences import listed
+from harness.history.sentences import join_with_and
 from harness.printing import Styled, echo
 from harness.results import find_run
 
@@ -42,9 +42,11 @@ def command(run: Path) -> int:
     if screen.is_terminal():
         _print_differences(done)
         where = [f"the {each.what} at line {each.line}" for each in done.differences]
-        reason = f"The replay differs from the original run in {listed(where) or 'its hashes'}."
+        reason = (
+            f"The replay differs from the original run in {join_with_and(where) or 'its hashes'}."
+        )
         reason = f"The replay matches: {_hashes(done.first)}" if done.identical else reason
-        screen.show(screen.closing(verdict, str(run), reason, colour=colour))
+        screen.show(screen.closing_block(verdict, str(run), reason, colour=colour))
     else:
         echo(Styled(verdict, colour, bold=True), f"  {_hashes(done.first)}" * done.identical)
         _print_differences(done)

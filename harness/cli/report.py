@@ -9,7 +9,7 @@ import click
 from harness import pipeline
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
-from harness.printing import echo, shown
+from harness.printing import display_path, echo
 from harness.results import find_run
 
 
@@ -31,10 +31,10 @@ def command(run: Path) -> int:
     before it wrote a report.
     """
     with LiveLine() as line:
-        judged = pipeline.judge_again(find_run(run), line)
+        judged = pipeline.recheck_run(find_run(run), line)
         for warning in judged.results.warnings:
             line(f"warning: {warning}\n")
         line("writing the report")
         pipeline.report(judged)
-    echo(shown(judged.run.report))
+    echo(display_path(judged.run.report))
     return 0

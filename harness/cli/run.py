@@ -12,12 +12,20 @@ from click.core import ParameterSource
 
 from harness import pipeline
 from harness.campaigns.repeat import run_seeds
-from harness.cli.completion import registered, registered_list
+from harness.cli.completion import name_completer, name_list_completer
 from harness.cli.interrupts import Interrupts
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.parameters import OUTPUT_GROUPS, Command, Number, Size, Time, Whole, tell
-from harness.cli.servers import (
+from harness.cli.parameters import (
+    OUTPUT_GROUPS,
+    Command,
+    Number,
+    Size,
+    Time,
+    WholeNumber,
+    warn_if_repeated,
+)
+from harness.cli.server_options import (
     BINARY,
     ENVIRONMENT,
     FAULT_COMMAND,
@@ -28,12 +36,12 @@ from harness.cli.servers import (
     TLS_CA,
     TLS_CERT,
     USER,
-    place_options,
+    deployment_options,
 )
 from harness.errors import UsageError
 from harness.history.record import Results
-from harness.inputs.addresses import read
-from harness.inputs.credentials import login_of
+from harness.inputs.addresses import parse_server_addresses
+from harness.inputs.credentials import merge_credentials
 from harness.inputs.files import read_toml
 from harness.inputs.placement import Place
 from harness.inputs.placement import environment_of as environment_of  # was made here
@@ -43,16 +51,16 @@ from harness.results import Run, plan_run
 from harness.running.resolving import resolved
 from harness.spec import (
     APPLICATION,
-    APPLICATION_S,
+    APPLICATION_TIME_LIMIT_S,
     Spec,
+    default_server_port,
+    default_workload,
     directory_name,
-    fault_names,
+    normalize_fault_names,
     parse_concurrency,
     parse_options,
-    played,
     system_name,
-    usual_port,
-    usual_workload,
+    workload_label,
 )
 from harness.verdicts import FAILED, worst_code
 
@@ -72,7 +80,9 @@ GROUPS = {
 }
 
 
-def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]) -> str:
+def require_single_value(
+    context: click.Context, option: click.Parameter, given: tuple[str, ...]
+) -> str:
     """Return the only value of an option. Raises `UsageError` for several, since all but the last
     would be ignored."""
     if len(given) > 1:
@@ -81,7 +91,7 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
         raise UsageError(
             f"{name} was passed {len(given)} times: {several}, or use `harness matrix`"
         )
-    return fault_names(given[0]) if option.name == "nemesis" else given[0]
+    return normalize_fault_names(given[0]) if option.name == "nemesis" else given[0]
 
 
 @click.command(
@@ -104,8 +114,8 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "--target",
     default=("redis",),
     multiple=True,
-    callback=once,
-    shell_complete=registered("harness.targets"),
+    callback=require_single_value,
+    shell_complete=name_completer("harness.targets"),
     metavar="NAME",
     help="Database to test. See `harness list targets`, or pass module:Class.  [default: redis]",
 )
@@ -113,8 +123,8 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "--workload",
     default=("",),
     multiple=True,
-    callback=once,
-    shell_complete=registered("harness.workloads"),
+    callback=require_single_value,
+    shell_complete=name_completer("harness.workloads"),
     metavar="NAME",
     help="Operations to run and check. See `harness list workloads`.  [default: register; counter "
     "with --driver]",
@@ -158,14 +168,14 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "--nemesis",
     default=("none",),
     multiple=True,
-    callback=once,
-    shell_complete=registered_list("harness.faults", "none", "all"),
+    callback=require_single_value,
+    shell_complete=name_list_completer("harness.faults", "none", "all"),
     metavar="FAULTS",
     help="Faults to inject, as in partition,kill. Faults that are listed together overlap in "
     "time. Also accepts `none` and `all`; see `harness list faults`.  [default: none]",
 )
 @ENVIRONMENT
-@place_options(lambda option: option.help)
+@deployment_options(lambda option: option.help)
 @FAULT_COMMAND
 @click.option(
     "--fault-commands",
@@ -327,7 +337,7 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
 )
 @click.option(
     "--keys",
-    type=Whole(),
+    type=WholeNumber(),
     default=None,
     help="Number of additional keys that are written once and then read throughout the run, such "
     "as 100k. Requires --workload register.  [default: 1000]",
@@ -418,14 +428,14 @@ def command(
     read_faults(given)
     read_application(given)
     faults = given["nemesis"] if given["plan"] is None else "plan"
-    workload = played(given["workload"], given["driver"])
+    workload = workload_label(given["workload"], given["driver"])
     name = directory_name(system_name(given["target"], given["program"]), workload, faults)
     interrupted = False
 
     def run_seed(seed: int) -> bool:
         """Execute and print one run. Return whether it ends a series with --repeat."""
         nonlocal interrupted
-        index = outputs.begin(name)
+        index = outputs.announce_runs(name)
         if interrupted:
             raise outputs.interrupted_between_runs()
         spec = make_spec(seed, **given)
@@ -445,12 +455,12 @@ def command(
 def make_spec(seed: int, *, concurrency: str, **given: Any) -> Spec:
     """Return the spec for options that `read_login` and `read_faults` have processed. Raises
     `UsageError`."""
-    spec = resolved(given_spec(seed, **given))
+    spec = resolved(unresolved_spec(seed, **given))
     workers = parse_concurrency(concurrency, spec.node_count)
     return msgspec.structs.replace(spec, concurrency=workers)
 
 
-def given_spec(
+def unresolved_spec(
     seed: int,
     *,
     environment: str | None,
@@ -481,11 +491,11 @@ def read_login(given: dict[str, Any]) -> str | None:
     last = numbers[-1] if numbers else -1
     addresses = texts[last + 1 :]
     given["nodes"] = int(texts[last]) if numbers and not addresses else None
-    tell("--nodes", last + 1 + bool(addresses))
+    warn_if_repeated("--nodes", last + 1 + bool(addresses))
     if not addresses:
         return password
-    found = read(" ".join(addresses), port=usual_port(given["target"]))
-    login = login_of(found, given["username"], password, tls=given["tls"])
+    found = parse_server_addresses(" ".join(addresses), port=default_server_port(given["target"]))
+    login = merge_credentials(found, given["username"], password, tls=given["tls"])
     given |= {"addresses": found.text, "username": login.username, "tls": login.tls}
     return login.password
 
@@ -495,14 +505,14 @@ def read_application(given: dict[str, Any]) -> None:
     `UsageError`."""
     variables = given["application_variables"]
     given["application_variables"] = parse_options(variables, "--application-variable")
-    given["workload"] = given["workload"] or usual_workload(given["application"], given["driver"])
+    given["workload"] = given["workload"] or default_workload(given["application"], given["driver"])
     if given["application"] is None:
         if given["workload"] == APPLICATION:
             raise UsageError("--workload application requires --application 'COMMAND …'")
         return
     source = click.get_current_context().get_parameter_source("time_limit_s")
     if source is ParameterSource.DEFAULT:
-        given["time_limit_s"] = APPLICATION_S
+        given["time_limit_s"] = APPLICATION_TIME_LIMIT_S
     elif given["repeat_s"] is not None:
         raise UsageError("--for already sets the length of the run: remove --time-limit")
 
@@ -510,14 +520,14 @@ def read_application(given: dict[str, Any]) -> None:
 def read_faults(given: dict[str, Any]) -> None:
     """Parse the custom faults and --require-fault. Raises `UsageError`."""
     commands = read_fault_commands(given["fault_commands"], given.pop("fault_file"))
-    required = parse_required(given["require_faults"])
-    refuse_unused(commands, given["nemesis"], given["plan"])
+    required = parse_required_faults(given["require_faults"])
+    validate_custom_faults(commands, given["nemesis"], given["plan"])
     for fault in required:
         catalogue.fault(fault, commands)  # raises `UsageError` for an unknown name
     given |= {"fault_commands": commands, "require_faults": required}
 
 
-def parse_required(texts: tuple[str, ...]) -> dict[str, int]:
+def parse_required_faults(texts: tuple[str, ...]) -> dict[str, int]:
     """Return the numbers in `name=number` texts; raises `UsageError`."""
     required = {}
     for text in texts:
@@ -545,7 +555,7 @@ def read_fault_commands(given: tuple[tuple[str, str], ...], file: Path | None) -
     return commands
 
 
-def refuse_unused(commands: dict[str, str], nemesis: str, plan: str | None) -> None:
+def validate_custom_faults(commands: dict[str, str], nemesis: str, plan: str | None) -> None:
     """Raise `UsageError` for a custom fault that is malformed or not used."""
     for name, text in commands.items():
         parse_command(name, text)

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from harness.campaigns.journal import writing_to
-from harness.campaigns.selftest import NO_BUG, Search, SearchResult, Selftest, select_bugs
+from harness.campaigns.selftest import NO_BUG, BugSearch, SearchResult, Selftest, select_bugs
 from harness.campaigns.workers import workers
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_bug, print_selftest
@@ -104,7 +104,7 @@ def command(
                 echo(text)
             for result in (each for each in results.values() if each.bug in wanted):
                 print_result(result)
-            searches = [Search(target, bug, seed, budget_s) for bug in wanted]
+            searches = [BugSearch(target, bug, seed, budget_s) for bug in wanted]
             with workers(at_once, scheduler) as executor, LiveLine() as line:
                 line(_progress(wanted, results))
                 for result in selftest.run(searches, executor):

@@ -13,8 +13,8 @@ from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.printing import echo
 
-OWN_NAMES = ("127.0.0.1", "localhost", "[::1]")
-EVERY = ("0.0.0.0", "::")  # all addresses of the machine
+LOOPBACK_NAMES = ("127.0.0.1", "localhost", "[::1]")
+WILDCARD_ADDRESSES = ("0.0.0.0", "::")  # all addresses of the machine
 
 
 @click.command(
@@ -68,8 +68,8 @@ def command(host: str, port: int, names: tuple[str, ...], results_dir: Path) -> 
         raise UsageError(f"cannot listen on {host}, port {port}: {e.strerror}; pass {other}") from e
     with listener:
         url_host = f"[{host}]" if ":" in host else host
-        own = [*OWN_NAMES, url_host, *names]
-        if host in EVERY:
+        own = [*LOOPBACK_NAMES, url_host, *names]
+        if host in WILDCARD_ADDRESSES:
             own += _names_of_this_machine()
             echo(f"accepted host names: {', '.join(own)}; add others with --name")
         echo(f"http://{url_host}:{listener.getsockname()[1]}/")

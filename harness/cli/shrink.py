@@ -6,12 +6,12 @@ from pathlib import Path
 
 import click
 
-from harness.campaigns.shrinking.shrink import Size, shrink
+from harness.campaigns.shrinking.shrink import RunSize, shrink
 from harness.cli.output import screen
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.output.verdict import print_verdict
 from harness.cli.parameters import SYSTEM_OPTIONS, Command
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.printing import echo
 from harness.results import find_run, plan_run
 from harness.violations import type_of
@@ -50,7 +50,8 @@ def command(run: Path, results_dir: Path) -> int:
         done = shrink(original, folder, line)
     kind = "" if done.kind == done.claim else f": {type_of(done.kind, done.id).many}"
     screen.echo_prose(
-        f"minimized in {counted(done.trials, 'attempt')}; the check {done.claim} still fails{kind}"
+        f"minimized in {format_count(done.trials, 'attempt')}; the check {done.claim} "
+        f"still fails{kind}"
     )
     sizes = {"before": _describe(done.before), "after": _describe(done.after)}
     for label, size in sizes.items():
@@ -58,14 +59,16 @@ def command(run: Path, results_dir: Path) -> int:
             screen.show(screen.paragraph(label, size))
         else:
             echo(f"  {label:8}{size}")
-    remark = f"Minimized from {counted(done.before.operations, 'operation')} to {sizes['after']}."
+    remark = (
+        f"Minimized from {format_count(done.before.operations, 'operation')} to {sizes['after']}."
+    )
     print_verdict(done.results, folder, folder.read_record(), remarks=[remark])
     return 0 if done.results.valid is False else 1
 
 
-def _describe(size: Size) -> str:
+def _describe(size: RunSize) -> str:
     faults = ", ".join(f.fault for f in size.faults) or "no fault"
     counts = [(size.operations, "operation"), (size.concurrency, "client"), (size.nodes, "node")]
-    amounts = ", ".join(counted(count, what) for count, what in counts if count)
+    amounts = ", ".join(format_count(count, what) for count, what in counts if count)
     options = "".join(f", {name}={value}" for name, value in size.options.items())
     return f"{amounts}, {size.time_limit_s:g} s, {faults}{options}"

@@ -10,10 +10,10 @@ from typing import Any, Literal
 import click
 
 from harness.cli.background import NAME
-from harness.cli.completion import registered
+from harness.cli.completion import name_completer
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command
-from harness.cli.servers import (
+from harness.cli.server_options import (
     BINARY,
     ENVIRONMENT,
     FAULT_COMMAND,
@@ -24,19 +24,19 @@ from harness.cli.servers import (
     TLS_CA,
     TLS_CERT,
     USER,
-    place_options,
+    deployment_options,
 )
 from harness.errors import HarnessError
-from harness.history.sentences import did
+from harness.history.sentences import describe_fault_action
 from harness.nemesis import catalogue
 from harness.printing import Styled, echo, echo_data, echo_json
 from harness.spec import APPLICATION
 from harness.testing.launcher import describe, start
-from harness.testing.options import spec_of
-from harness.testing.state_file import StateFile, usual_name
+from harness.testing.options import spec_from_options
+from harness.testing.state_file import StateFile, default_database_name
 
 # These variables may contain secrets, so they are hidden from the terminal and CI logs.
-SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
+SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
 
 
 @click.command(
@@ -63,7 +63,7 @@ SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
 @click.option(
     "--target",
     default=None,
-    shell_complete=registered("harness.targets"),
+    shell_complete=name_completer("harness.targets"),
     metavar="NAME",
     help="Database to start. See `harness list targets`, or pass module:Class.  [default: redis]",
 )
@@ -76,7 +76,7 @@ SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
     "comma-separated host:port pairs.  [default: 3]",
 )
 @ENVIRONMENT
-@place_options(lambda option: option.help)
+@deployment_options(lambda option: option.help)
 @FAULT_COMMAND
 @OPTION
 @BINARY
@@ -123,7 +123,7 @@ def command(
     recorded. Use `harness fault` to inject faults, and `harness down` to stop the database and
     check the recorded commands.
     """
-    entry = StateFile(usual_name() if name is None else name)
+    entry = StateFile(default_database_name() if name is None else name)
     try:
         if not (reuse and entry.is_running):
             with LiveLine(quiet=form is not None) as line:
@@ -139,7 +139,7 @@ def command(
         for variable, value in status["variables"].items():
             echo_data(f"export {variable}={shlex.quote(value)}")
     else:
-        _print(entry.name, status)
+        _print_status(entry.name, status)
     return 0
 
 
@@ -153,11 +153,13 @@ def _start(
     for fault in fault_commands:
         catalogue.fault(fault, fault_commands)  # raises `UsageError`
     options = {name: value for name, value in given.items() if value not in (None, (), False)}
-    spec, password = spec_of({**options, "workload": APPLICATION, "fault_commands": fault_commands})
+    spec, password = spec_from_options(
+        {**options, "workload": APPLICATION, "fault_commands": fault_commands}
+    )
     start(entry, spec, results_dir, password, line)
 
 
-def _print(name: str, status: Mapping[str, Any]) -> None:
+def _print_status(name: str, status: Mapping[str, Any]) -> None:
     echo(Styled(name, bold=True), f"  {status['target']}, {status['version']}, accepting writes")
     wide = max(map(len, status["nodes"]))
     for node, details in status["nodes"].items():
@@ -165,8 +167,11 @@ def _print(name: str, status: Mapping[str, Any]) -> None:
         echo(f"  {node:{wide}}  {details['address']}  {details['role'] or ''}  {state}".rstrip())
     password = status["variables"].get("REDIS_PASSWORD")
     for variable, value in status["variables"].items():
-        if variable not in SECRET or (password is None and variable == "REDIS_URL"):
+        if variable not in SECRET_VARIABLES or (password is None and variable == "REDIS_URL"):
             echo(f"  {variable}={shlex.quote(value)}")
     for fault in status["faults"]:
-        echo(f"  fault {fault['number']}  {fault['fault']}: {did(fault['fault'], fault['did'])}")
+        echo(
+            f"  fault {fault['number']}  {fault['fault']}: "
+            f"{describe_fault_action(fault['fault'], fault['did'])}"
+        )
     echo("next  `harness fault kill primary`, `harness heal`, `harness down`")

@@ -15,10 +15,10 @@ from harness.checkers.verdict import Verdict
 from harness.db import Database, Disturbance
 from harness.environments.protocol import Environment
 from harness.formats import exports
-from harness.formats.exports import Shaped
-from harness.formats.text import decoded
+from harness.formats.exports import ExportedEvent
+from harness.formats.text import decode_file_content
 from harness.generators import AnyOf, Context, Generator, On, Step
-from harness.history.compressed import content
+from harness.history.compressed import read_decompressed
 from harness.history.operations import History, Op, Pair
 from harness.history.record import Plan, PlannedFault, Results, RunRecord
 from harness.history.recorded import Recorded
@@ -109,15 +109,17 @@ def chosen(
     commands: Mapping[str, str] = catalogue.NO_COMMANDS,
 ) -> list[Fault]:
     """Return the faults of `--nemesis` that are possible."""
-    return selection.possible(text, catalogue.named(text, commands), target, env)
+    return selection.select_available_faults(
+        text, catalogue.parse_nemesis_option(text, commands), target, env
+    )
 
 
 def draw_plan(
     spec: Spec, system: System[Any, Any], depends_on: frozenset[Disturbance] = frozenset()
 ) -> Plan:
     """Draw the plan of a spec, whose faults are found by their names."""
-    named = catalogue.named(spec.nemesis, spec.fault_commands)
-    return plan.draw_plan(spec, system, named, depends_on)
+    named = catalogue.parse_nemesis_option(spec.nemesis, spec.fault_commands)
+    return plan.generate_plan(spec, system, named, depends_on)
 
 
 def complete(
@@ -125,7 +127,7 @@ def complete(
 ) -> Plan:
     """Check the faults of a plan, which are found by their names, and draw what is left out."""
     kinds = {each.fault: catalogue.fault(each.fault, spec.fault_commands) for each in given}
-    return plan.complete(given, spec, system, kinds, where)
+    return plan.complete_plan(given, spec, system, kinds, where)
 
 
 # --- models
@@ -143,7 +145,7 @@ class MultiRegister(Transactions):
 
 def read_text(path: Path) -> str:
     """Return the text of a file in UTF-8. Raises `HistoryError`."""
-    return decoded(path, content(path))
+    return decode_file_content(path, read_decompressed(path))
 
 
 def write_edn(history: Iterable[Op]) -> Iterator[str]:
@@ -156,9 +158,9 @@ def write_json(history: Iterable[Op]) -> Iterator[str]:
     return exports.write_json(_as_they_are(history))
 
 
-def _as_they_are(history: Iterable[Op]) -> Iterator[Shaped]:
+def _as_they_are(history: Iterable[Op]) -> Iterator[ExportedEvent]:
     for op in history:
-        yield Shaped(op, op.type if isinstance(op.process, int) else "info", op.f, op.value)
+        yield ExportedEvent(op, op.type if isinstance(op.process, int) else "info", op.f, op.value)
 
 
 # --- workloads

@@ -11,7 +11,7 @@ import inspect
 from typing import Any
 
 from harness.history.operations import Op
-from harness.running.resolving import bound
+from harness.running.resolving import with_protocol_binding
 from harness.workloads.base import Workload
 
 
@@ -72,4 +72,4 @@ def _redis_classes(kind: type) -> tuple[Any, Any]:
     """Return a workload class with its Redis binding, and that binding alone."""
     built_in = (each for each in kind.__mro__ if each.__module__.startswith("harness.workloads."))
     base = next((each for each in built_in if "name" in vars(each)), Workload)
-    return bound(kind, "redis"), bound(base, "redis")
+    return with_protocol_binding(kind, "redis"), with_protocol_binding(base, "redis")

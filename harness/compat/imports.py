@@ -15,9 +15,12 @@ from types import CodeType, ModuleType
 from typing import Any, Final
 
 from harness.compat.members import MEMBERS
+from harness.compat.old_members import RENAMED_MEMBERS
 from harness.compat.old_names import ADAPTERS, MODULES, NAMES
 
-_MODULES_WITH_OLD_NAMES: Final = frozenset(name.partition(":")[0] for name in (*NAMES, *MEMBERS))
+_MODULES_WITH_OLD_NAMES: Final = frozenset(
+    name.partition(":")[0] for name in (*NAMES, *MEMBERS, *RENAMED_MEMBERS)
+)
 
 
 def install() -> None:
@@ -105,6 +108,26 @@ class _ExtendingLoader:
         if module.__name__ in MEMBERS:
             name, restore = MEMBERS[module.__name__]
             restore(getattr(module, name))
+        for name, value in vars(module).items():
+            for old, new in RENAMED_MEMBERS.get(f"{module.__name__}:{name}", {}).items():
+                setattr(value, old, _RenamedMember(f"{name}.{old}", new))
+
+
+class _RenamedMember:
+    """A descriptor that reads and writes a method or attribute under its old name."""
+
+    def __init__(self, old: str, new: str) -> None:
+        self._old, self._new = old, new
+
+    def __get__(self, instance: Any, owner: type) -> Any:
+        if instance is None:  # no warning, because introspection reads every member of a class
+            return getattr(owner, self._new, self)
+        _warn(self._old, self._new)
+        return getattr(instance, self._new)
+
+    def __set__(self, instance: Any, value: Any) -> None:
+        _warn(self._old, self._new)
+        setattr(instance, self._new, value)
 
 
 def _resolve(old: str) -> Any:

@@ -60,9 +60,9 @@ class _Wrapper:
 @functools.cache
 def _wrapped(kind: type) -> type:
     """Return a workload class with its Redis binding, for use without a worker."""
-    from harness.running.resolving import bound  # slow to import
+    from harness.running.resolving import with_protocol_binding  # slow to import
 
-    binding: Any = bound(kind, "redis")
+    binding: Any = with_protocol_binding(kind, "redis")
 
     async def apply(self: Workload, connection: Any, op: Op, /) -> Any:
         self.on_send(op)  # selects the final reads; the worker notifies only the wrapper

@@ -14,12 +14,12 @@ from harness.environments.real import RealTime
 from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
-from harness.inputs.addresses import read, shown
+from harness.inputs.addresses import format_server_address, parse_server_addresses
 
 
 def parse_nodes(text: str) -> list[Address]:
     """Return the addresses in `host:port,…`, see `inputs.addresses`; raises `UsageError`."""
-    return list(read(text).addresses)
+    return list(parse_server_addresses(text).addresses)
 
 
 class ExternalEnvironment(RealTime):
@@ -79,5 +79,7 @@ class ExternalEnvironment(RealTime):
     def describe(self) -> EnvironmentInfo:
         return EnvironmentInfo(
             environment=self.name,
-            addresses={node: shown(address) for node, address in self._addresses.items()},
+            addresses={
+                node: format_server_address(address) for node, address in self._addresses.items()
+            },
         )

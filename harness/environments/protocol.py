@@ -21,8 +21,8 @@ from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address, Host
 from harness.inputs.credentials import Credentials
-from harness.inputs.placement import Place, given
-from harness.spec import World
+from harness.inputs.placement import Place, options_set_in
+from harness.spec import SimulatorConfig
 
 # A grudge maps a process to the processes whose packets it drops.
 Grudge = Mapping[str, frozenset[str]]
@@ -56,7 +56,7 @@ class EnvironmentOptions:
     first_port: int | None = None
     faults: bool = False
     place: Place = field(default_factory=Place)
-    world: World | None = None
+    world: SimulatorConfig | None = None
     trace: Path | None = None
     credentials: Credentials = field(default_factory=Credentials)
     only_listed: bool = False
@@ -75,7 +75,7 @@ class EnvironmentOptions:
 
         `takes` lists the flags of other environments that this one also accepts.
         """
-        for option in given(self.place):
+        for option in options_set_in(self.place):
             if name not in option.environments and option.flag not in takes:
                 raise UsageError(f"{option.flag} cannot be used with --env {name}")
 

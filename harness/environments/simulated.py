@@ -27,7 +27,7 @@ from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 from harness.native._core import START_NS
-from harness.points import telling
+from harness.points import subscribe_to_marks
 from harness.simulation.disk import FSYNC_NS
 from harness.simulation.link import Delays
 from harness.simulation.points import WatchedPoints
@@ -35,7 +35,7 @@ from harness.simulation.process import Process
 from harness.simulation.trace import Trace
 from harness.simulation.world import EPOCH_NS, OPERATOR
 from harness.simulation.world import World as SimulatedWorld
-from harness.spec import World
+from harness.spec import SimulatorConfig
 
 MS = 1_000_000  # in nanoseconds
 _MAX_LOSS_RATE = 0.9
@@ -97,7 +97,7 @@ class SimulatedEnvironment:
                 "--port does not apply to --env simulated, because simulated servers use no real "
                 "ports; remove the option"
             )
-        shape = options.world or World()
+        shape = options.world or SimulatorConfig()
         delays = Delays(
             low_ns=shape.low_ns,
             high_ns=shape.high_ns,
@@ -138,7 +138,7 @@ class SimulatedEnvironment:
 
     def run(self, main: Coroutine[Any, Any, None]) -> None:
         try:
-            with telling(self._points.reached):
+            with subscribe_to_marks(self._points.reached):
                 self.world.run(main)
         finally:
             self._close_logs()  # `main` may have been abandoned before closing them

@@ -15,13 +15,20 @@ from typing import Final, NamedTuple
 from harness.errors import HistoryError, UsageError
 from harness.formats import jepsen, jepsen_logs, tables, transactions
 from harness.formats.fields import FieldMap
-from harness.formats.layout import FieldOptions, Found, Layout, Parsed, Reading, Source
-from harness.formats.own import is_foreign, read_own
+from harness.formats.layout import (
+    FieldOptions,
+    HistoryWithWarnings,
+    Layout,
+    ParsedHistory,
+    ReaderOptions,
+    RecordSource,
+)
+from harness.formats.lazy_history import Dialect
+from harness.formats.native_jsonl import is_foreign_json, read_native_jsonl
 from harness.formats.records import read_records
-from harness.formats.scanned import Dialect
 from harness.formats.text import head
 from harness.history import History
-from harness.history.compressed import plain_name
+from harness.history.compressed import strip_compression_suffix
 
 
 class Format(NamedTuple):
@@ -39,65 +46,83 @@ class Format(NamedTuple):
 
     about: str
     suffix: str
-    read: Callable[[Path, bool, bool], Found]
+    read: Callable[[Path, bool, bool], HistoryWithWarnings]
     keyed: bool = False
     timed: bool = True
     dialect: Dialect | None = None
-    parse: Callable[[Path, Reading], Parsed] | None = None
-    source: Callable[[Path, FieldOptions], Source] | None = None
+    parse: Callable[[Path, ReaderOptions], ParsedHistory] | None = None
+    source: Callable[[Path, FieldOptions], RecordSource] | None = None
 
 
-def _format(
+def _define_format(
     about: str,
     suffix: str,
-    parse: Callable[[Path, Reading], Parsed] | None = None,
-    source: Callable[[Path, FieldOptions], Source] | None = None,
+    parse: Callable[[Path, ReaderOptions], ParsedHistory] | None = None,
+    source: Callable[[Path, FieldOptions], RecordSource] | None = None,
     *,
     keyed: bool = False,
     timed: bool = True,
     dialect: Dialect | None = None,
 ) -> Format:
-    def read(path: Path, nil_is_a_value: bool = False, keyed: bool = False) -> Found:
-        history, layout = read_files([path], [form], Reading(nil_is_a_value, keyed))
+    def read(path: Path, nil_is_a_value: bool = False, keyed: bool = False) -> HistoryWithWarnings:
+        history, layout = read_files([path], [form], ReaderOptions(nil_is_a_value, keyed))
         return history, layout.warnings
 
     form = Format(about, suffix, read, keyed, timed, dialect, parse, source)
     return form
 
 
-def _sessions(read: Callable[[Path], History]) -> Callable[[Path, Reading], Parsed]:
-    return lambda path, how: Parsed(read(path), Layout(timed=False))
+def _untimed_parser(
+    read: Callable[[Path], History],
+) -> Callable[[Path, ReaderOptions], ParsedHistory]:
+    return lambda path, how: ParsedHistory(read(path), Layout(timed=False))
 
 
 FORMATS: Final[Mapping[str, Format]] = {
-    "jsonl": _format(
-        "the native JSON Lines format of harness", ".jsonl", read_own, jepsen.json_source,
+    "jsonl": _define_format(
+        "the native JSON Lines format of harness",
+        ".jsonl",
+        read_native_jsonl,
+        jepsen.json_source,
         dialect=Dialect(own=True),
     ),
-    "edn": _format("Jepsen's EDN", ".edn", source=jepsen.edn_source, dialect=Dialect(edn=True)),
-    "json": _format(
-        "the JSON format of Jepsen, elle-cli and Porcupine", ".json", source=jepsen.json_source,
+    "edn": _define_format(
+        "Jepsen's EDN", ".edn", source=jepsen.edn_source, dialect=Dialect(edn=True)
+    ),
+    "json": _define_format(
+        "the JSON format of Jepsen, elle-cli and Porcupine",
+        ".json",
+        source=jepsen.json_source,
         dialect=Dialect(),
     ),
-    "jepsen-log": _format("Jepsen's log", ".log", jepsen_logs.read_logged),
-    "kv": _format(
-        "Porcupine's text format for key-value histories", ".txt", source=jepsen.edn_source,
+    "jepsen-log": _define_format("Jepsen's log", ".log", jepsen_logs.read_jepsen_log),
+    "kv": _define_format(
+        "Porcupine's text format for key-value histories",
+        ".txt",
+        source=jepsen.edn_source,
         keyed=True,
     ),
-    "jepsen-txt": _format("Jepsen's history.txt", ".txt", jepsen_logs.read_printed),
-    "awdit": _format(
-        "AWDIT's text format for transactions grouped by session", ".txt",
-        _sessions(transactions.read_awdit), timed=False,
+    "jepsen-txt": _define_format("Jepsen's history.txt", ".txt", jepsen_logs.read_history_txt),
+    "awdit": _define_format(
+        "AWDIT's text format for transactions grouped by session",
+        ".txt",
+        _untimed_parser(transactions.read_awdit),
+        timed=False,
     ),
-    "plume": _format(
-        "the text format for transactions that Plume, IsoVista and PolySI use", ".txt",
-        _sessions(transactions.read_plume), timed=False, dialect=Dialect(sessions=True),
+    "plume": _define_format(
+        "the text format for transactions that Plume, IsoVista and PolySI use",
+        ".txt",
+        _untimed_parser(transactions.read_plume),
+        timed=False,
+        dialect=Dialect(sessions=True),
     ),
-    "csv": _format("CSV and similar tables with a header row", ".csv", source=tables.table_source),
-}  # fmt: skip
+    "csv": _define_format(
+        "CSV and similar tables with a header row", ".csv", source=tables.table_source
+    ),
+}
 
 
-def read_files(paths: Sequence[Path], forms: Sequence[Format], how: Reading) -> Parsed:
+def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOptions) -> ParsedHistory:
     """Return the history in a file, or the merged history of several files, each in its format.
     Raises `HistoryError`."""
     path, form = paths[0], forms[0]
@@ -117,14 +142,14 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: Reading) -> 
                     f"{path}: --merge supports only CSV, JSON and EDN files with timestamps"
                 )
             sources.append(form.source(path, how.options))
-        is_own = form.parse is read_own and not is_foreign(head(path))
+        is_own = form.parse is read_native_jsonl and not is_foreign_json(head(path))
         return read_records(sources, how._replace(nil_is_a_value=True) if is_own else how)
     except RecursionError:
         raise HistoryError(f"cannot read {path}: values are nested too deeply") from None
 
 
 # Patterns for the start of each format, used when the file's suffix is ambiguous.
-_BEGINNINGS: Final = (
+_START_PATTERNS: Final = (
     ("jsonl", r'\{"index":'),
     ("json", r'[\[\s]*\{\s*"'),
     ("kv", r"\{.*:key\s"),
@@ -162,17 +187,17 @@ def detect(path: Path, name: str | None) -> Format:
     file, or else from its suffix. Raises `UsageError`.
     """
     text = head(path)
-    form = FORMATS[name or _name_of(path, text)]
-    if form.dialect is not None and form.dialect.own and is_foreign(text):
+    form = FORMATS[name or _guess_format_name(path, text)]
+    if form.dialect is not None and form.dialect.own and is_foreign_json(text):
         return form._replace(dialect=Dialect())
     return form
 
 
-def _name_of(path: Path, text: str) -> str:
-    suffix = plain_name(path).suffix.lower().replace(".tsv", ".csv")
+def _guess_format_name(path: Path, text: str) -> str:
+    suffix = strip_compression_suffix(path).suffix.lower().replace(".tsv", ".csv")
     names = [name for name, form in FORMATS.items() if form.suffix == suffix]
     begins = text.lstrip()
-    found = next((n for n, start in _BEGINNINGS if re.match(start, begins, re.MULTILINE)), None)
+    found = next((n for n, start in _START_PATTERNS if re.match(start, begins, re.MULTILINE)), None)
     if len(names) == 1 and (found is None or _SYNTAX.get(found) == _SYNTAX.get(names[0])):
         is_table = found is None and begins[:1] not in "{[(;" and tables.has_operations(text)
         return "csv" if is_table else names[0]

@@ -20,7 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.formats import scalars
-from harness.history.truth import Truth
+from harness.history.strict_bool import Truth
 
 DEPTH_MAX: Final = 200  # maximum nesting depth
 
@@ -52,7 +52,7 @@ _CHARS = {
 _CLOSING = {"(": ")", "[": "]", "{": "}", "#{": "}"}
 
 
-def _length_and_text(value: Any) -> tuple[int, bytes]:
+def _set_sort_key(value: Any) -> tuple[int, bytes]:
     try:
         text = msgspec.json.encode(value)
     except TypeError:  # a map whose keys are vectors, which JSON does not have
@@ -81,7 +81,7 @@ class _Reader:
         self._depth = 0
 
     def forms(self) -> Iterator[tuple[int, Any]]:
-        while (token := self._next()) is not None:
+        while (token := self._next_token()) is not None:
             line = self._line_of(token.start())
             if token.lastgroup == "discard":
                 self._form()
@@ -92,7 +92,7 @@ class _Reader:
 
     def _form(self) -> Any:
         """Return the value of the next form that is not discarded by #_."""
-        while (token := self._next()) is not None:
+        while (token := self._next_token()) is not None:
             if token.lastgroup == "discard":
                 self._form()
             elif token.lastgroup == "close":
@@ -134,7 +134,7 @@ class _Reader:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise self._error(start, f"values are nested more than {DEPTH_MAX} levels deep")
-        while (token := self._next()) is not None:
+        while (token := self._next_token()) is not None:
             if token.lastgroup == "discard":
                 self._form()
             elif token.lastgroup != "close":
@@ -146,14 +146,14 @@ class _Reader:
             else:
                 self._depth -= 1
                 if opening == "#{":  # sort sets, so that equal sets become equal lists
-                    items.sort(key=_length_and_text)
+                    items.sort(key=_set_sort_key)
                 return self._map(items, token.start()) if opening == "{" else items
         raise self._error(start, f"unclosed {opening}")
 
     def _map(self, items: list[Any], end: int) -> dict[Any, Any]:
         if len(items) % 2:
             raise self._error(end, "a map has a key without a value")
-        return {_as_key(k): v for k, v in zip(items[::2], items[1::2], strict=True)}
+        return {_to_hashable(k): v for k, v in zip(items[::2], items[1::2], strict=True)}
 
     def _atom(self, text: str, start: int) -> Any:
         if text in _WORDS:
@@ -161,11 +161,11 @@ class _Reader:
         if text[0] == ":":
             return text[1:]
         try:
-            return _number(text)
+            return _parse_number(text)
         except ValueError as e:
             raise self._error(start, str(e)) from None
 
-    def _next(self) -> re.Match[str] | None:
+    def _next_token(self) -> re.Match[str] | None:
         text, size = self._text, len(self._text)
         while self._at < size:
             token = _TOKEN.match(text, self._at)
@@ -186,7 +186,7 @@ class _Reader:
         return EdnError(1 + self._text.count("\n", 0, at), why)
 
 
-def _number(text: str) -> Any:
+def _parse_number(text: str) -> Any:
     """Parse a token as a number, or return it unchanged if it is a symbol. Raises ValueError."""
     if not text.lstrip("+-")[:1].isdigit():
         return text
@@ -195,28 +195,28 @@ def _number(text: str) -> Any:
         sign, hexadecimal, octal, radix, digits = based.groups()
         base = 16 if hexadecimal else 8 if octal else int(radix[:3])
         if not 2 <= base <= 36 or len(digits) > scalars.DIGITS_MAX:
-            raise ValueError(f"{scalars.brief(text)} is not a number")
+            raise ValueError(f"{scalars.abbreviate_number(text)} is not a number")
         try:
             return int(sign + digits, base)
         except ValueError:
-            raise ValueError(f"{scalars.brief(text)} is not a number") from None
+            raise ValueError(f"{scalars.abbreviate_number(text)} is not a number") from None
     if _INTEGER.match(text):
-        return scalars.integer(text.rstrip("N"))
+        return scalars.parse_integer(text.rstrip("N"))
     if _FLOAT.match(text):
-        return scalars.decimal(text.rstrip("M"), exact=text[-1] == "M")
+        return scalars.parse_decimal(text.rstrip("M"), exact=text[-1] == "M")
     ratio = _RATIO.match(text)
     if ratio and len(text) <= scalars.DIGITS_MAX and int(ratio.group(2)):
         return float(Fraction(int(ratio.group(1)), int(ratio.group(2))))
     if not text[0].isdigit():
         return text
-    raise ValueError(f"{scalars.brief(text)} is not a number")
+    raise ValueError(f"{scalars.abbreviate_number(text)} is not a number")
 
 
-def _as_key(value: Any) -> Any:
+def _to_hashable(value: Any) -> Any:
     if isinstance(value, list):
-        return tuple(_as_key(v) for v in value)
+        return tuple(_to_hashable(v) for v in value)
     if isinstance(value, dict):
-        return tuple((k, _as_key(v)) for k, v in value.items())
+        return tuple((k, _to_hashable(v)) for k, v in value.items())
     return value
 
 

@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from harness.errors import HistoryError
-from harness.formats.layout import Record, Source
+from harness.formats.layout import Record, RecordSource
 
 _WITHOUT_EFFECT: Final = ("leaseGrant", "leaseRevoke", "defragment", "compact")
 
 
-def translate(source: Source) -> None:
+def translate(source: RecordSource) -> None:
     """Replace the records of a source if they are etcd's. Raises `HistoryError`."""
     request = source.records[0].get("Input") if source.records else None
     if type(request) is not dict or "Type" not in request or request.keys().isdisjoint(

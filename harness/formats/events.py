@@ -9,9 +9,9 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple
 
 from harness.errors import HistoryError
-from harness.formats.answers import is_transaction
-from harness.formats.assembly import Assembly, Line, owned
-from harness.formats.names import READS
+from harness.formats.completions import is_transaction
+from harness.formats.field_names import READS
+from harness.formats.history_builder import HistoryBuilder, Line, with_lock_owner
 from harness.formats.rows import Row
 from harness.history.operations import OpType
 
@@ -45,7 +45,7 @@ class _Endpoint(NamedTuple):
     number: int  # The index of the interval, in order of start time.
 
 
-def add_in_order(assembly: Assembly, found: Sequence[Interval]) -> None:
+def add_in_time_order(assembly: HistoryBuilder, found: Sequence[Interval]) -> None:
     """Add the invocations and completions of operations in the order of time."""
     ops = sorted(found, key=lambda op: (op.start, op.end))  # rows with equal times keep their order
     events = sorted(
@@ -57,7 +57,7 @@ def add_in_order(assembly: Assembly, found: Sequence[Interval]) -> None:
     busy_lanes: dict[int | str, dict[int, float]] = {}
     lane_of: dict[int, int] = {}
     for _, group in groupby(events, key=lambda event: event.time):
-        for event in _at_one_moment(list(group), ops):
+        for event in _order_simultaneous_events(list(group), ops):
             op = ops[event.number]
             busy = busy_lanes.setdefault(op.process, {})
             if event.completes:
@@ -81,7 +81,9 @@ def add_in_order(assembly: Assembly, found: Sequence[Interval]) -> None:
                 assembly.add(op.line, "invoke", process, op.f, op.asked, op.start, final=op.final)
 
 
-def _at_one_moment(events: list[_Endpoint], ops: Sequence[Interval]) -> Iterator[_Endpoint]:
+def _order_simultaneous_events(
+    events: list[_Endpoint], ops: Sequence[Interval]
+) -> Iterator[_Endpoint]:
     """Order events with equal timestamps. Invocations come first, so that the operations are
     concurrent, unless all belong to one process.
     """
@@ -110,9 +112,11 @@ class _Event(NamedTuple):
     row: Row
 
 
-def add_events(assembly: Assembly, files: Sequence[Sequence[Row]], *, independent: bool) -> None:
+def add_events(
+    assembly: HistoryBuilder, files: Sequence[Sequence[Row]], *, independent: bool
+) -> None:
     """Add the events of one or more files. `independent`: the values contain their keys."""
-    events, without_time = _read(assembly, files)
+    events, without_time = _read_events(assembly, files)
     if without_time is not None and len(files) > 1:
         raise without_time.wrong("--merge requires a timestamp on every event")
     if all(a.time <= b.time for a, b in pairwise(events)) and len(files) == 1:
@@ -124,9 +128,14 @@ def add_events(assembly: Assembly, files: Sequence[Sequence[Row]], *, independen
         why = "this event has no timestamp, so all events are ordered by line instead of by time"
         assembly.warn(without_time.line, why)
         ordered = events
-    elif len(files) == 1 and invoked and not _alternates(ordered) and _alternates(events):
+    elif (
+        len(files) == 1
+        and invoked
+        and not _invocations_alternate_with_completions(ordered)
+        and _invocations_alternate_with_completions(events)
+    ):
         assembly.warn(
-            _first_going_back(events).line,
+            _first_backward_timestamp(events).line,
             "the timestamps of a process go backwards, so events are ordered by line instead of by "
             "time",
         )
@@ -137,14 +146,16 @@ def add_events(assembly: Assembly, files: Sequence[Sequence[Row]], *, independen
                 f"{SORTED}; events of different processes with equal timestamps are treated as "
                 "concurrent"
             )
-        add_in_order(assembly, _intervals(ordered, independent))
+        add_in_time_order(assembly, _intervals(ordered, independent))
         return
     elif len(files) == 1:
         assembly.note(SORTED)
     _add(assembly, ordered, independent)
 
 
-def _read(assembly: Assembly, files: Sequence[Sequence[Row]]) -> tuple[list[_Event], Row | None]:
+def _read_events(
+    assembly: HistoryBuilder, files: Sequence[Sequence[Row]]
+) -> tuple[list[_Event], Row | None]:
     """Return the events in line order, and the first row without a time."""
     events, without_time, run = [], None, 0
     for rows in files:
@@ -168,7 +179,7 @@ def is_newest_first(times: Sequence[float]) -> bool:
     return bool(times) and times[-1] < times[0] and all(a >= b for a, b in pairwise(times))
 
 
-def _time(assembly: Assembly, row: Row) -> float | None:
+def _time(assembly: HistoryBuilder, row: Row) -> float | None:
     try:
         return row.time("time")
     except HistoryError:
@@ -181,7 +192,7 @@ def _time(assembly: Assembly, row: Row) -> float | None:
     return None
 
 
-def _alternates(events: Sequence[_Event]) -> bool:
+def _invocations_alternate_with_completions(events: Sequence[_Event]) -> bool:
     """Return whether each process completes an operation before it invokes the next."""
     pending: set[int | str] = set()
     for event in events:
@@ -191,7 +202,7 @@ def _alternates(events: Sequence[_Event]) -> bool:
     return True
 
 
-def _first_going_back(events: Sequence[_Event]) -> Row:
+def _first_backward_timestamp(events: Sequence[_Event]) -> Row:
     last: dict[int | str, float] = {}
     for event in events:
         if event.time < last.get(event.process, event.time):
@@ -215,7 +226,7 @@ def _has_ambiguous_ties(ordered: Sequence[_Event]) -> bool:
     return False
 
 
-def _valued(
+def _events_with_values(
     events: Sequence[_Event], independent: bool
 ) -> Iterator[tuple[_Event, str | None, Any]]:
     """Yield each event with its operation and value. A completion inherits what it omits."""
@@ -232,7 +243,7 @@ def _valued(
             if fields.keyed and (key is None or row.value("key") is not None):
                 key = row.key()
             value = _completion_value(row, f or asked_f or "txn", independent)
-        value = owned(f, value, event.process, keyed=independent and not fields.keyed)
+        value = with_lock_owner(f, value, event.process, keyed=independent and not fields.keyed)
         yield event, f, [key, value] if fields.keyed else value
 
 
@@ -247,8 +258,8 @@ def _completion_value(row: Row, f: str, independent: bool) -> Any:
     return row.final_value(f)
 
 
-def _add(assembly: Assembly, events: Sequence[_Event], independent: bool) -> None:
-    for event, f, value in _valued(events, independent):
+def _add(assembly: HistoryBuilder, events: Sequence[_Event], independent: bool) -> None:
+    for event, f, value in _events_with_values(events, independent):
         row = event.row
         error = row.value("error")
         assembly.add(row.line, event.kind, event.process, f, value, event.time,
@@ -258,7 +269,7 @@ def _add(assembly: Assembly, events: Sequence[_Event], independent: bool) -> Non
 def _intervals(events: Sequence[_Event], independent: bool) -> list[Interval]:
     found: list[Interval] = []
     pending: dict[int | str, Interval] = {}
-    for event, f, value in _valued(events, independent):
+    for event, f, value in _events_with_values(events, independent):
         row, process = event.row, event.process
         op = pending.pop(process, None)
         if event.kind == "invoke":
@@ -285,7 +296,7 @@ _BEGINS: Final = ("begin", "begin transaction", "start transaction")
 _ENDS: Final[dict[str, OpType]] = {"commit": "ok", "rollback": "fail", "abort": "fail"}
 
 
-def add_operations(assembly: Assembly, files: Sequence[Sequence[Row]]) -> None:
+def add_operations(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> None:
     """Add the operations of one or more files, by their start and end times if they have any."""
     fields = files[0][0].fields
     found: list[Interval] = []
@@ -294,13 +305,13 @@ def add_operations(assembly: Assembly, files: Sequence[Sequence[Row]]) -> None:
         steps = "transaction" in fields.roles
         found += _transactions(ordered) if steps else [_operation(row) for row in ordered]
     if fields.timed:
-        add_in_order(assembly, _scaled(found, has_unit=bool(fields.units)))
+        add_in_time_order(assembly, _to_relative_nanoseconds(found, has_unit=bool(fields.units)))
         return
     for op in found:
         assembly.add(op.line, op.outcome, op.process, op.f, op.value, 0, op.error, final=op.final)
 
 
-def _in_session_order(assembly: Assembly, rows: Sequence[Row]) -> list[Row]:
+def _in_session_order(assembly: HistoryBuilder, rows: Sequence[Row]) -> list[Row]:
     """Return rows that have at most one time each, oldest first."""
     timed = [(row.time("time") or 0, row) for row in rows]
     if is_newest_first([time for time, _ in timed]):
@@ -321,7 +332,7 @@ def _operation(row: Row) -> Interval:
     value = row.final_value(f)
     if f in READS and (f != "get" or type(argument) is not list):  # a hash's get names its field
         argument = None
-    argument, value = (owned(f, each, process, keyed=False) for each in (argument, value))
+    argument, value = (with_lock_owner(f, each, process, keyed=False) for each in (argument, value))
     if row.fields.keyed:
         argument, value = [row.key(), argument], [row.key(), value]
     start, end = _times(row)
@@ -391,7 +402,7 @@ def _transaction(rows: Sequence[Row], *, commits: bool) -> Interval:
     )  # fmt: skip
 
 
-def _scaled(found: Sequence[Interval], *, has_unit: bool) -> list[Interval]:
+def _to_relative_nanoseconds(found: Sequence[Interval], *, has_unit: bool) -> list[Interval]:
     """Return operations with times in nanoseconds since the first. Numbers without a unit are
     seconds if some have a fraction."""
     whole = all(type(time) is int for op in found for time in (op.start, op.end))

@@ -16,14 +16,14 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from harness.formats import edn, tables
-from harness.formats.answers import is_transaction
+from harness.formats.completions import is_transaction
 from harness.history import NEMESIS, History, Op, Pair
 from harness.history.operations import OpType
 
 NOTHING: Final = object()
 
 
-class Shaped(NamedTuple):
+class ExportedEvent(NamedTuple):
     """An event converted to Jepsen's conventions. `returned` is the operation's additional result,
     or `NOTHING`.
     """
@@ -35,25 +35,27 @@ class Shaped(NamedTuple):
     returned: Any = NOTHING
 
 
-def shaped(history: History, *, keyed: bool) -> Iterator[Shaped]:
+def to_exported_events(history: History, *, keyed: bool) -> Iterator[ExportedEvent]:
     """Yield the events of a history. `keyed`: values are [key, value]."""
-    found: dict[int, Shaped] = {}
+    found: dict[int, ExportedEvent] = {}
     for pair in history.pairs():
-        for event in _pair(pair, keyed):
+        for event in _export_pair(pair, keyed):
             found[event.op.index] = event
     for op in history:
-        yield Shaped(op, "info", op.f, op.value) if op.process == NEMESIS else found[op.index]
+        yield (
+            ExportedEvent(op, "info", op.f, op.value) if op.process == NEMESIS else found[op.index]
+        )
 
 
 def has_transactions(history: History, *, keyed: bool) -> bool:
     """Return whether operations are transactions, whose keys are in their steps."""
-    values = (_split(op.value, keyed)[1] for op in history if op.process != NEMESIS)
+    values = (_split_key(op.value, keyed)[1] for op in history if op.process != NEMESIS)
     return any(is_transaction(value) for value in values)
 
 
-def by_key(events: Iterator[Shaped]) -> dict[str, list[Shaped]]:
+def by_key(events: Iterator[ExportedEvent]) -> dict[str, list[ExportedEvent]]:
     """Group events by the string form of their key, and strip the key from their values."""
-    found: dict[str, list[Shaped]] = {}
+    found: dict[str, list[ExportedEvent]] = {}
     for event in events:
         if event.op.process != NEMESIS:
             key, value = event.value
@@ -61,15 +63,15 @@ def by_key(events: Iterator[Shaped]) -> dict[str, list[Shaped]]:
     return found
 
 
-def _pair(pair: Pair, keyed: bool) -> Iterator[Shaped]:
+def _export_pair(pair: Pair, keyed: bool) -> Iterator[ExportedEvent]:
     invoke, done = pair.invoke, pair.done
-    key, argument = _split(invoke.value, keyed)
-    value: Any = None if done is None else _split(done.value, keyed)[1]
+    key, argument = _split_key(invoke.value, keyed)
+    value: Any = None if done is None else _split_key(done.value, keyed)[1]
     f = invoke.f.removesuffix("-script")
     returned: Any = NOTHING
     if is_transaction(argument) or f.startswith("txn"):
         f = "txn"
-        argument, value = (_ungrouped(steps, key) for steps in (argument, value))
+        argument, value = (_prefix_keys_with_group(steps, key) for steps in (argument, value))
         key = []
     elif f.startswith("cas"):
         f = "cas"
@@ -80,9 +82,9 @@ def _pair(pair: Pair, keyed: bool) -> Iterator[Shaped]:
                 f, argument, value = "read", None, value[2]
     elif _has_result(argument, value):
         value, returned = value
-    yield Shaped(invoke, "invoke", f, [*key, argument] if key else argument)
+    yield ExportedEvent(invoke, "invoke", f, [*key, argument] if key else argument)
     if done is not None:
-        yield Shaped(done, done.type, f, [*key, value] if key else value, returned)
+        yield ExportedEvent(done, done.type, f, [*key, value] if key else value, returned)
 
 
 def _has_result(argument: Any, value: Any) -> bool:
@@ -92,14 +94,14 @@ def _has_result(argument: Any, value: Any) -> bool:
     return type(value) is list and len(value) == 2 and bool(value[0] == argument)
 
 
-def _split(value: Any, keyed: bool) -> tuple[list[Any], Any]:
+def _split_key(value: Any, keyed: bool) -> tuple[list[Any], Any]:
     """Split an operation's value into ([key], value), or ([], value) if it has no key."""
     if keyed and type(value) is list and len(value) == 2:
         return value[:1], value[1]
     return [], value
 
 
-def _ungrouped(steps: Any, group: list[Any]) -> Any:
+def _prefix_keys_with_group(steps: Any, group: list[Any]) -> Any:
     """Return steps with keys that are unique among all groups."""
     if not group or not is_transaction(steps):
         return steps
@@ -110,7 +112,7 @@ _json = msgspec.json.Encoder(decimal_format="number")
 COLUMNS: Final = ("index", "time", "process", "type", "f", "value", "error")
 
 
-def write_edn(events: Iterable[Shaped]) -> Iterator[str]:
+def write_edn(events: Iterable[ExportedEvent]) -> Iterator[str]:
     """Yield a line per event."""
     for index, event in enumerate(events):
         op = event.op
@@ -152,7 +154,7 @@ def _edn_key(key: Any) -> str:
     return edn.write(key, keyword=True)
 
 
-def write_json(events: Iterable[Shaped]) -> Iterator[str]:
+def write_json(events: Iterable[ExportedEvent]) -> Iterator[str]:
     """Yield a line per event."""
     for index, event in enumerate(events):
         op = event.op
@@ -171,7 +173,7 @@ def write_json(events: Iterable[Shaped]) -> Iterator[str]:
         yield _json.encode(fields).decode()
 
 
-def write_table(events: Iterable[Shaped], *, keyed: bool) -> Iterator[str]:
+def write_table(events: Iterable[ExportedEvent], *, keyed: bool) -> Iterator[str]:
     """Yield the lines of a table, without line ends. `keyed`: it has a column for keys."""
     columns = [*COLUMNS[:5], *(["key"] if keyed else []), *COLUMNS[5:]]
     yield ",".join(columns)
@@ -185,7 +187,7 @@ def write_table(events: Iterable[Shaped], *, keyed: bool) -> Iterator[str]:
             key, value = (value[:1], value[1]) if paired else ([None], value)
         if event.returned is not NOTHING:
             value = [value, event.returned]
-        texts = map(tables.write, (op.process, event.kind, event.f, *key, value, op.error))
+        texts = map(tables.format_cell, (op.process, event.kind, event.f, *key, value, op.error))
         writer.writerow([index, op.time, *texts])
         yield text.getvalue()
         text.seek(0)

@@ -15,11 +15,11 @@ from itertools import islice
 from typing import Any, Final
 
 from harness.errors import HistoryError
-from harness.formats import names
-from harness.formats.answers import WRITING, is_transaction
-from harness.formats.layout import FieldOptions, Record, Source
-from harness.formats.names import IGNORE, ROLES, word_of
-from harness.formats.scalars import time_of
+from harness.formats import field_names
+from harness.formats.completions import WRITE_OPERATIONS, is_transaction
+from harness.formats.field_names import IGNORE, ROLES, normalize_word
+from harness.formats.layout import FieldOptions, Record, RecordSource
+from harness.formats.scalars import parse_timestamp
 from harness.history.operations import NEMESIS
 
 SAMPLE_RECORDS: Final = 4000  # The number of records whose contents are inspected to assign roles.
@@ -27,7 +27,7 @@ JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "erro
 JEPSEN_EXCEPTION: Final = "exception"  # the stack trace of an operation whose client threw
 _ROLE_ALIASES: Final = {"operation": "f", "op": "f", "client": "process", "outcome": "status"}
 _STATUS_CODE: Final = re.compile(r"[2-5]\d\d")  # an HTTP status code
-_EVENT_TYPES: Final = names.INVOCATIONS | names.COMPLETIONS | {"ok", "fail", "info"}
+_EVENT_TYPES: Final = field_names.INVOCATIONS | field_names.COMPLETIONS | {"ok", "fail", "info"}
 
 
 class FieldMap:
@@ -41,10 +41,13 @@ class FieldMap:
         ignored_by_user: The fields that have the role `ignore`.
     """
 
-    def __init__(self, source: Source, options: FieldOptions) -> None:
+    def __init__(self, source: RecordSource, options: FieldOptions) -> None:
         self.source = source
-        self.operations = {**source.operations, **{word_of(a): b for a, b in options.operations}}
-        self.outcomes = {word_of(word): outcome for word, outcome in options.outcomes}
+        self.operations = {
+            **source.operations,
+            **{normalize_word(a): b for a, b in options.operations},
+        }
+        self.outcomes = {normalize_word(word): outcome for word, outcome in options.outcomes}
         self.roles: dict[str, tuple[str, ...]] = {}
         for name, role in dict(self._resolve(*pair) for pair in options.fields).items():
             self.roles[role] = (*self.roles.get(role, ()), name)
@@ -56,12 +59,12 @@ class FieldMap:
         self._check_lists_and_results()
         if self.has_events:
             self._check_event_fields()
-        elif "end" in self.roles and not self._fills_gaps("duration", self.roles["end"]):
-            self._drop("duration")
+        elif "end" in self.roles and not self._occurs_without("duration", self.roles["end"]):
+            self._drop_guessed_roles("duration")
         if "start" in self.roles:
-            self._drop("time")
+            self._drop_guessed_roles("time")
         else:
-            self._drop("duration")
+            self._drop_guessed_roles("duration")
 
     # --- the result
 
@@ -104,35 +107,39 @@ class FieldMap:
             name
             for name in self.ignored
             if name not in self.ignored_by_user
-            and not names.is_metadata(name)
-            and getattr(names.recognize(name), "role", None) not in ("duration", "final")
-            and not (name == JEPSEN_EXCEPTION and self._types_state_outcomes())
+            and not field_names.is_metadata(name)
+            and getattr(field_names.recognize(name), "role", None) not in ("duration", "final")
+            and not (name == JEPSEN_EXCEPTION and self._completions_have_outcomes())
         ]
 
-    def _types_state_outcomes(self) -> bool:
+    def _completions_have_outcomes(self) -> bool:
         """Whether completions have the type ok, fail or info. A plain `return` type leaves the
         outcome open, so an exception field could then change it.
         """
         if not self.has_events:
             return False
-        types = (word_of(record.get(self.roles["type"][0])) for record in self.source.records)
-        return names.COMPLETIONS.isdisjoint(types)
+        types = (
+            normalize_word(record.get(self.roles["type"][0])) for record in self.source.records
+        )
+        return field_names.COMPLETIONS.isdisjoint(types)
 
     @cached_property
     def units(self) -> dict[str, int]:
         """The unit of each time field, in nanoseconds. With `start_ms` and `end`, both are in
         ms.
         """
-        stated = {r: names.unit_of(self.roles[r][0]) for r in names.TIMES if r in self.roles}
+        stated = {
+            r: field_names.unit_of(self.roles[r][0]) for r in field_names.TIMES if r in self.roles
+        }
         units: dict[str, int] = {role: unit for role, unit in stated.items() if unit is not None}
         # A latency in ms says nothing about a start, which may well be in seconds since 1970.
         shared = next((unit for role, unit in units.items() if role != "duration"), None)
-        return units if shared is None else {r: units.get(r, shared) for r in names.TIMES}
+        return units if shared is None else {r: units.get(r, shared) for r in field_names.TIMES}
 
     @cached_property
     def written_texts(self) -> set[str]:
         """The strings that the file has as values, which a read may therefore return."""
-        values = (self.lenient(record, "value") for record in self.source.records)
+        values = (self.read_or_none(record, "value") for record in self.source.records)
         return {value for value in values if type(value) is str}
 
     def summary(self) -> str:
@@ -140,8 +147,8 @@ class FieldMap:
         role_of = {name: role for role, columns in self.roles.items() for name in columns}
         used = [
             name
-            if name.lower() in (role_of[name], shown_role(role_of[name]))
-            else f"{name} ({shown_role(role_of[name])})"
+            if name.lower() in (role_of[name], role_display_name(role_of[name]))
+            else f"{name} ({role_display_name(role_of[name])})"
             for name in self.source.names
             if name in role_of
         ]
@@ -163,7 +170,7 @@ class FieldMap:
             ("key", "transaction" in roles),
         ):
             if needed and role not in roles:
-                raise self._missing(role)
+                raise self._missing_role_error(role)
         if self.has_events and "transaction" in roles:
             raise HistoryError(
                 f"{self.source.path}: a file with one row per transaction step cannot also have "
@@ -193,19 +200,19 @@ class FieldMap:
 
     def event_type(self, record: Record) -> str:
         """Return `invoke`, `ok`, `fail`, `info`, or the word in the file if it is none of those."""
-        word = word_of(record.get(self.roles["type"][0]))
+        word = normalize_word(record.get(self.roles["type"][0]))
         if word in self.outcomes:
             return self.outcomes[word]
-        return "invoke" if word in names.INVOCATIONS else names.OUTCOMES.get(word, word)
+        return "invoke" if word in field_names.INVOCATIONS else field_names.OUTCOMES.get(word, word)
 
     def sample(self, role: str) -> Iterator[Any]:
         """Yield the values of a role in the first records, without nil and malformed values."""
         for record in islice(self.source.records, SAMPLE_RECORDS if role in self.roles else 0):
-            value = self.lenient(record, role)
+            value = self.read_or_none(record, role)
             if value is not None:
                 yield value
 
-    def lenient(self, record: Record, role: str) -> Any:
+    def read_or_none(self, record: Record, role: str) -> Any:
         """Return the value of a role, or nil if it is malformed; the reader reports that later."""
         try:
             return self.read(record, role)
@@ -221,8 +228,8 @@ class FieldMap:
         }
         for left, right in ((name, role), (role, name)):
             field = known.get(left) or known.get(left.lower())
-            if field is not None and role_named(right):
-                return field, role_named(right) or right
+            if field is not None and parse_role(right):
+                return field, parse_role(right) or right
         close = difflib.get_close_matches(name, self.source.names, 1)
         raise HistoryError(
             f"{self.source.path}: --field {name}={role}: the file has no field {name}"
@@ -232,7 +239,9 @@ class FieldMap:
 
     def _assign_by_name(self) -> None:
         taken = {name for columns in self.roles.values() for name in columns}
-        found = [(names.recognize(name), name) for name in self.source.names if name not in taken]
+        found = [
+            (field_names.recognize(name), name) for name in self.source.names if name not in taken
+        ]
         # In Jepsen's formats the exact name comes first: `f` rather than `F` or `op`.
         ranked = sorted(
             ((known, name) for known, name in found if known),
@@ -250,10 +259,10 @@ class FieldMap:
         if self.source.is_table or self.roles.get("type") == others:
             return False
         holders = [record for record in self.source.records if record.get(name) is not None]
-        same_unit = names.unit_of(name) == names.unit_of(others[0])
+        same_unit = field_names.unit_of(name) == field_names.unit_of(others[0])
         return same_unit and bool(holders) and not any(o in r for r in holders for o in others)
 
-    def _fills_gaps(self, role: str, others: Sequence[str]) -> bool:
+    def _occurs_without(self, role: str, others: Sequence[str]) -> bool:
         """Return whether some record has a role's field, and none of the other fields."""
         return any(
             name in record and record.keys().isdisjoint(others)
@@ -264,11 +273,11 @@ class FieldMap:
     def _is_guessed(self, role: str) -> bool:
         return role in self.roles and role not in self.given
 
-    def _drop(self, *roles: str) -> None:
+    def _drop_guessed_roles(self, *roles: str) -> None:
         for role in filter(self._is_guessed, roles):
             del self.roles[role]
 
-    def _move(self, role: str, to: str) -> None:
+    def _reassign_role(self, role: str, to: str) -> None:
         self.roles.setdefault(to, self.roles.pop(role))
 
     def _check_times(self) -> None:
@@ -280,9 +289,9 @@ class FieldMap:
             ("end", ("return", "ret", "response"), "result"),
         ):
             if self._is_guessed(role) and self.roles[role][0].lower() in words:
-                are_times = all(time_of(value) is not None for value in self.sample(role))
+                are_times = all(parse_timestamp(value) is not None for value in self.sample(role))
                 if not are_times or "start" not in self.roles:
-                    self._move(role, other)
+                    self._reassign_role(role, other)
 
     def _check_type(self) -> None:
         """`type` may hold the event type, the operation, or the outcome of a whole operation."""
@@ -291,46 +300,46 @@ class FieldMap:
         types = {self.event_type(r) for r in islice(self.source.records, SAMPLE_RECORDS)}
         if types.isdisjoint(_EVENT_TYPES):
             if "f" not in self.roles:
-                self._move("type", "f")
+                self._reassign_role("type", "f")
             elif "start" in self.roles:
-                self._drop("type")
+                self._drop_guessed_roles("type")
         elif "invoke" not in types and "start" in self.roles and "end" in self.roles:
-            self._move("type", "status")
+            self._reassign_role("type", "status")
 
     def _check_lists_and_results(self) -> None:
         if self._is_guessed("steps") and not all(type(v) is list for v in self.sample("steps")):
-            self._drop("steps")
+            self._drop_guessed_roles("steps")
         if self._is_guessed("transaction") and type(next(self.sample("transaction"), 0)) is list:
-            self._move("transaction", "steps")
+            self._reassign_role("transaction", "steps")
         if self._is_guessed("result") and "status" not in self.roles and not self.has_events:
-            words = {word_of(value) for value in self.sample("result")}
-            words -= names.OUTCOMES.keys()
-            are_codes = all(w in names.BOOLEANS or _STATUS_CODE.fullmatch(w) for w in words)
+            words = {normalize_word(value) for value in self.sample("result")}
+            words -= field_names.OUTCOMES.keys()
+            are_codes = all(w in field_names.BOOLEANS or _STATUS_CODE.fullmatch(w) for w in words)
             if not words:
                 is_status = bool({*map(str, self.sample("result"))} - self.written_texts)
             else:
                 is_status = are_codes and self._reads_have_values()
             if is_status:
-                self._move("result", "status")
+                self._reassign_role("result", "status")
 
     def _check_event_fields(self) -> None:
         """Jepsen tests add fields of their own to events, under any name. Such a field gets a role
         only if it supplies what Jepsen's fields lack."""
-        self._drop("start", "end", "duration")
+        self._drop_guessed_roles("start", "end", "duration")
         if any(True for _ in self.sample("value")):
-            self._drop("steps")
+            self._drop_guessed_roles("steps")
         if self.source.is_table:
             return
-        self._drop("transaction")
-        known = names.OUTCOMES.keys() | names.BOOLEANS.keys() | self.outcomes.keys()
+        self._drop_guessed_roles("transaction")
+        known = field_names.OUTCOMES.keys() | field_names.BOOLEANS.keys() | self.outcomes.keys()
         states_outcomes = bool(self._events("ok"))  # unlike `call` and `return`
-        if states_outcomes and not all(word_of(v) in known for v in self.sample("status")):
-            self._drop("status")
+        if states_outcomes and not all(normalize_word(v) in known for v in self.sample("status")):
+            self._drop_guessed_roles("status")
         if self._is_guessed("key") and not self._has_separate_keys():
-            self._drop("key")
+            self._drop_guessed_roles("key")
         is_export = self.roles.get("result") == ("returned",)
         if self._is_guessed("result") and not is_export and self._reads_have_values():
-            self._drop("result")
+            self._drop_guessed_roles("result")
 
     def _events(self, event_type: str) -> list[Record]:
         records = islice(self.source.records, SAMPLE_RECORDS)
@@ -339,7 +348,7 @@ class FieldMap:
     def _has_separate_keys(self) -> bool:
         """Return whether every operation has a key that its value does not already contain."""
         records = self._events("invoke") or self._events("ok")
-        pairs = [(self.lenient(r, "key"), self.lenient(r, "value")) for r in records]
+        pairs = [(self.read_or_none(r, "key"), self.read_or_none(r, "value")) for r in records]
         if any(key is None or is_transaction(value) for key, value in pairs):
             return False
         return not all(type(v) is list and len(v) == 2 and v[0] == key for key, v in pairs)
@@ -349,39 +358,47 @@ class FieldMap:
         asked: dict[str, Any] = {}
         records = self.source.records[:SAMPLE_RECORDS]
         written = {
-            str(self.lenient(record, "value"))
+            str(self.read_or_none(record, "value"))
             for record in records
-            if word_of(self.lenient(record, "f")) in WRITING
+            if normalize_word(self.read_or_none(record, "f")) in WRITE_OPERATIONS
         }
         for record in records:
-            process, value = str(self.lenient(record, "process")), self.lenient(record, "value")
+            process, value = (
+                str(self.read_or_none(record, "process")),
+                self.read_or_none(record, "value"),
+            )
             if self.has_events and self.event_type(record) == "invoke":
                 asked[process] = value
-            elif value is None or self.lenient(record, "result") is None:
+            elif value is None or self.read_or_none(record, "result") is None:
                 continue
             elif self.has_events:
                 if value != asked.get(process):
                     return True
-            elif word_of(self.lenient(record, "f")) in names.READS and str(value) in written:
+            elif (
+                normalize_word(self.read_or_none(record, "f")) in field_names.READS
+                and str(value) in written
+            ):
                 return True
         return False
 
-    def _missing(self, role: str) -> HistoryError:
+    def _missing_role_error(self, role: str) -> HistoryError:
         what = "table has no column" if self.source.is_table else "file has no field"
         ignored = f"; ignored: {', '.join(self.ignored)}" if self.ignored else ""
         return HistoryError(
-            f"{self.source.path}: the {what} for the role {shown_role(role)}; use one of the "
-            f"names {', '.join(ROLES[role][:5])}, or pass --field NAME={shown_role(role)}{ignored}"
+            f"{self.source.path}: the {what} for the role {role_display_name(role)}; "
+            "use one of the "
+            f"names {', '.join(ROLES[role][:5])}, or pass --field "
+            f"NAME={role_display_name(role)}{ignored}"
         )
 
 
-def role_named(word: str) -> str | None:
+def parse_role(word: str) -> str | None:
     """Return the role that a user means by a word in --field, or None."""
     word = word.lower()
     return word if word in ROLES or word == IGNORE else _ROLE_ALIASES.get(word)
 
 
-def shown_role(role: str) -> str:
+def role_display_name(role: str) -> str:
     """Return the name of a role in messages."""
     return "operation" if role == "f" else role
 
@@ -389,4 +406,4 @@ def shown_role(role: str) -> str:
 def is_nemesis(record: Record) -> bool:
     """Return whether a record of Jepsen's belongs to the nemesis, or to no process."""
     process = record.get("process", 0)
-    return type(process) is not int and (process is None or word_of(process) == NEMESIS)
+    return type(process) is not int and (process is None or normalize_word(process) == NEMESIS)

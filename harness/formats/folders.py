@@ -11,10 +11,10 @@ from harness.errors import UsageError
 from harness.formats import format_of
 from harness.formats.tables import has_operations
 from harness.formats.text import head
-from harness.history.compressed import plain_name
+from harness.history.compressed import strip_compression_suffix
 
 # These files mark the folder of a Jepsen run, in which only `history.*` is a history.
-_OF_JEPSEN: Final = frozenset({"jepsen.log", "results.edn", "test.fressian", "test.jepsen"})
+_JEPSEN_RUN_FILES: Final = frozenset({"jepsen.log", "results.edn", "test.fressian", "test.jepsen"})
 # For each campaign's state file: a field that distinguishes it from a history with the same name,
 # and the campaign's other files.
 _STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
@@ -25,12 +25,12 @@ _STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
 }
 
 
-def is_run(folder: Path) -> bool:
+def is_run_folder(folder: Path) -> bool:
     """Return whether a folder belongs to a harness run, even one that recorded no history."""
     return any((folder / name).is_file() for name in ("history.jsonl", "test.json"))
 
 
-def histories(folder: Path, format_name: str | None = None) -> list[Path]:
+def find_history_files(folder: Path, format_name: str | None = None) -> list[Path]:
     """Search a folder recursively for histories, in sorted order.
 
     The result has the folder of each harness run, one history per Jepsen run, and every other file
@@ -41,7 +41,7 @@ def histories(folder: Path, format_name: str | None = None) -> list[Path]:
     state_files: set[Path] = set()
     for root, folders, files in os.walk(folder):
         here = Path(root)
-        if is_run(here):
+        if is_run_folder(here):
             found.append(here)
             folders.clear()
             continue
@@ -51,7 +51,7 @@ def histories(folder: Path, format_name: str | None = None) -> list[Path]:
         named = [path for path in named if path not in state_files]
         known = [path for path in named if format_name is not None or _has_format(path)]
         own = [path for path in known if path.name.startswith("history.")]
-        if own and not _OF_JEPSEN.isdisjoint(files):
+        if own and not _JEPSEN_RUN_FILES.isdisjoint(files):
             known = own[:1]  # Jepsen stores the same history in several formats.
             folders.clear()
         found += known
@@ -74,5 +74,7 @@ def _has_format(path: Path) -> bool:
     try:
         format_of(path, None)
     except UsageError:
-        return plain_name(path).suffix.lower() in (".csv", ".tsv") and has_operations(head(path))
+        return strip_compression_suffix(path).suffix.lower() in (".csv", ".tsv") and has_operations(
+            head(path)
+        )
     return True

@@ -16,15 +16,15 @@ from typing import Any, Final
 import msgspec
 
 from harness.errors import HistoryError
-from harness.formats import edn, etcd, names, scalars
+from harness.formats import edn, etcd, field_names, scalars
 from harness.formats.fields import SAMPLE_RECORDS, is_nemesis
-from harness.formats.layout import NO_OPTIONS, FieldOptions, Reading, Record, Source
+from harness.formats.layout import NO_OPTIONS, FieldOptions, ReaderOptions, Record, RecordSource
 from harness.formats.records import read_records
-from harness.formats.text import check_lines, decoded, with_line_ends
+from harness.formats.text import check_line_lengths, decode_file_content, normalize_newlines
 from harness.history import History
-from harness.history.compressed import content
-from harness.history.files import uncollected
-from harness.history.truth import told_apart
+from harness.history.compressed import read_decompressed
+from harness.history.files import gc_disabled
+from harness.history.strict_bool import with_strict_bools
 from harness.native import _core
 
 # Nested documents: finding the records within a document, and the fields within a record.
@@ -35,12 +35,12 @@ _PORCUPINE_FIELDS: Final = {"ClientId", "Input.Op", "Input.Key", "Input.Value", 
 _PORCUPINE_OPERATIONS: Final = {"0": "get", "1": "put", "2": "append"}
 
 
-def unwrap(source: Source, document: Any) -> list[tuple[int, Any]]:
+def extract_records(source: RecordSource, document: Any) -> list[tuple[int, Any]]:
     """Return the numbered records of a document that is a list, a list of sessions, or an object
     around one of those. Return nothing if the document is a single record."""
     if type(document) is dict:
         lists = [name for name in _LISTS if _holds_records(document.get(name))]
-        roles = {known.role for name in document if (known := names.recognize(str(name)))}
+        roles = {known.role for name in document if (known := field_names.recognize(str(name)))}
         if not lists or "process" in roles:
             return []
         others = ", ".join(str(name) for name in document if name != lists[0])
@@ -71,7 +71,7 @@ def _holds_records(value: Any) -> bool:
     return False
 
 
-def flatten(source: Source, options: FieldOptions) -> None:
+def flatten_nested_fields(source: RecordSource, options: FieldOptions) -> None:
     """Set the field names of a source. Replace the objects that hold a request or a response, and
     those that a --field option reaches into, by fields such as `Input.Key`."""
     found = dict.fromkeys(chain.from_iterable(source.records))
@@ -83,7 +83,7 @@ def flatten(source: Source, options: FieldOptions) -> None:
         source.records = [dict(_fields(record, opened)) for record in source.records]
         found = dict.fromkeys(chain.from_iterable(source.records))
     source.names = list(found)
-    if found.keys() >= _PORCUPINE_FIELDS and all(map(_has_porcupine_number, source.records)):
+    if found.keys() >= _PORCUPINE_FIELDS and all(map(_has_porcupine_opcode, source.records)):
         source.operations = _PORCUPINE_OPERATIONS
         if not options.operations:
             source.notes.append(
@@ -91,12 +91,12 @@ def flatten(source: Source, options: FieldOptions) -> None:
             )
 
 
-def _holds_fields(source: Source, name: Any) -> bool:
-    if type(name) is not str or name.lower() not in names.REQUESTS | names.RESPONSES:
+def _holds_fields(source: RecordSource, name: Any) -> bool:
+    if type(name) is not str or name.lower() not in field_names.REQUESTS | field_names.RESPONSES:
         return False
     objects = (record.get(name) for record in islice(source.records, SAMPLE_RECORDS))
     inner = {key for each in objects if type(each) is dict for key in each}
-    return any(names.recognize(f"{name}.{key}") for key in inner)
+    return any(field_names.recognize(f"{name}.{key}") for key in inner)
 
 
 def _fields(record: Any, opened: Collection[str], prefix: str = "") -> Iterator[tuple[str, Any]]:
@@ -108,43 +108,50 @@ def _fields(record: Any, opened: Collection[str], prefix: str = "") -> Iterator[
             yield name, value
 
 
-def _has_porcupine_number(record: Record) -> bool:
+def _has_porcupine_opcode(record: Record) -> bool:
     """Return whether a record has Porcupine's numbers: a get has no input, a write no output."""
     number = str(record.get("Input.Op"))
     unused = "Input.Value" if number == "0" else "Output.Value"
     return number in _PORCUPINE_OPERATIONS and not record.get(unused)
 
 
-_json = msgspec.json.Decoder(float_hook=scalars.decimal)
+_json = msgspec.json.Decoder(float_hook=scalars.parse_decimal)
 
 
 def read_edn(path: Path, *, nil_is_a_value: bool = False, independent: bool = False) -> History:
     """Read a history in EDN. `independent`: values are [key, value]. Raises `HistoryError`."""
-    return read_records([edn_source(path)], Reading(nil_is_a_value, independent)).history
+    return read_records([edn_source(path)], ReaderOptions(nil_is_a_value, independent)).history
 
 
 def read_json(path: Path, *, nil_is_a_value: bool = False, independent: bool = False) -> History:
     """Read a history in JSON. `independent`: values are [key, value]. Raises `HistoryError`."""
-    return read_records([json_source(path)], Reading(nil_is_a_value, independent)).history
+    return read_records([json_source(path)], ReaderOptions(nil_is_a_value, independent)).history
 
 
-def edn_source(path: Path, options: FieldOptions = NO_OPTIONS) -> Source:
+def edn_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:
     """Return the records of an EDN file. Raises `HistoryError`."""
-    data = content(path)
-    check_lines(path, data)
-    with uncollected():
-        return _source(path, _translated(data) or _edn_forms(path, data), data, options)
+    data = read_decompressed(path)
+    check_line_lengths(path, data)
+    with gc_disabled():
+        return _build_source(
+            path, _parse_edn_natively(data) or _edn_forms(path, data), data, options
+        )
 
 
-def json_source(path: Path, options: FieldOptions = NO_OPTIONS) -> Source:
+def json_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:
     """Return the records of a JSON file. Raises `HistoryError`."""
-    data = content(path)
-    check_lines(path, data)
-    with uncollected():
-        return _source(path, _json_values(path, with_line_ends(decoded(path, data))), data, options)
+    data = read_decompressed(path)
+    check_line_lengths(path, data)
+    with gc_disabled():
+        return _build_source(
+            path,
+            _json_values(path, normalize_newlines(decode_file_content(path, data))),
+            data,
+            options,
+        )
 
 
-def _translated(data: bytes) -> list[tuple[int, Any]] | None:
+def _parse_edn_natively(data: bytes) -> list[tuple[int, Any]] | None:
     """Return the maps of an EDN text with their lines, using the much faster native translator.
     Return None unless it can translate the text and each map is on a line of its own."""
     translated = _core.edn_lines(data)
@@ -161,7 +168,7 @@ def _translated(data: bytes) -> list[tuple[int, Any]] | None:
 
 def _edn_forms(path: Path, data: bytes) -> list[tuple[int, Any]]:
     try:
-        return list(edn.read(with_line_ends(decoded(path, data))))
+        return list(edn.read(normalize_newlines(decode_file_content(path, data))))
     except edn.EdnError as e:
         raise HistoryError(f"{path}:{e.line}: invalid EDN: {e}") from e
 
@@ -189,14 +196,14 @@ def _json_values(path: Path, text: str) -> list[tuple[int, Any]]:
         raise HistoryError(f"{place}: invalid JSON: {e}") from e
 
 
-def _source(
+def _build_source(
     path: Path, values: list[tuple[int, Any]], data: bytes, options: FieldOptions
-) -> Source:
-    source = Source(path, [], [], [])
+) -> RecordSource:
+    source = RecordSource(path, [], [], [])
     if len(values) == 1:
-        values = unwrap(source, values[0][1]) or values
+        values = extract_records(source, values[0][1]) or values
     records, lines = [], []
-    for line, record in _elements(values):
+    for line, record in _flatten_lists(values):
         if type(record) is not dict:
             raise HistoryError(
                 f"{path}:{line}: expected an operation with fields such as process, type, f and "
@@ -207,13 +214,13 @@ def _source(
             lines.append(line)
     source.records, source.lines = records, lines
     if b"true" in data or b"false" in data:
-        source.parse = told_apart
+        source.parse = with_strict_bools
     etcd.translate(source)
-    flatten(source, options)
+    flatten_nested_fields(source, options)
     return source
 
 
-def _elements(values: Iterable[tuple[int, Any]]) -> Iterator[tuple[int, Any]]:
+def _flatten_lists(values: Iterable[tuple[int, Any]]) -> Iterator[tuple[int, Any]]:
     for line, value in values:
         if type(value) is list:
             yield from ((line, each) for each in value)

@@ -13,9 +13,15 @@ from typing import Any
 
 from harness.errors import HistoryError
 from harness.formats import edn
-from harness.formats.assembly import Assembly, owned, process_of, tell_apart, type_of
+from harness.formats.history_builder import (
+    HistoryBuilder,
+    distinguish_booleans,
+    parse_op_type,
+    parse_process,
+    with_lock_owner,
+)
 from harness.formats.jepsen import edn_source
-from harness.formats.layout import Parsed, Reading
+from harness.formats.layout import ParsedHistory, ReaderOptions
 from harness.formats.records import read_records
 from harness.formats.text import lines
 from harness.history import NEMESIS, History
@@ -29,23 +35,23 @@ _LOGGED = re.compile(r".*?\bjepsen\.[\w.-]+(?::| -)?\s+" + _OPERATION)
 _ETCD = re.compile(r"INFO\s+jepsen\.util - ")
 
 
-def read_printed(path: Path, how: Reading) -> Parsed:
+def read_history_txt(path: Path, how: ReaderOptions) -> ParsedHistory:
     """Read a history.txt. Raises `HistoryError`."""
-    assembly = _assembly(path, how)
+    assembly = _new_builder(path, how)
     error_goes_on = False
     for number, line in lines(path):
         match = _PRINTED.match(line)
         if match is not None:
-            error_goes_on = _add(path, assembly, number, match, how)
+            error_goes_on = _add_operation(path, assembly, number, match, how)
         elif not error_goes_on:
             raise HistoryError(
                 f"{path}:{number}: expected an operation in the format of Jepsen's history.txt: "
                 "PROCESS :TYPE :F VALUE, separated by tabs"
             )
-    return _finished(assembly)
+    return _finish_history(assembly)
 
 
-def read_logged(path: Path, how: Reading) -> Parsed:
+def read_jepsen_log(path: Path, how: ReaderOptions) -> ParsedHistory:
     """Read the operations in a jepsen.log. Raises `HistoryError`."""
     assembly, found, any_line = None, False, False
     for number, line in lines(path):
@@ -56,31 +62,33 @@ def read_logged(path: Path, how: Reading) -> Parsed:
         if assembly is None:
             if _ETCD.match(line):
                 how = how._replace(nil_is_a_value=True)
-            assembly = _assembly(path, how)
+            assembly = _new_builder(path, how)
         found = True
-        _add(path, assembly, number, match, how)
+        _add_operation(path, assembly, number, match, how)
     if not found and any_line:
         raise HistoryError(
             f"{path}: no operations found; expected Jepsen log lines such as 'INFO jepsen.util - 3 "
             ":invoke :read nil'"
         )
-    return _finished(assembly or _assembly(path, how))
+    return _finish_history(assembly or _new_builder(path, how))
 
 
-def _assembly(path: Path, how: Reading) -> Assembly:
-    return Assembly(path, nil_is_a_value=how.nil_is_a_value, keyed=how.independent)
+def _new_builder(path: Path, how: ReaderOptions) -> HistoryBuilder:
+    return HistoryBuilder(path, nil_is_a_value=how.nil_is_a_value, keyed=how.independent)
 
 
-def _finished(assembly: Assembly) -> Parsed:
-    parsed = assembly.parsed()
-    tell_apart(parsed.history)
+def _finish_history(assembly: HistoryBuilder) -> ParsedHistory:
+    parsed = assembly.build()
+    distinguish_booleans(parsed.history)
     return parsed
 
 
-def _add(path: Path, assembly: Assembly, number: int, match: re.Match[str], how: Reading) -> bool:
+def _add_operation(
+    path: Path, assembly: HistoryBuilder, number: int, match: re.Match[str], how: ReaderOptions
+) -> bool:
     """Add an operation; return whether it has an error."""
     name, word, f, text = match.groups()
-    kind, process = type_of(word), process_of(name)
+    kind, process = parse_op_type(word), parse_process(name)
     assert kind is not None
     if process == NEMESIS or process is None or name.startswith(":"):
         return True  # Output of the nemesis may span several lines, too.
@@ -89,7 +97,7 @@ def _add(path: Path, assembly: Assembly, number: int, match: re.Match[str], how:
         value, error = None, value
     f = f.removeprefix(":")
     f = next((to for name, to in how.options.operations if name.lower() == f.lower()), f)
-    value = owned(f, value, process, keyed=how.independent)
+    value = with_lock_owner(f, value, process, keyed=how.independent)
     assembly.add(number, kind, process, f, value, 0, error)
     return kind != "ok" and kind != "invoke"
 
@@ -118,9 +126,9 @@ def _value_and_error(path: Path, number: int, text: str) -> tuple[Any, str | Non
 def read_log(path: Path) -> History:
     """Read lines such as `INFO jepsen.util - 3 :invoke :read nil`; others are ignored, as is the
     nemesis. Raises `HistoryError`."""
-    return read_logged(path, Reading()).history
+    return read_jepsen_log(path, ReaderOptions()).history
 
 
 def read_kv(path: Path) -> History:
     """Read lines of EDN maps with a :key. Raises `HistoryError`."""
-    return read_records([edn_source(path)], Reading(nil_is_a_value=True)).history
+    return read_records([edn_source(path)], ReaderOptions(nil_is_a_value=True)).history

@@ -11,7 +11,7 @@ import msgspec
 
 from harness.history import History
 
-Found = tuple[History, list[str]]  # with warnings
+HistoryWithWarnings = tuple[History, list[str]]  # with warnings
 Record = dict[str, Any]
 
 
@@ -42,7 +42,7 @@ class FieldOptions(msgspec.Struct, frozen=True):
 NO_OPTIONS: Final = FieldOptions()
 
 
-class Reading(NamedTuple):
+class ReaderOptions(NamedTuple):
     """How a file is read.
 
     Attributes:
@@ -56,7 +56,7 @@ class Reading(NamedTuple):
     options: FieldOptions = NO_OPTIONS
 
 
-class Alternative(msgspec.Struct, frozen=True):
+class AlternativeMapping(msgspec.Struct, frozen=True):
     """Another plausible way to read a file. A verdict stands only if it is the same that way.
 
     Attributes:
@@ -92,13 +92,13 @@ class Layout(msgspec.Struct, kw_only=True):
     notes: list[str] = []
     warnings: list[str] = []
     unrecognized: list[str] = []
-    alternatives: list[Alternative] = []
+    alternatives: list[AlternativeMapping] = []
     unproven: str | None = None
     unchecked: list[str] = []
     final_reads: frozenset[int] = frozenset()
 
 
-class Parsed(NamedTuple):
+class ParsedHistory(NamedTuple):
     """A history, and what its reader found out about the file."""
 
     history: History
@@ -110,7 +110,7 @@ def _unchanged(value: Any) -> Any:
 
 
 @dataclass
-class Source:
+class RecordSource:
     """The records of a table, or of a JSON or EDN file, before their fields have a meaning.
 
     Attributes:

@@ -14,17 +14,23 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.errors import HistoryError
-from harness.formats import suspects
-from harness.formats.answers import WRITING, answer
-from harness.formats.assembly import LOCKING, Assembly, nil_reads_note, numbered, tell_apart
+from harness.formats import ignored_fields
+from harness.formats.completions import WRITE_OPERATIONS, match_completion
 from harness.formats.events import add_events, add_operations
 from harness.formats.fields import FieldMap
-from harness.formats.layout import FieldOptions, Layout, Parsed, Reading, Source
+from harness.formats.history_builder import (
+    LOCKING,
+    HistoryBuilder,
+    distinguish_booleans,
+    index_operations,
+    nil_reads_note,
+)
+from harness.formats.layout import FieldOptions, Layout, ParsedHistory, ReaderOptions, RecordSource
 from harness.formats.rows import Row, unclear_outcomes
 from harness.history import NEMESIS, History, Op
-from harness.history.files import uncollected
+from harness.history.files import gc_disabled
 from harness.history.operations import OpType
-from harness.history.truth import told_apart
+from harness.history.strict_bool import with_strict_bools
 
 # A fast path for Jepsen histories that need no special handling. It returns the same result as
 # `events` and `HistoryBuilder`, and falls back to them for unusual or invalid input, so that errors
@@ -43,7 +49,7 @@ class _Line(msgspec.Struct, gc=False):
     error: str | None = None
 
 
-def read_ordinary(source: Source, how: Reading) -> Parsed | None:
+def read_fast_path(source: RecordSource, how: ReaderOptions) -> ParsedHistory | None:
     """Return the history of a file with Jepsen's fields; None if an operation is unusual."""
     try:
         lines = msgspec.convert(source.records, list[_Line])
@@ -53,10 +59,10 @@ def read_ordinary(source: Source, how: Reading) -> Parsed | None:
     if ops is None:
         return None
     dropped = (len(lines) - sum(op is not None for op in ops)) // 2
-    history = numbered(ops, bool(lines) and lines[-1].time > 0, dropped=dropped > 0)
-    if source.parse is told_apart:
-        tell_apart(history)
-    return Parsed(history, Layout(notes=nil_reads_note(source.path, dropped)))
+    history = index_operations(ops, bool(lines) and lines[-1].time > 0, dropped=dropped > 0)
+    if source.parse is with_strict_bools:
+        distinguish_booleans(history)
+    return ParsedHistory(history, Layout(notes=nil_reads_note(source.path, dropped)))
 
 
 def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[Op | None] | None:
@@ -77,7 +83,7 @@ def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[O
             if keyed and (type(value) is not list or len(value) != 2 or value[1] is None):
                 if f != "read":
                     return None
-            elif value is None and f in WRITING:
+            elif value is None and f in WRITE_OPERATIONS:
                 return None
             began[process] = len(ops)
         else:
@@ -95,7 +101,7 @@ def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[O
                         return None
                 else:
                     is_nil_read = False
-                    if (argument != value or type(value) is bool) and not _answers(
+                    if (argument != value or type(value) is bool) and not _completion_matches(
                         invocation, value, keyed
                     ):
                         return None
@@ -110,22 +116,22 @@ def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[O
     return ops
 
 
-def _answers(invocation: Op, value: Any, keyed: bool) -> bool:
+def _completion_matches(invocation: Op, value: Any, keyed: bool) -> bool:
     """Return whether a completion's value matches its invocation, trying common shapes first."""
     argument = invocation.value
     try:
         if keyed and invocation.f == "read" and type(value[1]) is not list:
             if len(argument) == len(value) == 2 and argument[0] == value[0]:
                 return True
-        elif not keyed and value[0][0] in _STEPS and _fit(argument, value):
+        elif not keyed and value[0][0] in _STEPS and _steps_match(argument, value):
             return True
     except (TypeError, LookupError):
         pass  # Not a common shape: use the general comparison.
-    found = answer(invocation.f, argument, value, keyed=keyed)
+    found = match_completion(invocation.f, argument, value, keyed=keyed)
     return found.value is value and found.wrong is None and found.differs is None
 
 
-def _fit(argument: list[Any], value: list[Any]) -> bool:
+def _steps_match(argument: list[Any], value: list[Any]) -> bool:
     for step, seen in zip(argument, value):  # noqa: B905
         if seen[0] != "r":
             if step != seen:
@@ -135,28 +141,30 @@ def _fit(argument: list[Any], value: list[Any]) -> bool:
     return len(argument) == len(value)
 
 
-def read_records(sources: Sequence[Source], how: Reading) -> Parsed:
+def read_records(sources: Sequence[RecordSource], how: ReaderOptions) -> ParsedHistory:
     """Return the history in one file, or the merged history of several. Raises `HistoryError`."""
     sources = [source for source in sources if source.records] or sources[:1]
     if not sources[0].names and not sources[0].records and not sources[0].is_table:
-        return Parsed(History(), Layout())
+        return ParsedHistory(History(), Layout())
     maps = [FieldMap(source, _options_for(source, sources, how.options)) for source in sources]
     for fields in maps:
         fields.require_roles()
     try:
-        with uncollected():
+        with gc_disabled():
             history, layout = _assemble(maps, how)
     except HistoryError as e:
         raise HistoryError(f"{e}{mapping_hint(maps[0].unrecognized)}") from e
     for fields in reversed(maps):
         describe(fields, layout)
-    return Parsed(history, layout)
+    return ParsedHistory(history, layout)
 
 
-def _options_for(source: Source, sources: Sequence[Source], options: FieldOptions) -> FieldOptions:
+def _options_for(
+    source: RecordSource, sources: Sequence[RecordSource], options: FieldOptions
+) -> FieldOptions:
     """Return the options without the fields that only the other files of a merge have."""
 
-    def has(its: Source, pair: tuple[str, str]) -> bool:
+    def has(its: RecordSource, pair: tuple[str, str]) -> bool:
         return not {name.lower() for name in its.names}.isdisjoint(map(str.lower, pair))
 
     fields = (p for p in options.fields if has(source, p) or not any(has(s, p) for s in sources))
@@ -168,7 +176,7 @@ def describe(fields: FieldMap, layout: Layout) -> None:
     interpretations.
     """
     source = fields.source
-    alternatives, warnings = suspects.examine(fields)
+    alternatives, warnings = ignored_fields.find_alternative_mappings(fields)
     layout.keyed, layout.timed = fields.keyed, fields.timed
     layout.notes[:0] = [f"{source.path}: {note}" for note in (fields.summary(), *source.notes)]
     layout.warnings[:0] = [f"{source.path}: {why}" for why in warnings]
@@ -186,17 +194,17 @@ def mapping_hint(unrecognized: Sequence[str]) -> str:
     return f"; ignored fields: {', '.join(unrecognized)} (map one with --field NAME=ROLE)"
 
 
-def _assemble(maps: Sequence[FieldMap], how: Reading) -> Parsed:
+def _assemble(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistory:
     first, merged = maps[0], len(maps) > 1
     if not merged and first.is_jepsen and first.timed:
-        ordinary = read_ordinary(first.source, how)
+        ordinary = read_fast_path(first.source, how)
         if ordinary is not None:
             return ordinary
     files = [rows for fields in maps if (rows := _rows(fields, merged=merged))]
     # Knossos ignores a read of nil. A table or a list of whole operations records what the
     # database returned, and a lost write looks like a read of nil.
     keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
-    assembly = Assembly(first.source.path, nil_is_a_value=keeps_nil, invoked=first.timed,
+    assembly = HistoryBuilder(first.source.path, nil_is_a_value=keeps_nil, invoked=first.timed,
                         keyed=first.keyed or how.independent)  # fmt: skip
     if merged:
         _check_same_shape(maps)
@@ -207,7 +215,7 @@ def _assemble(maps: Sequence[FieldMap], how: Reading) -> Parsed:
     elif files:
         add_operations(assembly, files)
     alternatives = [each for rows in files for each in unclear_outcomes(assembly, rows)]
-    parsed = assembly.parsed()
+    parsed = assembly.build()
     parsed.layout.alternatives += alternatives
     if merged:
         clock = "by timestamp, assuming that all were recorded with the same clock"

@@ -7,15 +7,15 @@ from shlex import quote
 from typing import Any, Final, cast
 
 from harness.errors import HistoryError
-from harness.formats import names
-from harness.formats.answers import WRITING
-from harness.formats.assembly import LOCKING, Assembly, process_of
+from harness.formats import field_names
+from harness.formats.completions import WRITE_OPERATIONS
+from harness.formats.field_names import normalize_word
 from harness.formats.fields import FieldMap
-from harness.formats.layout import Alternative, FieldOptions, Record
-from harness.formats.names import word_of
-from harness.formats.scalars import time_of
+from harness.formats.history_builder import LOCKING, HistoryBuilder, parse_process
+from harness.formats.layout import AlternativeMapping, FieldOptions, Record
+from harness.formats.scalars import parse_timestamp
 from harness.history.operations import OpType
-from harness.history.truth import Truth
+from harness.history.strict_bool import Truth
 
 _SQL: Final = {"select": "read", "update": "write"}
 _NO_ERROR: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "no", "-", "n/a")
@@ -59,7 +59,7 @@ class Row:
             raise self.wrong(
                 "the row does not identify the process (client) that performed the operation"
             )
-        process = process_of(str(raw) if type(raw) is Truth else raw)
+        process = parse_process(str(raw) if type(raw) is Truth else raw)
         if process is None and not self.fields.source.is_table:
             raise self.wrong(f"{raw!r} is not a valid :process")
         return str(raw) if process is None else process
@@ -68,7 +68,7 @@ class Row:
     def f(self) -> str | None:
         """The operation; None if the record names none."""
         raw = self.value("f")
-        word, fields = word_of(raw), self.fields
+        word, fields = normalize_word(raw), self.fields
         if word in fields.operations:
             return fields.operations[word]
         if not word:
@@ -81,18 +81,18 @@ class Row:
     def error(self) -> str | None:
         """The record's error, or None if the field is empty, 0, false or OK."""
         error = self.value("error")
-        return None if not error or word_of(error) in _NO_ERROR else str(error)
+        return None if not error or normalize_word(error) in _NO_ERROR else str(error)
 
     @property
     def is_final(self) -> bool:
-        return word_of(self.value("final")) in ("true", "1", "yes")
+        return normalize_word(self.value("final")) in ("true", "1", "yes")
 
     @property
     def event_type(self) -> OpType:
         kind = self.fields.event_type(self.record)
         if kind in ("invoke", "fail", "info"):
             return cast(OpType, kind)
-        if kind in names.COMPLETIONS:
+        if kind in field_names.COMPLETIONS:
             return self.outcome or "ok"
         if kind != "ok":
             other = (
@@ -115,19 +115,21 @@ class Row:
     @property
     def succeeded(self) -> bool | None:
         """The status, if it is a boolean that the user has not mapped."""
-        word = word_of(self.value("status"))
+        word = normalize_word(self.value("status"))
         if not word or word in self.fields.outcomes:
             return None
         if word in _NUMBERED_BOOLEANS:  # as a status code, 0 often means success
-            name = names.words_of(self.fields.roles["status"][0])
+            name = field_names.split_name(self.fields.roles["status"][0])
             return _NUMBERED_BOOLEANS[word] if name and name[-1] in _BOOLEAN_FIELDS else None
-        return names.BOOLEANS.get(word)
+        return field_names.BOOLEANS.get(word)
 
     def _stated_outcome(self) -> OpType | None:
         if "status" not in self.fields.roles and "result" not in self.fields.roles:
             return None
-        word, f = word_of(self.value("status")), word_of(self.f)
-        outcome = cast(OpType | None, self.fields.outcomes.get(word, names.OUTCOMES.get(word)))
+        word, f = normalize_word(self.value("status")), normalize_word(self.f)
+        outcome = cast(
+            OpType | None, self.fields.outcomes.get(word, field_names.OUTCOMES.get(word))
+        )
         if self.succeeded is not None:
             # "Not successful" includes timeouts, so it does not prove that nothing happened.
             outcome = (
@@ -140,18 +142,18 @@ class Row:
             )
         if outcome not in (None, "ok"):
             return outcome
-        result = word_of(self.value("result"))
+        result = normalize_word(self.value("result"))
         if result in self.fields.outcomes and self._is_result_a_status:
             return cast(OpType, self.fields.outcomes[result])
         if f == "cas" and result == "false":
             return "fail"
-        if f in WRITING and result in names.OUTCOMES:
-            return names.OUTCOMES[result]
+        if f in WRITE_OPERATIONS and result in field_names.OUTCOMES:
+            return field_names.OUTCOMES[result]
         return "info" if self.has_unclear_result else outcome
 
     @property
     def is_update(self) -> bool:
-        return word_of(self.f) in WRITING or word_of(self.f) in LOCKING
+        return normalize_word(self.f) in WRITE_OPERATIONS or normalize_word(self.f) in LOCKING
 
     @property
     def _is_result_a_status(self) -> bool:
@@ -163,11 +165,11 @@ class Row:
     def has_unclear_result(self) -> bool:
         """Whether the result is an error message, or says that an update may not have happened."""
         result = self.value("result")
-        if result is None or word_of(result) in self.fields.outcomes or self.is_export:
+        if result is None or normalize_word(result) in self.fields.outcomes or self.is_export:
             return False
         if type(result) is str:
-            return self._is_result_a_status and names.ERROR_TEXT.search(result) is not None
-        if word_of(self.f) == "cas":  # 0 may count updated rows, or be the previous value
+            return self._is_result_a_status and field_names.ERROR_TEXT.search(result) is not None
+        if normalize_word(self.f) == "cas":  # 0 may count updated rows, or be the previous value
             return type(result) is int and result == 0
         return self.is_update and result is Truth.NO
 
@@ -185,7 +187,7 @@ class Row:
             return None
         if type(raw) is str and self.fields.source.decimal_comma:
             raw = raw.replace(",", ".") if raw.replace(",", "", 1).isdigit() else raw
-        number = time_of(raw)
+        number = parse_timestamp(raw)
         if number is None:
             raise self.wrong(
                 f"cannot parse {str(raw)!r} as a time; use a number or an unambiguous date such "
@@ -217,7 +219,11 @@ class Row:
                 raise self.wrong(f"{steps!r} is not a list of transaction steps")
             return [self._step(step) for step in steps]
         value = self.value("value")
-        if "expected" in self.fields.roles and word_of(self.f) == "cas" and type(value) is not list:
+        if (
+            "expected" in self.fields.roles
+            and normalize_word(self.f) == "cas"
+            and type(value) is not list
+        ):
             return [self.value("expected"), value]
         return value
 
@@ -226,7 +232,7 @@ class Row:
         value, result, f = self.argument(), self.value("result"), f.lower()
         if f in _QUERIES and type(value) is not list and result is not None:
             return [value, result]
-        if f in names.READS:
+        if f in field_names.READS:
             # Beside a result field, the value of a read is only its argument, or a placeholder.
             return value if result is None else result
         if value is None and not self.is_update:
@@ -239,7 +245,7 @@ class Row:
         if type(step) is dict:
             roles: dict[str | None, Any] = {}
             for name, value in step.items():
-                known = names.recognize(str(name))
+                known = field_names.recognize(str(name))
                 role = _STEP_FIELDS.get(name) or (known.role if known else None)
                 role = "f" if role == "type" else "value" if role == "result" else role
                 if role not in ("f", "key", "value") or roles.get(role) is not None:
@@ -254,19 +260,19 @@ class Row:
                 f"{step!r} is not a valid transaction step; expected an operation, a key and a "
                 "value"
             )
-        word = word_of(step[0])
+        word = normalize_word(step[0])
         return [self.step_name(self.fields.operations.get(word, word)), *step[1:]]
 
     def step_name(self, word: str) -> str:
-        if word not in names.STEPS and word != "select":
+        if word not in field_names.STEPS and word != "select":
             raise self.wrong(
                 f"unknown transaction step {word!r}; use r, w, append or delete, or map it with an "
                 f"option such as --operation {word}=w"
             )
-        return names.STEPS.get(word, word)
+        return field_names.STEPS.get(word, word)
 
 
-def unclear_outcomes(assembly: Assembly, rows: Sequence[Row]) -> list[Alternative]:
+def unclear_outcomes(assembly: HistoryBuilder, rows: Sequence[Row]) -> list[AlternativeMapping]:
     """Add notes and warnings about rows with ambiguous outcomes.
 
     An update that is marked only as unsuccessful is treated as indeterminate. Return the
@@ -281,11 +287,11 @@ def unclear_outcomes(assembly: Assembly, rows: Sequence[Row]) -> list[Alternativ
     unchecked = None
     for row in rows:
         if row.succeeded is False and row.outcome == "info" and row.error is None:
-            unclear[fields.roles["status"][0], word_of(row.value("status"))] = True
+            unclear[fields.roles["status"][0], normalize_word(row.value("status"))] = True
         elif row.has_unclear_result:
-            found = fields.roles["result"][0], word_of(row.value("result"))
+            found = fields.roles["result"][0], normalize_word(row.value("result"))
             unclear[found] = unclear.get(found, False) or row.is_update
-        elif word_of(row.f) in ("add", "append", "push") and not row.is_export:
+        elif normalize_word(row.f) in ("add", "append", "push") and not row.is_export:
             unchecked = unchecked or (row if row.value("result") is not None else None)
     if unchecked is not None:
         why = (
@@ -306,10 +312,10 @@ def unclear_outcomes(assembly: Assembly, rows: Sequence[Row]) -> list[Alternativ
         f"{quote(f'{word}=info')} if they may"
     )
     outcomes = tuple((word, "fail") for _, word in of_updates)
-    return [Alternative(FieldOptions(outcomes=outcomes), reason)]
+    return [AlternativeMapping(FieldOptions(outcomes=outcomes), reason)]
 
 
-def _report_errors_and_empty_statuses(assembly: Assembly, rows: Sequence[Row]) -> None:
+def _report_errors_and_empty_statuses(assembly: HistoryBuilder, rows: Sequence[Row]) -> None:
     roles = rows[0].fields.roles
     failed = [row for row in rows if "error" in roles and row.error and row.outcome == "info"]
     if failed:

@@ -22,34 +22,37 @@ from typing import Any, Final
 DIGITS_MAX: Final = 4300
 
 
-def integer(text: str) -> int:
+def parse_integer(text: str) -> int:
     """Parse an integer. Raises ValueError."""
     if len(text) > DIGITS_MAX:
-        raise ValueError(_too_long(text))
+        raise ValueError(_too_long_message(text))
     return int(text)
 
 
-def decimal(text: str, *, exact: bool = False) -> float | Decimal:
+def parse_decimal(text: str, *, exact: bool = False) -> float | Decimal:
     """Parse a decimal number. With `exact`, no digits are lost to rounding. Raises ValueError."""
     if len(text) > DIGITS_MAX:
-        raise ValueError(_too_long(text))
+        raise ValueError(_too_long_message(text))
     number = float(text)
     if not exact and not math.isinf(number):
         return number
     try:
         whole = Decimal(text)
     except InvalidOperation:
-        raise ValueError(f"{brief(text)} is not a number") from None
+        raise ValueError(f"{abbreviate_number(text)} is not a number") from None
     return number if not math.isinf(number) and Decimal(repr(number)) == whole else whole
 
 
-def brief(text: str) -> str:
+def abbreviate_number(text: str) -> str:
     """Return the text of a number as errors show it."""
     return text if len(text) <= 40 else f"{text[:20]}…"
 
 
-def _too_long(text: str) -> str:
-    return f"the number {brief(text)} has {len(text)} digits, but the limit is {DIGITS_MAX}"
+def _too_long_message(text: str) -> str:
+    return (
+        f"the number {abbreviate_number(text)} has {len(text)} digits, but the limit "
+        f"is {DIGITS_MAX}"
+    )
 
 
 _NAMED = re.compile(r"\s*(UTC|GMT)\Z")
@@ -62,7 +65,7 @@ _DAYS = ("%Y/%m/%d", "%Y.%m.%d", "%Y-%m-%d", "%d.%m.%Y", "%d %b %Y", "%d %B %Y",
 _DATE_AND_CLOCK = re.compile(r"(.+?)[ T:_-]+(\d\d?:\d\d(?::\d\d)?) ?([AaPp][Mm])? ?(Z|[+-][\d:]+)?")
 
 
-def time_of(value: Any) -> float | None:
+def parse_timestamp(value: Any) -> float | None:
     """Parse a timestamp, or return None if it is invalid. Numbers are returned unchanged, and dates
     are converted to nanoseconds.
     """
@@ -75,12 +78,12 @@ def time_of(value: Any) -> float | None:
         return None
     text = value.strip()
     try:
-        return int(text) if text.lstrip("-").isdigit() else time_of(float(text))
+        return int(text) if text.lstrip("-").isdigit() else parse_timestamp(float(text))
     except ValueError:
-        return _date(text)
+        return _parse_date_ns(text)
 
 
-def _date(text: str) -> int | None:
+def _parse_date_ns(text: str) -> int | None:
     """Convert a date such as 2024-05-17 09:30:00.123456789+02:00 to nanoseconds since 1970. The
     default time zone is UTC.
     """
@@ -90,7 +93,7 @@ def _date(text: str) -> int | None:
         date = datetime.fromisoformat(whole)
     except ValueError:
         try:
-            date = datetime.fromisoformat(_in_iso_format(whole))
+            date = datetime.fromisoformat(_to_iso_format(whole))
         except ValueError:
             return None
     if date.tzinfo is None:
@@ -99,7 +102,7 @@ def _date(text: str) -> int | None:
     return int(date.timestamp()) * 10**9 + int(digits)
 
 
-def _in_iso_format(text: str) -> str:
+def _to_iso_format(text: str) -> str:
     """Return a date and time such as 17 May 2024 9:30:00 PM in ISO 8601. Raises ValueError."""
     match = _DATE_AND_CLOCK.fullmatch(" ".join(text.replace(",", " ").split()))
     if match is None:
@@ -109,11 +112,11 @@ def _in_iso_format(text: str) -> str:
     if half is not None and not 1 <= int(hour) <= 12:
         raise ValueError(text)
     hours = int(hour) if half is None else int(hour) % 12 + 12 * (half.upper() == "PM")
-    return f"{_day(day)}T{hours:02}:{rest}{zone or ''}"
+    return f"{_parse_day(day)}T{hours:02}:{rest}{zone or ''}"
 
 
 @functools.lru_cache(maxsize=64)  # a history spans few days, and strptime is slow
-def _day(text: str) -> str:
+def _parse_day(text: str) -> str:
     """Return a day in ISO 8601. Raises ValueError unless the text can only mean one day:
     17/05/2024 does, and 02/05/2024 does not."""
     days = set()

@@ -18,55 +18,57 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from harness.errors import HistoryError
-from harness.formats import edn, names, scalars
+from harness.formats import edn, field_names, scalars
 from harness.formats.fields import is_nemesis
-from harness.formats.layout import NO_OPTIONS, FieldOptions, Source
-from harness.formats.text import HEAD, LINE_MAX, read_text
-from harness.history.sentences import counted
-from harness.history.truth import Truth, told_apart
+from harness.formats.layout import NO_OPTIONS, FieldOptions, RecordSource
+from harness.formats.text import HEAD_BYTES, LINE_MAX, read_text
+from harness.history.sentences import format_count
+from harness.history.strict_bool import Truth, with_strict_bools
 
 NIL: Final = ("", "null", "nil", "none", "\\n", "(nil)", "<nil>")
 _WORDS: Final = {**dict.fromkeys(NIL), "true": Truth.YES, "false": Truth.NO}
 _NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?\Z")
 _BEFORE_FORMULA = re.compile(r';(?=[\s"\\]*[=+@-])')
-_json = msgspec.json.Decoder(float_hook=scalars.decimal)
+_json = msgspec.json.Decoder(float_hook=scalars.parse_decimal)
 _encoder = msgspec.json.Encoder(decimal_format="number")
 
 
-def read(cell: str) -> Any:
+def parse_cell(cell: str) -> Any:
     """Return the value of a cell. Raises ValueError for a number that is too long."""
     text = cell.strip()
     word = text.lower()
     if word in _WORDS:
         return _WORDS[word]
     if _NUMBER.match(text):
-        return scalars.decimal(text) if set(text) & set(".eE") else scalars.integer(text)
+        return (
+            scalars.parse_decimal(text) if set(text) & set(".eE") else scalars.parse_integer(text)
+        )
     if text[0] not in '["{#':
         return text
     try:
-        return told_apart(_json.decode(text))
+        return with_strict_bools(_json.decode(text))
     except (msgspec.DecodeError, RecursionError):
-        return _printed(text)
+        return _parse_collection_literal(text)
 
 
-def _printed(text: str) -> Any:
+def _parse_collection_literal(text: str) -> Any:
     """Parse a collection in Python syntax, such as ['a', 'b'], or Clojure syntax, such as #{1 2}.
     Return the text unchanged if it is neither.
     """
     quoted = text.replace("'", '"')
     for data in (quoted, f"[{quoted[1:-1]}]") if text[0] + text[-1] == "{}" else (quoted,):
         with contextlib.suppress(msgspec.DecodeError, RecursionError):
-            return told_apart(_json.decode(data))
+            return with_strict_bools(_json.decode(data))
     if "'" in text or not text.startswith(("[", "#{")):
         return text
     try:
         forms = [form for _, form in edn.read(text)]
     except (edn.EdnError, RecursionError):
         return text
-    return told_apart(forms[0]) if len(forms) == 1 else text
+    return with_strict_bools(forms[0]) if len(forms) == 1 else text
 
 
-def write(value: Any) -> str:
+def format_cell(value: Any) -> str:
     """Format a value so that `parse_cell` restores it. Text that a spreadsheet would evaluate as a
     formula is written as a quoted JSON string.
     """
@@ -86,7 +88,7 @@ def _is_plain(text: str) -> bool:
     if text.startswith(("=", "+", "-", "@")) or _BEFORE_FORMULA.search(text):
         return False
     try:
-        return bool(read(text) == text)
+        return bool(parse_cell(text) == text)
     except ValueError:
         return False
 
@@ -102,30 +104,33 @@ class _Header(NamedTuple):
 
 def has_operations(text: str) -> bool:
     """Return whether a text begins with a header that names a column of operations."""
-    roles = [known.role for name in _header(text).names if (known := names.recognize(name))]
+    roles = [
+        known.role for name in _find_header(text).names if (known := field_names.recognize(name))
+    ]
     return len(roles) > 1 and ("f" in roles or "type" in roles)
 
 
-def table_source(path: Path, options: FieldOptions = NO_OPTIONS) -> Source:
+def table_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:
     """Return the records of a table. Raises `HistoryError`."""
     return source_of_text(path, read_text(path), options)
 
 
-def source_of_text(path: Path, text: str, options: FieldOptions = NO_OPTIONS) -> Source:
+def source_of_text(path: Path, text: str, options: FieldOptions = NO_OPTIONS) -> RecordSource:
     """Return the records in the text of a table. Raises `HistoryError`."""
-    header = _header(text, options)
-    columns = _unique(header.names)
+    header = _find_header(text, options)
+    columns = _unique_column_names(header.names)
     csv.field_size_limit(LINE_MAX)
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=header.delimiter)
     records, lines, end = [], [], 0
     try:
         for texts in reader:
             line, end = end + 1, reader.line_num
-            if line <= header.line or _is_ruler(header, texts) or texts == header.names:
+            if line <= header.line or _is_separator_row(header, texts) or texts == header.names:
                 continue  # concatenated logs repeat their header
             if "".join(texts[len(columns) :]).strip():
                 raise HistoryError(
-                    f"{path}:{line}: the row has {counted(len(texts), 'cell')}, but the header has "
+                    f"{path}:{line}: the row has {format_count(len(texts), 'cell')}, but "
+                    "the header has "
                     f"{len(columns)}; put quotes around values that contain {header.delimiter!r}"
                 )
             record = dict(zip(columns, texts, strict=False))
@@ -139,14 +144,14 @@ def source_of_text(path: Path, text: str, options: FieldOptions = NO_OPTIONS) ->
         for column, name in zip(columns, header.names, strict=True)
         if name.strip() or any(record.get(column, "").strip() for record in records)
     ]
-    return Source(path, records, lines, used, read, is_table=True,
+    return RecordSource(path, records, lines, used, parse_cell, is_table=True,
                   decimal_comma=header.delimiter != ",")  # fmt: skip
 
 
-def _header(text: str, options: FieldOptions = NO_OPTIONS) -> _Header:
+def _find_header(text: str, options: FieldOptions = NO_OPTIONS) -> _Header:
     """Return the row with the most known names, since a title may stand above the header."""
     user_names = {name.lower() for pair in options.fields for name in pair}
-    lines = text[:HEAD].split("\n")[:_MAX_TITLE_LINES]
+    lines = text[:HEAD_BYTES].split("\n")[:_MAX_TITLE_LINES]
     best, best_score = _Header([], ",", 0), (0, 0)
     for delimiter in ",;\t|":
         try:
@@ -155,14 +160,14 @@ def _header(text: str, options: FieldOptions = NO_OPTIONS) -> _Header:
             continue  # the reader of the rows reports it
         for number, row in enumerate(rows, 1):
             roles = {name.strip().lower() for name in row} & user_names
-            roles |= {known.role for name in row if (known := names.recognize(name))}
+            roles |= {known.role for name in row if (known := field_names.recognize(name))}
             score = (len(roles), 0) if len(roles) > 1 else (0, sum(map(bool, row)))
             if score > best_score:
                 best, best_score = _Header(row, delimiter, number), score
     return best
 
 
-def _unique(header: Sequence[str]) -> list[str]:
+def _unique_column_names(header: Sequence[str]) -> list[str]:
     """Return a distinct name for each column, so that the user can map any of them."""
     found: list[str] = []
     for number, name in enumerate(header, 1):
@@ -171,7 +176,7 @@ def _unique(header: Sequence[str]) -> list[str]:
     return found
 
 
-def _is_ruler(header: _Header, texts: Sequence[str]) -> bool:
+def _is_separator_row(header: _Header, texts: Sequence[str]) -> bool:
     """Return whether a row is empty, or one that a database prints around its rows."""
     if header.delimiter == "|" and len(texts) == 1:
         return True  # +-----+, or (2 rows)

@@ -9,32 +9,32 @@ from pathlib import Path
 from typing import Final
 
 from harness.errors import HistoryError
-from harness.history.compressed import content, opened
+from harness.history.compressed import open_decompressed, read_decompressed
 from harness.inputs import files
 
 LINE_MAX: Final = 1 << 25  # bytes of a line, unless it has a list of operations
-HEAD: Final = 1 << 16  # The length of the prefix that is used to detect a file's format.
+HEAD_BYTES: Final = 1 << 16  # The length of the prefix that is used to detect a file's format.
 
 
 def read_text(path: Path) -> str:
     """Return the text of a file in UTF-8. Raises `HistoryError`."""
-    data = content(path)
-    check_lines(path, data)
-    return with_line_ends(decoded(path, data))
+    data = read_decompressed(path)
+    check_line_lengths(path, data)
+    return normalize_newlines(decode_file_content(path, data))
 
 
-def decoded(path: Path, data: bytes) -> str:
+def decode_file_content(path: Path, data: bytes) -> str:
     """Return the text of the content of a file. Raises `HistoryError`."""
     try:
-        return files.decoded(data)
+        return files.decode_utf8(data)
     except ValueError as e:
         raise HistoryError(f"cannot read {path}: {e}") from e
 
 
-def check_lines(path: Path, data: bytes | mmap.mmap) -> None:
+def check_line_lengths(path: Path, data: bytes | mmap.mmap) -> None:
     """Raise `HistoryError` where a line is longer than `LINE_MAX`; it would take minutes and all
     memory. A list of all operations may be in one line."""
-    if re.match(rb"\s*[\[(]", data[:HEAD]):
+    if re.match(rb"\s*[\[(]", data[:HEAD_BYTES]):
         return
     # Any oversized line covers at least one whole chunk of this size.
     for begin in range(0, len(data), LINE_MAX // 2):
@@ -57,13 +57,13 @@ def head(path: Path) -> str:
     if not path.is_file():
         return ""
     try:
-        with opened(path) as file:
-            return with_line_ends(file.read(HEAD).decode(errors="replace"))
+        with open_decompressed(path) as file:
+            return normalize_newlines(file.read(HEAD_BYTES).decode(errors="replace"))
     except Exception:  # The format's reader reports the error later.
         return ""
 
 
-def with_line_ends(text: str) -> str:
+def normalize_newlines(text: str) -> str:
     """Convert classic Mac line endings (CR) to LF."""
     return text if "\n" in text else text.replace("\r", "\n")
 

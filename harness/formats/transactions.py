@@ -68,7 +68,9 @@ def read_plume(path: Path) -> History:
     )
 
 
-def pair(session: int, lines: bytes, index: int, has_zero: Callable[[str], bool]) -> Pair:
+def parse_plume_transaction(
+    session: int, lines: bytes, index: int, has_zero: Callable[[str], bool]
+) -> Pair:
     """Parse one transaction from lines in Plume's format.
 
     Args:

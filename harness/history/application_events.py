@@ -68,7 +68,7 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     verified: Verified | None = None
 
 
-class OthersSeen(msgspec.Struct, frozen=True, kw_only=True):
+class UnrecordedTrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     """Traffic from programs that bypassed the recorder by using other addresses.
 
     Attributes:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from harness.history.operations import Op, Pair
-from harness.history.truth import Truth
+from harness.history.strict_bool import Truth
 
 OPEN: Final = (1 << 63) - 1  # the return of an operation of unknown outcome
 WHOLE: Final = 0  # the shape of a value that is `a` alone
@@ -87,7 +87,7 @@ def freeze(value: Any) -> Hashable:
     return value  # type: ignore[no-any-return]
 
 
-class _Table:
+class _InternTable:
     """Assigns an index to each distinct value. Like the models, it uses Python's equality."""
 
     def __init__(self, values: list[Hashable]) -> None:
@@ -116,7 +116,7 @@ def columns_of(
     a `cas` that failed without an error observed another value than its old one.
     """
     columns = Columns()
-    rows = _Rows(columns, independent)
+    rows = _ColumnBuilder(columns, independent)
     for pair in pairs:
         invoke, done = pair.invoke, pair.done
         if done is None or done.type == "info":
@@ -124,24 +124,24 @@ def columns_of(
         elif done.type == "ok":
             rows.add(invoke, done.value, done.index)
         elif observe_differed and done.error is None and invoke.f.startswith("cas"):
-            rows.add_differed(invoke, done)
+            rows.add_failed_cas(invoke, done)
     return columns
 
 
-class _Rows:
+class _ColumnBuilder:
     """Appends operations to columns."""
 
     def __init__(self, columns: Columns, independent: bool) -> None:
         self._columns = columns
         self._independent = independent
-        self._values = _Table(columns.values)
-        self._keys = _Table(columns.keys)
+        self._values = _InternTable(columns.values)
+        self._keys = _InternTable(columns.keys)
         self._names: dict[str, int] = {}
 
     def add(self, invoke: Op, value: Any, ret: int) -> None:
         columns = self._columns
         if self._independent:
-            key, value = split(invoke, value)
+            key, value = split_key_value(invoke, value)
             columns.key.append(self._keys.number(key if type(key) in _SCALAR else freeze(key)))
         f = self._names.get(invoke.f)
         if f is None:
@@ -165,7 +165,7 @@ class _Rows:
         columns.b.append(b)
         columns.c.append(c)
 
-    def add_differed(self, invoke: Op, done: Op) -> None:
+    def add_failed_cas(self, invoke: Op, done: Op) -> None:
         """Add a failed compare-and-set as a read of any value except the expected one."""
         self.add(invoke, invoke.value, done.index)
         columns = self._columns
@@ -174,7 +174,7 @@ class _Rows:
         columns.shape[-1], columns.c[-1] = 3, self._values.number(DIFFERED)
 
 
-def split(op: Op, value: Any) -> tuple[Any, Any]:
+def split_key_value(op: Op, value: Any) -> tuple[Any, Any]:
     """Return the key and the value of an operation on independent keys; raises ValueError."""
     if not isinstance(value, (list, tuple)) or len(value) != 2:
         raise ValueError(

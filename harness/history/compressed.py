@@ -11,43 +11,43 @@ from typing import IO, Final, cast
 import zstandard
 
 from harness.errors import HistoryError
-from harness.inputs.files import MARKS, to_utf8
+from harness.inputs.files import BYTE_ORDER_MARKS, to_utf8
 
 SUFFIXES: Final = (".gz", ".zst")
 _MAGIC_NUMBERS: Final = {b"\x1f\x8b\x08": ".gz", b"\x28\xb5\x2f": ".zst"}
-DAMAGED: Final = (EOFError, zlib.error, zstandard.ZstdError, UnicodeError)
+CORRUPTION_ERRORS: Final = (EOFError, zlib.error, zstandard.ZstdError, UnicodeError)
 
 
-def opened(path: Path) -> IO[bytes]:
+def open_decompressed(path: Path) -> IO[bytes]:
     """Open a file as UTF-8 bytes, detecting compression by its suffix or magic number.
 
     Opening and reading may raise OSError or one of `CORRUPTION_ERRORS`.
     """
-    file = _decompressed(path)
-    if not file.peek(3).startswith(MARKS):
+    file = _open_stream(path)
+    if not file.peek(3).startswith(BYTE_ORDER_MARKS):
         return file
     with file:
         return io.BytesIO(to_utf8(file.read()))
 
 
-def _decompressed(path: Path) -> io.BufferedReader:
-    match path.suffix.lower() if path.suffix.lower() in SUFFIXES else _by_magic_number(path):
+def _open_stream(path: Path) -> io.BufferedReader:
+    match path.suffix.lower() if path.suffix.lower() in SUFFIXES else _detect_compression(path):
         case ".gz":
             return cast(io.BufferedReader, gzip.open(path))
         case ".zst":
-            return io.BufferedReader(io.BytesIO(_frames(path)))
+            return io.BufferedReader(io.BytesIO(_decompress_zstd(path)))
         case _:
             return path.open("rb")
 
 
-def _by_magic_number(path: Path) -> str | None:
+def _detect_compression(path: Path) -> str | None:
     if not path.is_file():
         return None  # a pipe can be read only once
     with path.open("rb") as file:
         return _MAGIC_NUMBERS.get(file.read(3))
 
 
-def _frames(path: Path) -> bytes:
+def _decompress_zstd(path: Path) -> bytes:
     """Decompress frame by frame, because zstandard's stream reader does not detect truncation."""
     parts, left = [], path.read_bytes()
     while left:
@@ -59,17 +59,17 @@ def _frames(path: Path) -> bytes:
     return b"".join(parts)
 
 
-def content(path: Path) -> bytes:
+def read_decompressed(path: Path) -> bytes:
     """Return the whole content. Raises `HistoryError`."""
     try:
-        with opened(path) as file:
+        with open_decompressed(path) as file:
             return file.read()
     except OSError as e:
         raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
-    except DAMAGED as e:
+    except CORRUPTION_ERRORS as e:
         raise HistoryError(f"cannot read {path}: {e}") from e
 
 
-def plain_name(path: Path) -> Path:
+def strip_compression_suffix(path: Path) -> Path:
     """Return the name that a file has without its compression."""
     return path.with_suffix("") if path.suffix.lower() in SUFFIXES else path

@@ -95,7 +95,7 @@ def fatal_signal(code: int | None) -> str | None:
     return None if code is None else FATAL_SIGNALS.get(signal_of(code) or 0)
 
 
-def normalized(line: str) -> str:
+def normalize_log_line(line: str) -> str:
     """Return a log line without what differs between equal crashes: times, directories, pids,
     addresses and other numbers. Positions in source files stay."""
     line = _DIRECTORY.sub("", _TIMESTAMP.sub("", line))
@@ -126,7 +126,7 @@ def find_crashes(
         line[head.end() if head else 0 :][:MAX_LINE_CHARS].rstrip()
         for line, head in zip(log, heads, strict=True)
     ]
-    reports = list(_reports(lines)) or list(_child_signals(lines))
+    reports = list(_logged_crashes(lines)) or list(_child_signals(lines))
     own = [r for r in reports if (head := heads[r[0]]) is None or head["role"] != "C"]
     name = fatal_signal(code)
     failed = exited and (code is None or signal_of(code) not in _TERMINATING)
@@ -135,13 +135,13 @@ def find_crashes(
         last = None
     aborted = name == "SIGABRT" or (failed and code != 0 and name is None)
     if aborted and (last is None or last[2] == "SIGABRT"):  # a panic is the better cause
-        panic = _panic(lines[: None if last is None else last[0]], heads)
+        panic = _find_panic(lines[: None if last is None else last[0]], heads)
         reports = [r for r in reports if panic is None or r is not last]
         last = panic or last
     if last is None and name is not None:
         last = len(lines), "signal", name
     if last is None and failed and code != 0 and restarted:
-        last = _refusal(lines, damage)
+        last = _find_load_failure(lines, damage)
     others = {r[2]: r for r in reports if last is None or r[2] != last[2]}
     return [
         Crashed(
@@ -166,7 +166,7 @@ def _explains_exit(report: _Report, lines: Sequence[str], exit_signal: str | Non
     return kind != "signal" or bool(_SIGNAL.match(lines[at])) or cause == (exit_signal or cause)
 
 
-def _reports(lines: Sequence[str]) -> Iterator[_Report]:
+def _logged_crashes(lines: Sequence[str]) -> Iterator[_Report]:
     """Yield the assertions and signals that processes have logged about themselves."""
     in_report = False  # an abort, or a second signal, within one report is the same crash
     for at, line in enumerate(lines):
@@ -174,13 +174,17 @@ def _reports(lines: Sequence[str]) -> Iterator[_Report]:
             in_report = False
         elif found := _ASSERTION.match(line):
             in_report = True
-            yield at, "assertion", _assertion(found, lines[:at])
+            yield at, "assertion", _assertion_cause(found, lines[:at])
         elif (found := _SIGNAL.match(line)) and int(found[1]) in FATAL_SIGNALS and not in_report:
             in_report = True
-            yield at, "signal", FATAL_SIGNALS[int(found[1])] + _place(found, lines[at : at + 12])
+            yield (
+                at,
+                "signal",
+                FATAL_SIGNALS[int(found[1])] + _faulting_function(found, lines[at : at + 12]),
+            )
 
 
-def _assertion(found: re.Match[str], before: Sequence[str]) -> str:
+def _assertion_cause(found: re.Match[str], before: Sequence[str]) -> str:
     if found["python"]:
         frame = next(filter(None, map(_PYTHON_FRAME.search, reversed(before))), None)
         place = f" at {frame[1].rpartition('/')[2]}:{frame[2]}" if frame else ""
@@ -189,10 +193,10 @@ def _assertion(found: re.Match[str], before: Sequence[str]) -> str:
         return f"panic at {found['panic'].rpartition('/')[2]}"
     text = found[found.lastgroup or 0]
     # Numbers in the source text of a condition are constant; glog also prints the values.
-    return normalized(text) if found["glog"] else _DIRECTORY.sub("", text)[:MAX_QUOTE_CHARS]
+    return normalize_log_line(text) if found["glog"] else _DIRECTORY.sub("", text)[:MAX_QUOTE_CHARS]
 
 
-def _place(found: re.Match[str], report: Sequence[str]) -> str:
+def _faulting_function(found: re.Match[str], report: Sequence[str]) -> str:
     """Return ` in f`, the function in which the CPU raised a signal. A signal that a process has
     sent (si_code <= 0) arrives at a random place."""
     if found[2] is not None and int(found[2]) <= 0:
@@ -210,22 +214,22 @@ def _child_signals(lines: Sequence[str]) -> Iterator[_Report]:
                 yield at, "signal", FATAL_SIGNALS[number]
 
 
-def _panic(lines: Sequence[str], heads: Sequence[re.Match[str] | None]) -> _Report | None:
+def _find_panic(lines: Sequence[str], heads: Sequence[re.Match[str] | None]) -> _Report | None:
     """Return the panic with which a log ends. A stack trace may follow it, but not the timestamped
     lines or the ready message of a server that went on. `heads`: the prefixes of the lines."""
     stamped = 0
     for at in reversed(range(len(lines))):
         if _PANIC.search(lines[at]):
             if any("[signal SIGSEGV" in line for line in lines[at : at + 2]):
-                return at, "signal", f"SIGSEGV: {normalized(lines[at])}"
-            return at, "assertion", normalized(lines[at])
+                return at, "signal", f"SIGSEGV: {normalize_log_line(lines[at])}"
+            return at, "assertion", normalize_log_line(lines[at])
         stamped += bool(heads[at] or _TIMESTAMP.match(lines[at]))
         if stamped > LAST_LINES or _READY in lines[at].lower() or _REPORT_END in lines[at]:
             break
     return None
 
 
-def _refusal(lines: Sequence[str], damage: Sequence[str]) -> _Report | None:
+def _find_load_failure(lines: Sequence[str], damage: Sequence[str]) -> _Report | None:
     """Return the refusal to load data with which a start ended before the server was ready."""
     if any(_READY in line.lower() or _NOT_THE_DATA.search(line) for line in lines):
         return None
@@ -238,7 +242,11 @@ def _refusal(lines: Sequence[str], damage: Sequence[str]) -> _Report | None:
     ]
     if not known:
         return None
-    return known[0], "data", normalized(re.split(r"[:.]\s+make a backup", lines[known[0]])[0])
+    return (
+        known[0],
+        "data",
+        normalize_log_line(re.split(r"[:.]\s+make a backup", lines[known[0]])[0]),
+    )
 
 
 def _lacks_resources(lines: Sequence[str], at: int, cause: str) -> bool:

@@ -12,13 +12,13 @@ from typing import Any, Final, Literal
 import msgspec
 
 KEYS: Final = ("{d}a", "{d}b", "{d}c")  # of one slot, and used by no other dialogue
-ELSEWHERE: Final = "{e}a"  # of another slot; nobody writes it
+OTHER_SLOT_KEY: Final = "{e}a"  # of another slot; nobody writes it
 # Connection names. "r" connects to a replica of the shard and sends READONLY; "x" connects to any
 # node but the primary, without READONLY. Other names connect to the current primary on first use.
 REPLICA, STRANGER = "r", "x"
 PAUSE, MOVE = "pause", "move"  # pseudo connections: sleep, or wait for a new primary
 HANG_UP: Final = "hang up"  # no command: the client closes the connection
-ANSWER: Final = -1  # as `Step.then_ms`
+AWAIT_REPLY: Final = -1  # as `Step.then_ms`
 REFUSED: Final = "REFUSED"  # replaces the code of any error that means "not executed"
 
 Words = Sequence[Any]
@@ -46,7 +46,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
         return "EVAL" if self.script else str(self.commands[0][0])
 
 
-class Heard(msgspec.Struct, frozen=True, array_like=True):
+class StepResult(msgspec.Struct, frozen=True, array_like=True):
     """The reply to a step. Times are in µs since the scenario began; None means no reply."""
 
     sent: int
@@ -68,7 +68,7 @@ class Transcript(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             down.
     """
 
-    heard: Sequence[Heard | None]
+    heard: Sequence[StepResult | None]
     nodes: dict[str, str]
     began_ms: int
     took: int

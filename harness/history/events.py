@@ -17,9 +17,9 @@ from harness.errors import HistoryError
 from harness.history.application_events import (
     ApplicationEnded,
     DriverCalled,
-    OthersSeen,
     Replayed,
     TrafficSeen,
+    UnrecordedTrafficSeen,
 )
 from harness.history.operations import NEMESIS, Op, Pair
 
@@ -264,7 +264,7 @@ class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):
     unsteady: bool = False
 
 
-class Rival(msgspec.Struct, frozen=True, kw_only=True):
+class StalePrimaryRead(msgspec.Struct, frozen=True, kw_only=True):
     """A read that the `old` primary served, although the `new` primary had already served one.
 
     Attributes:
@@ -280,7 +280,7 @@ class Rival(msgspec.Struct, frozen=True, kw_only=True):
     how: str
 
 
-class RivalsSeen(msgspec.Struct, frozen=True, kw_only=True):
+class StalePrimaryProbes(msgspec.Struct, frozen=True, kw_only=True):
     """The results of reading from old primaries after failovers.
 
     Attributes:
@@ -292,7 +292,7 @@ class RivalsSeen(msgspec.Struct, frozen=True, kw_only=True):
     NAME: ClassVar[str] = "rivals"
     asked: int = 0
     count: int = 0
-    served: list[Rival] = []
+    served: list[StalePrimaryRead] = []
 
 
 class SlotsRepaired(msgspec.Struct, frozen=True, kw_only=True):
@@ -312,7 +312,7 @@ class SlotsRepaired(msgspec.Struct, frozen=True, kw_only=True):
     known: bool = False
 
 
-class Compared(msgspec.Struct, frozen=True, kw_only=True):
+class ReplicasCompared(msgspec.Struct, frozen=True, kw_only=True):
     """A comparison of a shard's replicas with its primary, after the last write.
 
     Attributes:
@@ -427,7 +427,7 @@ class BugHit(msgspec.Struct, frozen=True, kw_only=True):
     hits: int
 
 
-Noted = (
+RunEventPayload = (
     Healed
     | Settled
     | FinalBegan
@@ -438,10 +438,10 @@ Noted = (
     | InvariantBroken
     | LogRead
     | Digests
-    | Compared
+    | ReplicasCompared
     | SlotsSeen
     | RoutesSeen
-    | RivalsSeen
+    | StalePrimaryProbes
     | SlotsRepaired
     | Primaries
     | RolesSeen
@@ -451,13 +451,13 @@ Noted = (
     | Evicted
     | BugHit
     | TrafficSeen
-    | OthersSeen
+    | UnrecordedTrafficSeen
     | ApplicationEnded
     | DriverCalled
     | Replayed
 )
-What = FaultBegan | FaultEnded | Noted
-_NOTED: dict[str, type[Noted]] = {
+EventPayload = FaultBegan | FaultEnded | RunEventPayload
+_EVENT_TYPES_BY_NAME: dict[str, type[RunEventPayload]] = {
     kind.NAME: kind
     for kind in (
         Healed,
@@ -470,10 +470,10 @@ _NOTED: dict[str, type[Noted]] = {
         InvariantBroken,
         LogRead,
         Digests,
-        Compared,
+        ReplicasCompared,
         SlotsSeen,
         RoutesSeen,
-        RivalsSeen,
+        StalePrimaryProbes,
         SlotsRepaired,
         Primaries,
         RolesSeen,
@@ -483,13 +483,13 @@ _NOTED: dict[str, type[Noted]] = {
         Evicted,
         BugHit,
         TrafficSeen,
-        OthersSeen,
+        UnrecordedTrafficSeen,
         ApplicationEnded,
         DriverCalled,
         Replayed,
     )
 }
-T_co = TypeVar("T_co", bound=What, covariant=True)
+T_co = TypeVar("T_co", bound=EventPayload, covariant=True)
 T = TypeVar("T")
 
 
@@ -523,10 +523,12 @@ class Events(list[Event[Any]]):
             (began, ends.get((began.what.fault, began.what.number)) if began.happened else None)
             for began in self.of(FaultBegan)
         )
-        return [(_as_it_struck(began, end), end) for began, end in pairs]
+        return [(_with_trigger_time(began, end), end) for began, end in pairs]
 
 
-def _as_it_struck(began: Event[FaultBegan], end: Event[FaultEnded] | None) -> Event[FaultBegan]:
+def _with_trigger_time(
+    began: Event[FaultBegan], end: Event[FaultEnded] | None
+) -> Event[FaultBegan]:
     """Return the beginning of a fault. A fault that waits for a trigger begins when the trigger
     comes, which it reports in its effect, as `struck`."""
     struck = end.what.effect.get("struck") if end else None
@@ -540,7 +542,7 @@ def _as_it_struck(began: Event[FaultBegan], end: Event[FaultEnded] | None) -> Ev
 # --- writing
 
 
-def invoked(what: What) -> tuple[str, Any]:
+def encode_invocation(what: EventPayload) -> tuple[str, Any]:
     """Return (f, value) of an event's invocation."""
     if isinstance(what, FaultBegan):
         return START + what.fault, {"number": what.number, "arguments": what.arguments}
@@ -549,7 +551,7 @@ def invoked(what: What) -> tuple[str, Any]:
     return what.NAME, None
 
 
-def completed(what: What) -> Any:
+def encode_completion(what: EventPayload) -> Any:
     """Return the value of an event's completion."""
     if isinstance(what, FaultBegan):
         if what.skipped is not None:
@@ -560,12 +562,12 @@ def completed(what: What) -> Any:
     return msgspec.to_builtins(what) or None
 
 
-def operations(what: What, error: str | None, index: int, time: int) -> tuple[Op, Op]:
+def operations(what: EventPayload, error: str | None, index: int, time: int) -> tuple[Op, Op]:
     """Return the invocation and the completion of an instantaneous event."""
-    f, value = invoked(what)
+    f, value = encode_invocation(what)
     return (
         Op(index, time, "invoke", NEMESIS, f, value),
-        Op(index + 1, time, "info", NEMESIS, f, completed(what), error),
+        Op(index + 1, time, "info", NEMESIS, f, encode_completion(what), error),
     )
 
 
@@ -607,7 +609,7 @@ def read(pairs: Iterable[Pair]) -> Events:
     """Return the events of a history, from the nemesis' operations. Raises `HistoryError`."""
     events = Events()
     for p in pairs:
-        what = _read(p)
+        what = _decode_event(p)
         if what is not None:
             done = p.done
             events.append(
@@ -622,15 +624,15 @@ def read(pairs: Iterable[Pair]) -> Events:
     return events
 
 
-def _read(p: Pair) -> What | None:
+def _decode_event(p: Pair) -> EventPayload | None:
     """Return the event of a pair; None for one that this module does not know, and for a note that
     was not written whole."""
     fault, value = fault_of(p.invoke), p.completed_value
     fields = value if isinstance(value, dict) else {}
     if fault is not None:
         kind, name = fault
-        asked = _converted(p, p.invoke.value, _Fault)
-        done = _converted(p, value, _Fault)
+        asked = _to_struct(p, p.invoke.value, _Fault)
+        done = _to_struct(p, value, _Fault)
         if kind is FaultBegan:
             return FaultBegan(
                 fault=name,
@@ -643,15 +645,15 @@ def _read(p: Pair) -> What | None:
         return FaultEnded(
             fault=name, number=asked.number, effective=done.effective, effect=done.effect
         )
-    noted = _NOTED.get(p.invoke.f)
+    noted = _EVENT_TYPES_BY_NAME.get(p.invoke.f)
     if noted is None or p.done is None:  # a killed run may have written the invocation alone
         return None
     if value is None and p.done.error is not None and noted is not Settled:
         return None
-    return _converted(p, fields, noted)
+    return _to_struct(p, fields, noted)
 
 
-def _converted(p: Pair, value: Any, kind: type[T]) -> T:
+def _to_struct(p: Pair, value: Any, kind: type[T]) -> T:
     """Return a value as a struct, without fields if it is not a dict. Raises `HistoryError`."""
     try:
         return msgspec.convert(value if isinstance(value, dict) else {}, kind)

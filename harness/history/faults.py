@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from harness.history.events import Events
 from harness.history.operations import Pair
-from harness.registry import built_in
+from harness.registry import load_built_in
 
 Tag = Literal[
     "lasting",  # acts until it is healed, not only when it is injected
@@ -33,9 +33,9 @@ Tag = Literal[
 def definition(fault: str) -> Any:
     """Return the `harness.nemesis.definition.Definition` class of a built-in fault, or None. By
     convention, any other fault whose name begins with "partition" is read as a partition."""
-    found = built_in("harness.faults", fault)
+    found = load_built_in("harness.faults", fault)
     if found is None and fault.startswith("partition"):
-        return built_in("harness.faults", "partition")
+        return load_built_in("harness.faults", "partition")
     return found
 
 

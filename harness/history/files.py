@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from harness.errors import HistoryError
-from harness.history.compressed import DAMAGED, opened
+from harness.history.compressed import CORRUPTION_ERRORS, open_decompressed
 from harness.history.migrations import upgrade_events
 from harness.history.operations import History, Op
 
@@ -80,7 +80,7 @@ class HistoryWriter:
 
 
 @contextlib.contextmanager
-def uncollected() -> Iterator[None]:
+def gc_disabled() -> Iterator[None]:
     """Suspend garbage collection, which would repeatedly scan all objects loaded so far."""
     collects = gc.isenabled()
     gc.disable()
@@ -101,7 +101,7 @@ def read_history(
     """
     history, warnings = History(), []
     try:
-        with opened(path) as file, uncollected():
+        with open_decompressed(path) as file, gc_disabled():
             for number, line in enumerate(file, 1):
                 if not line.strip():
                     continue
@@ -116,7 +116,7 @@ def read_history(
                     raise HistoryError(f"{path}:{number}: not an operation: {e}") from e
     except OSError as e:
         raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
-    except DAMAGED as e:
+    except CORRUPTION_ERRORS as e:
         raise HistoryError(f"cannot read {path}: {e}") from e
     _check_order(path, history)
     upgrade_events(history)

@@ -70,7 +70,7 @@ KEYS: Final[Mapping[re.Pattern[str], str]] = {
 }
 
 
-def check_known(path: Path, found: object, known: int, otherwise: str = "") -> None:
+def reject_newer_format(path: Path, found: object, known: int, otherwise: str = "") -> None:
     """Raise `UsageError` if a file's format is too new. `otherwise` is appended to the advice."""
     if isinstance(found, int) and found > known:
         raise UsageError(
@@ -79,13 +79,13 @@ def check_known(path: Path, found: object, known: int, otherwise: str = "") -> N
         )
 
 
-def upgraded(data: Data, path: Path, history: Callable[[], History]) -> Data:
+def upgrade_run_record(data: Data, path: Path, history: Callable[[], History]) -> Data:
     """Return the content of a test.json in today's format. `path`: of the file, for messages.
     `history`: reads the run's. Raises `UsageError`, also for a later format."""
     found = data.get("format", 1)
     if type(found) is not int or found < 1:
         raise UsageError(f"{path} does not describe a run: {found!r} is not a format number")
-    check_known(path, found, FORMAT, ", or check only the history with --model")
+    reject_newer_format(path, found, FORMAT, ", or check only the history with --model")
     try:
         for number in range(found, FORMAT):
             data = {**_STEPS[number](data, history), "format": number + 1}
@@ -103,7 +103,7 @@ def upgraded(data: Data, path: Path, history: Callable[[], History]) -> Data:
 # --- from format 1 to 2
 
 
-def _with_a_plan(data: Data, history: Callable[[], History]) -> Data:
+def _upgrade_format_1(data: Data, history: Callable[[], History]) -> Data:
     """Upgrade to format 2. Format 1 stored no fault plan, so rebuild the plan from the history."""
     spec = dict(data["spec"])
     spec["workload"] = WORKLOADS.get(spec["workload"], spec["workload"])
@@ -118,7 +118,9 @@ def _with_a_plan(data: Data, history: Callable[[], History]) -> Data:
         **data,
         "spec": spec,
         "command": msgspec.convert(spec, Spec).command(),
-        "plan": list(_played(history(), spec["time_limit_s"])) if data.get("faults") else [],
+        "plan": list(_plan_from_history(history(), spec["time_limit_s"]))
+        if data.get("faults")
+        else [],
         "environment": {
             "environment": place["environment"],
             "simulated": place["environment"] == "simulated",
@@ -127,10 +129,10 @@ def _with_a_plan(data: Data, history: Callable[[], History]) -> Data:
     }
 
 
-_STEPS: Final[Mapping[int, Callable[[Data, Callable[[], History]], Data]]] = {1: _with_a_plan}
+_STEPS: Final[Mapping[int, Callable[[Data, Callable[[], History]], Data]]] = {1: _upgrade_format_1}
 
 
-def _played(history: History, limit_s: float) -> Iterator[Data]:
+def _plan_from_history(history: History, limit_s: float) -> Iterator[Data]:
     """Yield the faults of a history as those of a plan."""
     for began, ended in events.read(history.nemesis_pairs()).faults():
         at_s = began.time / 1e9
@@ -139,12 +141,12 @@ def _played(history: History, limit_s: float) -> Iterator[Data]:
             yield {
                 "at_s": at_s,
                 "fault": began.what.fault,
-                "arguments": _arguments(began.what.fault, began.what.did),
+                "arguments": _replay_arguments(began.what.fault, began.what.did),
                 "until_s": max(until_s, at_s + 0.001),
             }
 
 
-def _arguments(fault: str, did: Data) -> Data:
+def _replay_arguments(fault: str, did: Data) -> Data:
     """Return the arguments that repeat a recorded fault.
 
     Arguments without a current equivalent are omitted, and so are chosen at random.
@@ -198,10 +200,10 @@ def upgrade_events(history: History) -> None:
         if name in numbers and op.type == "invoke":
             op.value = {"number": numbers[name]}
         elif name in numbers and isinstance(op.value, dict):
-            op.value = _effect(op.f, op.value)
+            op.value = _upgrade_fault_value(op.f, op.value)
 
 
-def _effect(f: str, value: Data) -> Data:
+def _upgrade_fault_value(f: str, value: Data) -> Data:
     """Nest the flat details of a format 1 fault under `did` or `effect`."""
     if f.startswith(STOP):
         rest = {name: each for name, each in value.items() if name != "effective"}
@@ -217,11 +219,11 @@ def _upgrade_log(op: Op) -> None:
         found = msgspec.convert(op.value, list[LogEntry])
     except msgspec.ValidationError:
         return
-    entries = [(number, list(_effects(effects))) for number, effects in found]
+    entries = [(number, list(_upgrade_log_commands(effects))) for number, effects in found]
     op.value = None if op.type == "invoke" else {"entries": entries}
 
 
-def _effects(effects: list[list[str]]) -> Iterator[list[str]]:
+def _upgrade_log_commands(effects: list[list[str]]) -> Iterator[list[str]]:
     """Yield the effects of an entry as today's workloads leave them. An append to a list also
     stores its last value now, so that it counts as there where the append is."""
     for command, *words in effects:

@@ -94,7 +94,7 @@ class Promise(msgspec.Struct, frozen=True):
     binds: bool = True
 
 
-class Asked(msgspec.Struct, frozen=True, kw_only=True):
+class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The definitions that a run used, stored so that later code changes cannot alter its verdict.
 
     In runs of earlier releases, None or a missing entry in `harms` means the current definition.
@@ -121,7 +121,7 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     unchecked: list[str] = []  # the probes that the database lacks; see `Probes.unchecked`
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
+class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):
     """The topology and settings that the servers reported at the start.
 
     Attributes:
@@ -172,8 +172,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     prefix: str = "h:"
     nodes: list[str] = []
     remedies: list[str] = []
-    asked: Asked | None = None
-    found: Found | None = None
+    asked: ResolvedSpec | None = None
+    found: DiscoveredServers | None = None
     clients_began: str = ""
     sooner: str = ""
     suggested_options: dict[str, dict[str, str]] | None = None
@@ -208,7 +208,7 @@ class Verdict(msgspec.Struct, kw_only=True):
     headline: str | None = None
 
 
-class Looked(msgspec.Struct, kw_only=True, omit_defaults=True):
+class NodeCoverage(msgspec.Struct, kw_only=True, omit_defaults=True):
     """How far a run exercised each node. A node appears in the first list that applies.
 
     Attributes:
@@ -224,7 +224,7 @@ class Looked(msgspec.Struct, kw_only=True, omit_defaults=True):
     unseen: list[str] = []
 
 
-class Acted(msgspec.Struct, kw_only=True, omit_defaults=True):
+class FaultCoverage(msgspec.Struct, kw_only=True, omit_defaults=True):
     """Statistics for one kind of fault.
 
     Attributes:
@@ -240,7 +240,7 @@ class Acted(msgspec.Struct, kw_only=True, omit_defaults=True):
     only_clients: bool = False
 
 
-class Change(msgspec.Struct, kw_only=True):
+class FailoverRecord(msgspec.Struct, kw_only=True):
     """A failover: another node became the primary of a shard, `at_s` seconds after the clients
     began. `at_risk`: writes that were acknowledged while the new primary was behind, shortly
     before the failover, or by the old primary after it, and whose keys were read later; a loss of
@@ -264,10 +264,10 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     operations: dict[str, int]
     effects: dict[str, int] | None = None
-    nodes: Looked
+    nodes: NodeCoverage
     links: dict[str, int] | None = None
-    faults: dict[str, Acted]
-    failovers: list[Change] | None = None
+    faults: dict[str, FaultCoverage]
+    failovers: list[FailoverRecord] | None = None
 
 
 class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -142,12 +142,12 @@ class Recorded:
     @cached_property
     def node_reads(self) -> list[Read]:
         """Answered reads of lists that were sent to a certain node, in order of completion."""
-        return _reads(self.pairs, of_node=True)
+        return _list_reads(self.pairs, of_node=True)
 
     @cached_property
     def primary_reads(self) -> list[Read]:
         """Answered reads of lists that were sent to the primary, in order of completion."""
-        return _reads(self.pairs, of_node=False)
+        return _list_reads(self.pairs, of_node=False)
 
     def columns(
         self,
@@ -168,7 +168,7 @@ class Recorded:
         return self._columns[how]
 
 
-def _reads(pairs: Sequence[Pair], *, of_node: bool) -> list[Read]:
+def _list_reads(pairs: Sequence[Pair], *, of_node: bool) -> list[Read]:
     found = []
     for p in pairs:
         invoke, done = p.invoke, p.done

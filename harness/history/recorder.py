@@ -18,8 +18,8 @@ from harness.history.files import LINE_BYTES_MAX, HistoryWriter
 from harness.history.operations import NEMESIS, Op
 
 FLUSH_EVERY_S = 0.05
-OTHERS_BYTES_MAX = 1 << 30  # of a line: Redis takes values of up to 512 MB
-LOGGED_MAX = 60  # applies to log entries that are too long for a history line
+MAX_APPLICATION_LINE_BYTES = 1 << 30  # of a line: Redis takes values of up to 512 MB
+MAX_LOGGED_ARG_CHARS = 60  # applies to log entries that are too long for a history line
 
 
 class Recorder:
@@ -74,9 +74,9 @@ class Recorder:
         self.index -= len(held)
         for op in heapq.merge(held, others, key=lambda op: op.time):
             op.index = self.index
-            self._write(op, OTHERS_BYTES_MAX)
+            self._write(op, MAX_APPLICATION_LINE_BYTES)
 
-    def note(self, what: events.What, time: int, error: str | None = None) -> None:
+    def note(self, what: events.EventPayload, time: int, error: str | None = None) -> None:
         """Record an instantaneous event."""
         for op in events.operations(what, error, self.index, time):
             self(op)
@@ -95,7 +95,7 @@ class Recorder:
         for entry in log:
             length = len(msgspec.json.encode(entry)) + 1
             if length > LINE_BYTES_MAX // 2:
-                entry = _with_digests(entry)
+                entry = _abbreviate_entry(entry)
                 length = len(msgspec.json.encode(entry)) + 1
             if size + length > LINE_BYTES_MAX // 2:
                 self.note(LogRead(entries=part), time)
@@ -122,14 +122,14 @@ class Recorder:
         self._writer.close()
 
 
-def _with_digests(entry: LogEntry) -> LogEntry:
+def _abbreviate_entry(entry: LogEntry) -> LogEntry:
     """Replace each long argument of a log entry with its prefix and hash."""
     number, effects = entry
-    return number, [[_with_digest(word) for word in effect] for effect in effects]
+    return number, [[_abbreviate_argument(word) for word in effect] for effect in effects]
 
 
-def _with_digest(word: str) -> str:
-    if len(word) <= LOGGED_MAX:
+def _abbreviate_argument(word: str) -> str:
+    if len(word) <= MAX_LOGGED_ARG_CHARS:
         return word
     digest = hashlib.sha256(word.encode("utf-8", "surrogatepass")).hexdigest()[:12]
     return f"{word[:8]}… ({len(word)} bytes, sha256 {digest})"

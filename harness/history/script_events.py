@@ -62,10 +62,10 @@ def may_raise(code: bytes, sources: Iterable[bytes], arguments: Iterable[bytes])
     )
 
 
-def as_sent(words: Sequence[Any]) -> Sequence[Any]:
+def strip_call_numbers(words: Sequence[Any]) -> Sequence[Any]:
     """Return a command or transaction without the numbers of its calls."""
     if words[0] == "EXEC" and len(words) == 3:
-        return [*words[:2], [*map(as_sent, words[2])]]
+        return [*words[:2], [*map(strip_call_numbers, words[2])]]
     if call_number(words) is None:
         return words
     return [words[0], words[1].rpartition("#")[0], *words[2:]]

@@ -7,10 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.history.faults import definition
-from harness.history.wording import described
+from harness.history.wording import format_details
 
 
-class Told(NamedTuple):
+class FaultSentence(NamedTuple):
     """A sentence without its full stop.
 
     Attributes:
@@ -25,47 +25,57 @@ class Told(NamedTuple):
         return f"{self.what}, {self.detail}" if self.detail else self.what
 
 
-def did(fault: str, details: Mapping[str, Any]) -> Told:
+def describe_fault_action(fault: str, details: Mapping[str, Any]) -> FaultSentence:
     """Return what a fault did, such as `n2 was promoted`, `8.7 kB behind`. The definition of a
     built-in fault supplies the sentence; for any other fault, the details are listed."""
     if (known := definition(fault)) is not None:
         # An old run, or a user's fault with the name of a built-in fault, has other details.
         with contextlib.suppress(AttributeError, LookupError, TypeError, ValueError):
-            told: Told = known.describe(details)
+            told: FaultSentence = known.describe(details)
             return told
     elif isinstance(command := details.get("command"), str):  # from --fault-command
         output = details.get("said")
-        return Told(f"the command “{command}” ran", f"and printed {output}" if output else "")
-    return Told(f"the fault {fault} began", described(details))
+        return FaultSentence(
+            f"the command “{command}” ran", f"and printed {output}" if output else ""
+        )
+    return FaultSentence(f"the fault {fault} began", format_details(details))
 
 
-def measured(details: Mapping[str, Any]) -> str:
+def describe_fault_effect(details: Mapping[str, Any]) -> str:
     """Return what was measured of a fault: `it blocked 283 kB of traffic`."""
-    known = [_MEASURED[name](value) for name, value in details.items() if name in _MEASURED]
-    others = {name: value for name, value in details.items() if name not in (*_MEASURED, *_SAID)}
-    return ", ".join(each for each in (*known, described(others)) if each)
+    known = [
+        _EFFECT_FORMATTERS[name](value)
+        for name, value in details.items()
+        if name in _EFFECT_FORMATTERS
+    ]
+    others = {
+        name: value
+        for name, value in details.items()
+        if name not in (*_EFFECT_FORMATTERS, *_ALREADY_DESCRIBED)
+    }
+    return ", ".join(each for each in (*known, format_details(others)) if each)
 
 
 # --- parts of sentences
 
 
-def listed(names: Sequence[str], most: int | None = None) -> str:
+def join_with_and(names: Sequence[str], most: int | None = None) -> str:
     """Join names as `n1, n2 and n3`. More than `most` names are abbreviated with `N others`."""
     if most is not None and len(names) > most:
         names = [*names[: most - 1], f"{len(names) - most + 1} others"]
     return " and ".join([", ".join(names[:-1]), names[-1]] if names[1:] else names)
 
 
-def counted(count: int, noun: str, plural: str = "") -> str:
+def format_count(count: int, noun: str, plural: str = "") -> str:
     """Return `1 key`, `2,500 keys`. `plural`: the words for other counts than 1, if they are not
     the noun with an s."""
     return f"{count:,} {noun if count == 1 else plural or f'{noun}s'}"
 
 
-def size(count: float) -> str:
+def format_byte_size(count: float) -> str:
     """Return a number of bytes: `8.7 kB`."""
     if count < 1000:
-        return counted(round(count), "byte")
+        return format_count(round(count), "byte")
     for unit in ("kB", "MB"):
         count /= 1000
         if count < 1000:
@@ -74,26 +84,30 @@ def size(count: float) -> str:
     return f"{count:.1f} GB"
 
 
-def lasting(ms: float) -> str:
+def format_duration_ms(ms: float) -> str:
     """Return a time: `465 ms`, `7.9 s`, `33 min`."""
     if ms < 1000:
         return f"{ms:.0f} ms"
     return f"{ms / 1000:.1f} s" if ms < 120_000 else f"{ms / 60_000:.0f} min"
 
 
-def were(names: Sequence[str]) -> str:
-    return f"{listed(names)} {'were' if names[1:] else 'was'}"
+def names_with_verb(names: Sequence[str]) -> str:
+    return f"{join_with_and(names)} {'were' if names[1:] else 'was'}"
 
 
 def replicas_match(names: Sequence[str]) -> str:
     """Return `replicas n1 and n3 match`, the start of a sentence."""
-    return f"replicas {listed(names)} match" if names[1:] else f"replica {listed(names)} matches"
+    return (
+        f"replicas {join_with_and(names)} match"
+        if names[1:]
+        else f"replica {join_with_and(names)} matches"
+    )
 
 
 # --- what was measured; a field has the same meaning in the effect of every fault
 
 
-def _ended(code: int | None) -> str:
+def _describe_exit(code: int | None) -> str:
     if code is None:
         return ""
     return (
@@ -103,45 +117,56 @@ def _ended(code: int | None) -> str:
     )
 
 
-def _ahead(ms: float) -> str:
-    return f"its clock was {lasting(abs(ms))} {'ahead' if ms > 0 else 'behind'}"
+def _describe_clock_offset(ms: float) -> str:
+    return f"its clock was {format_duration_ms(abs(ms))} {'ahead' if ms > 0 else 'behind'}"
 
 
-_SAID: Final = ("node", "nodes", "process", "by_link")  # by the sentence on what the fault did
-_MEASURED: Final[Mapping[str, Callable[[Any], str]]] = {
-    "bytes_held": lambda count: f"it blocked {f'{size(count)} of' if count else 'no'} traffic",
-    "delayed_bytes": lambda count: f"it delayed {f'{size(count)} of' if count else 'no'} traffic",
-    "lost_segments": lambda count: f"it dropped {counted(count, 'TCP segment')}",
-    "ahead_ms": _ahead,
+_ALREADY_DESCRIBED: Final = (
+    "node",
+    "nodes",
+    "process",
+    "by_link",
+)  # by the sentence on what the fault did
+_EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
+    "bytes_held": lambda count: (
+        f"it blocked {f'{format_byte_size(count)} of' if count else 'no'} traffic"
+    ),
+    "delayed_bytes": lambda count: (
+        f"it delayed {f'{format_byte_size(count)} of' if count else 'no'} traffic"
+    ),
+    "lost_segments": lambda count: f"it dropped {format_count(count, 'TCP segment')}",
+    "ahead_ms": _describe_clock_offset,
     "monotonic_clock": lambda clock: (
         f"only the wall clock was affected, because the server's monotonic clock is {clock}"
     ),
     "bypassed": lambda reasons: f"unsynced writes were kept ({'; '.join(reasons)})",
     "struck": lambda it: "" if it else "no node reached the failpoint",
-    "exit_code": _ended,
+    "exit_code": _describe_exit,
     "outlived": lambda why: f"but {why}",
-    "replied": lambda nodes: f"{listed(nodes)} replied during the pause",
-    "away_ms": lambda ms: f"the node was down for {lasting(ms)}",
-    "syncs": lambda count: f"it delayed {counted(count, 'disk sync')}",
+    "replied": lambda nodes: f"{join_with_and(nodes)} replied during the pause",
+    "away_ms": lambda ms: f"the node was down for {format_duration_ms(ms)}",
+    "syncs": lambda count: f"it delayed {format_count(count, 'disk sync')}",
     "lost_bytes": lambda count: (
-        f"it discarded {f'{size(count)} of' if count else 'no'} unsynced data"
+        f"it discarded {f'{format_byte_size(count)} of' if count else 'no'} unsynced data"
     ),
     "lost_names": lambda count: (
-        f"it undid {counted(count, 'unsynced directory change')}" if count else ""
+        f"it undid {format_count(count, 'unsynced directory change')}" if count else ""
     ),
-    "failed_calls": lambda count: f"{counted(count, 'disk operation')} failed",
+    "failed_calls": lambda count: f"{format_count(count, 'disk operation')} failed",
     "gave_up": lambda did: "the process exited" if did else "",
-    "full_syncs": lambda count: f"{counted(count, 'full synchronization')} began",
-    "readmitted_ms": lambda ms: f"the process rejoined the quorum after {lasting(ms)}",
+    "full_syncs": lambda count: f"{format_count(count, 'full synchronization')} began",
+    "readmitted_ms": lambda ms: f"the process rejoined the quorum after {format_duration_ms(ms)}",
     "noticed": lambda was: f"the corruption was {'detected' if was else 'not detected'}",
-    "connections": lambda count: f"it reset {counted(count, 'connection')}",
+    "connections": lambda count: f"it reset {format_count(count, 'connection')}",
     "new": lambda node: (
         f"{node} became the primary" if node else "no other node became the primary"
     ),
-    "repointed": lambda nodes: f"{listed(nodes)} switched to the new primary" if nodes else "",
-    "took_ms": lambda ms: f"it took {lasting(ms)}",
+    "repointed": lambda nodes: (
+        f"{join_with_and(nodes)} switched to the new primary" if nodes else ""
+    ),
+    "took_ms": lambda ms: f"it took {format_duration_ms(ms)}",
     "was": lambda value: f"the value until then was {value}",
-    "moves": lambda count: counted(count, "slot migration"),
+    "moves": lambda count: format_count(count, "slot migration"),
     "taken_back": lambda count: f"{count} of them rolled back" if count else "",
     "goes_on": lambda _: "the last migration was still in progress",
     "joined": lambda shard: f"the node rejoined {shard}",

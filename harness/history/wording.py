@@ -8,7 +8,7 @@ from typing import Any
 from harness.history.record import Scope
 
 
-def decimals(times: Iterable[int]) -> int:
+def timestamp_decimals(times: Iterable[int]) -> int:
     """Return how many decimals of a second distinguish some times, which are given in ns.
 
     The result is at least 3, and otherwise resolves no more than a thousandth of the times' range.
@@ -22,7 +22,7 @@ def decimals(times: Iterable[int]) -> int:
     return next(apart, most if span else 3)
 
 
-def named(faults: str, tested: Scope | None) -> str:
+def label_faults(faults: str, tested: Scope | None) -> str:
     """Append `(clients only)` to the name of each fault that affected only client links."""
     acted = {} if tested is None else tested.faults
     weaker = {name for name, its in acted.items() if its.only_clients and "client" not in name}
@@ -31,16 +31,18 @@ def named(faults: str, tested: Scope | None) -> str:
     )
 
 
-def described(details: Mapping[str, Any]) -> str:
+def format_details(details: Mapping[str, Any]) -> str:
     """Return the details of an event as `node n1, ms 20`, without those that are None or empty."""
     return ", ".join(
-        cut(value) if name == "grudge" else f"{name.replace('_', ' ')} {plain(value)}"
+        format_grudge(value)
+        if name == "grudge"
+        else f"{name.replace('_', ' ')} {format_plain_value(value)}"
         for name, value in details.items()
         if value is not None and value != ""
     )
 
 
-def cut(grudge: Mapping[str, Sequence[str]]) -> str:
+def format_grudge(grudge: Mapping[str, Sequence[str]]) -> str:
     """Return which links a partition cuts: `n1 | n2 n3` where both directions are cut, else
     `n1 > n2 n3`."""
     groups: dict[str, list[str]] = {}
@@ -55,12 +57,12 @@ def cut(grudge: Mapping[str, Sequence[str]]) -> str:
     )
 
 
-def plain(value: Any) -> str:
+def format_plain_value(value: Any) -> str:
     """Return JSON data as text without brackets."""
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict):
-        return "; ".join(f"{k}: {plain(v)}" for k, v in value.items()) or "nothing"
+        return "; ".join(f"{k}: {format_plain_value(v)}" for k, v in value.items()) or "nothing"
     if isinstance(value, list):
         return " ".join(str(v) for v in value) or "none"
     return str(value)

@@ -37,7 +37,7 @@ _QUOTED = re.compile(r"[\s,;%?@]")  # A socket path with these characters must b
 
 
 @dataclass(frozen=True, kw_only=True)
-class Given:
+class ParsedAddresses:
     """Addresses, with the credentials from their URLs. `tls` is None if no URL specifies it."""
 
     addresses: Sequence[Address]
@@ -47,7 +47,7 @@ class Given:
 
     @property
     def text(self) -> str:
-        return joined(self.addresses)
+        return format_server_addresses(self.addresses)
 
 
 def is_socket(address: Address) -> bool:
@@ -55,7 +55,7 @@ def is_socket(address: Address) -> bool:
     return address[0].startswith("/")
 
 
-def shown(address: Address) -> str:
+def format_server_address(address: Address) -> str:
     """Format an address, such as `db1:6379`, `[::1]:6379` or `/run/redis.sock`."""
     host, port = address
     if is_socket(address):
@@ -63,31 +63,33 @@ def shown(address: Address) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def joined(addresses: Sequence[Address]) -> str:
-    return ",".join(map(shown, addresses))
+def format_server_addresses(addresses: Sequence[Address]) -> str:
+    return ",".join(map(format_server_address, addresses))
 
 
-def read(text: str, what: str = "--nodes", *, port: int = PORT) -> Given:
+def parse_server_addresses(
+    text: str, what: str = "--nodes", *, port: int = PORT
+) -> ParsedAddresses:
     """Parse a list of addresses. `port` is the default port. Raises `UsageError`."""
     pieces = _PIECE.findall(text)
     if not pieces:
         raise UsageError(f"{what}: expected at least one address, such as 10.0.0.1:6379")
     try:
-        found = [_url(piece, port) or _plain(piece, port) for piece in pieces]
-    except _Wrong as e:
+        found = [_parse_url(piece, port) or _parse_host_port(piece, port) for piece in pieces]
+    except _InvalidAddress as e:
         # Error messages must not echo text that may be part of a password.
         quoted = "an address" if "@" in text or "://" in text else repr(e.piece)
         raise UsageError(f"{what}: {quoted} {e.why}") from None
-    return _together(found, what)
+    return _merge_addresses(found, what)
 
 
-class _Wrong(Exception):
+class _InvalidAddress(Exception):
     def __init__(self, piece: str, why: str) -> None:
         super().__init__(why)
         self.piece, self.why = piece, why
 
 
-def _together(found: Sequence[Given], what: str) -> Given:
+def _merge_addresses(found: Sequence[ParsedAddresses], what: str) -> ParsedAddresses:
     """Merge parsed addresses. Raises `UsageError` if their logins or TLS settings conflict."""
     logins = {(each.username, each.password) for each in found} - {(None, None)}
     if len(logins) > 1:
@@ -100,43 +102,45 @@ def _together(found: Sequence[Given], what: str) -> Given:
         raise UsageError(f"{what}: cannot mix rediss:// (TLS) and redis:// (no TLS) addresses")
     username, password = next(iter(logins), (None, None))
     addresses = [address for each in found for address in each.addresses]
-    return Given(
+    return ParsedAddresses(
         addresses=addresses, username=username, password=password, tls=next(iter(tls), None)
     )
 
 
-def _url(piece: str, port: int) -> Given | None:
+def _parse_url(piece: str, port: int) -> ParsedAddresses | None:
     """Parse a URL, or return None if the text is not a URL."""
     parts = _UNIX.fullmatch(piece) or _URL.fullmatch(piece)
     if parts is None:
         return None
     scheme = parts["scheme"].lower()
     if scheme not in SCHEMES:
-        raise _Wrong(
+        raise _InvalidAddress(
             piece, f"has the unsupported scheme {scheme}://; use redis://, rediss:// or unix://"
         )
     rest, _, query = parts["rest"].partition("?")
     parameters = dict(parse_qsl(query, keep_blank_values=True))
     database = parameters.pop("db", "0")
     if parameters:
-        raise _Wrong(
+        raise _InvalidAddress(
             piece, "has an unsupported query parameter after `?`; use a command-line option instead"
         )
     if scheme == "unix":
-        at: Address = _path(piece, unquote(rest))
+        at: Address = _parse_socket_path(piece, unquote(rest))
     else:
         host, _, path = rest.partition("/")
         database = path.strip("/") or database
-        at = _plain(host, port).addresses[0]
+        at = _parse_host_port(host, port).addresses[0]
     if database != "0":
-        raise _Wrong(piece, "selects a database other than 0, but tests run only in database 0")
+        raise _InvalidAddress(
+            piece, "selects a database other than 0, but tests run only in database 0"
+        )
     name, colon, password = (parts["login"] or "").partition(":")
     # Ambiguous: redis-cli reads this as a password, and client libraries as a user name.
     if name and not colon:
-        raise _Wrong(
+        raise _InvalidAddress(
             piece, "has an ambiguous login before the @; write NAME:PASSWORD@ or :PASSWORD@"
         )
-    return Given(
+    return ParsedAddresses(
         addresses=[at],
         username=unquote(name) or None,
         password=unquote(password) or None,
@@ -144,38 +148,40 @@ def _url(piece: str, port: int) -> Given | None:
     )
 
 
-def _path(piece: str, path: str) -> Address:
+def _parse_socket_path(piece: str, path: str) -> Address:
     if not path.strip("/"):
-        raise _Wrong(piece, "has no socket path; write it as in unix:///run/redis.sock")
+        raise _InvalidAddress(piece, "has no socket path; write it as in unix:///run/redis.sock")
     return str(Path(path).expanduser().absolute()), 0
 
 
-def _plain(piece: str, port: int) -> Given:
+def _parse_host_port(piece: str, port: int) -> ParsedAddresses:
     """Return the address in `host`, `host:port` or a path."""
     if "/" in piece:
-        return Given(addresses=[_path(piece, piece)])
+        return ParsedAddresses(addresses=[_parse_socket_path(piece, piece)])
     host, colon, number = piece.rpartition(":")
     # `::1` is an address, `::1:6379` one with a port.
     if not colon or piece.endswith("]") or (is_ipv6(piece) and not is_ipv6(host)):
         host, number = piece, str(port)
     if not number.isdecimal() or not 0 < int(number) < 65536 or not _is_host(host):
-        raise _Wrong(piece, "is not a valid address; expected host:port, as in 10.0.0.1:6379")
-    return Given(addresses=[(host.strip("[]"), int(number))])
+        raise _InvalidAddress(
+            piece, "is not a valid address; expected host:port, as in 10.0.0.1:6379"
+        )
+    return ParsedAddresses(addresses=[(host.strip("[]"), int(number))])
 
 
 def _is_host(text: str) -> bool:
     if ":" in text or text.startswith("["):
         return is_ipv6(text.removeprefix("[").removesuffix("]"))
     if text.replace(".", "").isnumeric():
-        return _is(ipaddress.IPv4Address, text)
+        return _parses_as(ipaddress.IPv4Address, text)
     return _HOST.fullmatch(text) is not None
 
 
 def is_ipv6(text: str) -> bool:
-    return _is(ipaddress.IPv6Address, text)
+    return _parses_as(ipaddress.IPv6Address, text)
 
 
-def _is(kind: type, text: str) -> bool:
+def _parses_as(kind: type, text: str) -> bool:
     try:
         kind(text)
     except ValueError:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
-from harness.inputs.addresses import Given, is_socket
+from harness.inputs.addresses import ParsedAddresses, is_socket
 
 if TYPE_CHECKING:
     import ssl
@@ -52,8 +52,12 @@ class Credentials:
         return name, password
 
 
-def login_of(
-    given: Given, username: str | None = None, password: str | None = None, *, tls: bool = False
+def merge_credentials(
+    given: ParsedAddresses,
+    username: str | None = None,
+    password: str | None = None,
+    *,
+    tls: bool = False,
 ) -> Credentials:
     """Combine the credentials from URLs and from options. Raises `UsageError` if they conflict."""
     if given.username is not None and username not in (None, given.username):

@@ -13,7 +13,7 @@ from typing import Any, Final
 from harness.errors import UsageError
 
 
-def decoded(data: bytes) -> str:
+def decode_utf8(data: bytes) -> str:
     """Decode a text. Raises ValueError, which says where it is not UTF-8 and what to do."""
     try:
         return data.decode()
@@ -27,7 +27,7 @@ def decoded(data: bytes) -> str:
 
 
 _UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-MARKS: Final = (codecs.BOM_UTF8, *_UTF_16)
+BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF8, *_UTF_16)
 
 
 def to_utf8(data: bytes) -> bytes:
@@ -40,7 +40,7 @@ def to_utf8(data: bytes) -> bytes:
 def read_toml(path: Path, option: str) -> dict[str, Any]:
     """Read the TOML file that was given to an option. Raises `UsageError`."""
     try:
-        return tomllib.loads(decoded(to_utf8(path.read_bytes())))
+        return tomllib.loads(decode_utf8(to_utf8(path.read_bytes())))
     except OSError as e:
         raise UsageError(f"{option}: cannot read {path}: {e.strerror}") from e
     except ValueError as e:

@@ -12,9 +12,9 @@ from typing import Any, Final
 import msgspec
 
 from harness.errors import UsageError
-from harness.inputs.code import said
 from harness.inputs.env_options import Option
-from harness.inputs.typed import listed
+from harness.inputs.quantities import split_list
+from harness.inputs.user_errors import describe_exception
 from harness.printing import echo
 from harness.registry import load, names
 
@@ -27,7 +27,7 @@ TYPES: Final[dict[str, tuple[Any, Any]]] = {
 }
 
 
-def readable(group: str) -> Iterator[Option]:
+def load_declared_options(group: str) -> Iterator[Option]:
     """Yield the options that a group's entry points declare. Invalid declarations are skipped with
     a warning, so that one broken package does not break every command.
     """
@@ -40,14 +40,14 @@ def readable(group: str) -> Iterator[Option]:
                 owner = taken.get(both[0], "another option")
                 raise UsageError(f"{both[0]} is already used by {owner}")
         except Exception as e:  # importing a module may raise anything
-            why = e if isinstance(e, UsageError) else said(e)
+            why = e if isinstance(e, UsageError) else describe_exception(e)
             echo(f"warning: ignoring the options of {name}: {why}", err=True)
         else:
             taken |= dict.fromkeys(words, name)
             yield from options
 
 
-DECLARED: Final = tuple(readable(GROUP))
+DECLARED_OPTIONS: Final = tuple(load_declared_options(GROUP))
 
 
 def _field(option: Option) -> tuple[str, Any, Any]:
@@ -56,7 +56,7 @@ def _field(option: Option) -> tuple[str, Any, Any]:
 
 
 _Declared: Any = msgspec.defstruct(
-    "_Declared", map(_field, DECLARED), frozen=True, kw_only=True, omit_defaults=True
+    "_Declared", map(_field, DECLARED_OPTIONS), frozen=True, kw_only=True, omit_defaults=True
 )
 
 
@@ -64,15 +64,15 @@ class Place(_Declared):  # type: ignore[misc]  # its fields are those that are d
     """The options of environments, by name; those that are not given are None, False or empty."""
 
     def __post_init__(self) -> None:
-        for option in DECLARED:
+        for option in DECLARED_OPTIONS:
             value = getattr(self, option.name)
             if option.kind == "names" and value is not None:
-                msgspec.structs.force_setattr(self, option.name, ",".join(listed(value)))
+                msgspec.structs.force_setattr(self, option.name, ",".join(split_list(value)))
 
     def given(self) -> dict[str, str | None]:
         """Return the options that were given, as flags of the command line with their values."""
         flags: dict[str, str | None] = {}
-        for option in given(self):
+        for option in options_set_in(self):
             value = getattr(self, option.name)
             if option.several:
                 flags |= {f"{option.flag}={each}": None for each in value}
@@ -81,28 +81,28 @@ class Place(_Declared):  # type: ignore[misc]  # its fields are those that are d
         return flags
 
 
-def given(place: Place) -> list[Option]:
+def options_set_in(place: Place) -> list[Option]:
     """Return the declarations of the options that were given."""
-    return [option for option in DECLARED if getattr(place, option.name)]
+    return [option for option in DECLARED_OPTIONS if getattr(place, option.name)]
 
 
-def naming(place: Place) -> Option | None:
+def node_naming_option(place: Place) -> Option | None:
     """Return the option that names the nodes, if one does."""
-    return next((option for option in given(place) if option.node), None)
+    return next((option for option in options_set_in(place) if option.node), None)
 
 
-def named(place: Place) -> int | None:
+def named_node_count(place: Place) -> int | None:
     """Return how many nodes an option names; None if none does."""
-    option = naming(place)
+    option = node_naming_option(place)
     return None if option is None else len(getattr(place, option.name).split(","))
 
 
-def example(environment: str) -> Place:
+def example_deployment(environment: str) -> Place:
     """Return example options that suffice to construct an environment, but not to open it."""
     return Place(
         **{
             option.name: (option.example,) if option.several else option.example
-            for option in DECLARED
+            for option in DECLARED_OPTIONS
             if environment in option.environments and option.example is not None
         }
     )
@@ -111,6 +111,6 @@ def example(environment: str) -> Place:
 def environment_of(asked: str | None, place: Place, addresses: str | None) -> str:
     """Return the environment that options ask for."""
     found = asked or ""
-    for option in given(place):
+    for option in options_set_in(place):
         found = option.means.get(found, found)
     return found or ("external" if addresses else "local")

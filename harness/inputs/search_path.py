@@ -37,7 +37,7 @@ OWN: Final = ("harness", "targets")
 _ROOT: Final = Path(__file__).resolve().parents[2]
 
 
-def users_last() -> None:
+def move_user_paths_last() -> None:
     """Put the present folder and those of PYTHONPATH at the end of this process' search path."""
     exec(_USERS_LAST, {})
 
@@ -57,7 +57,7 @@ def with_users_path() -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join(users)}
 
 
-def admit_users_modules() -> None:
+def make_user_modules_importable() -> None:
     """Make modules in the current folder importable, at the lowest priority. A user's `targets`
     folder extends the built-in package.
     """

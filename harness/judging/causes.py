@@ -14,7 +14,7 @@ from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS,
 from harness.history.events import Event, FaultBegan, FaultEnded
 from harness.history.faults import Tag, has_tag
 from harness.history.recorded import Recorded
-from harness.history.sentences import did
+from harness.history.sentences import describe_fault_action
 
 FaultEvents = tuple[Event[FaultBegan], Event[FaultEnded] | None]  # the end is None if never healed
 
@@ -96,7 +96,7 @@ def _explaining_promotion(
 
     def replaced(old: str | None) -> tuple[int, str] | None:
         """Return the promotion that had replaced the primary `old` by `begin`, if any."""
-        if old is None or not promotions.term(old, begin):
+        if old is None or not promotions.term_count_at(old, begin):
             return None
         found = promotions.other_primary(old, begin)
         return found if found is not None and found[0] >= span[0] else None
@@ -146,4 +146,4 @@ def _describe_fault(
     fault = began.what.fault
     active = healed is None or began.time < begin or healed.time > end
     conjunction = "while" if active and has_tag(fault, "lasting") else "after"
-    return Cause(f"{conjunction} {did(fault, began.what.did).what}", began.time)
+    return Cause(f"{conjunction} {describe_fault_action(fault, began.what.did).what}", began.time)

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from harness.errors import UsageError
-from harness.history.migrations import check_known
+from harness.history.migrations import reject_newer_format
 from harness.history.record import Results
 from harness.inputs.files import read_toml
 from harness.spec import Spec
@@ -70,7 +70,7 @@ class _Baseline(msgspec.Struct, forbid_unknown_fields=True):
 def read_baseline(path: Path) -> list[KnownFailure]:
     """Read the `[[known]]` tables of a TOML baseline file. Raises `UsageError`."""
     tables = read_toml(path, "--baseline")
-    check_known(path, tables.get("format"), FORMAT)
+    reject_newer_format(path, tables.get("format"), FORMAT)
     try:
         return msgspec.convert(tables, _Baseline).known
     except msgspec.ValidationError as e:

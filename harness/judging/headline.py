@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from harness.history.record import Results, Scope, Verdict
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, listed
-from harness.history.wording import named
+from harness.history.sentences import format_count, join_with_and
+from harness.history.wording import label_faults
 from harness.judging.causes import likely_cause
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.violation_time import endpoints, loss_window_of
@@ -82,8 +82,8 @@ def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str
         return headline
     lost_count, total = counts
     failovers = len(results.tested.failovers or ()) if results.tested else 0
-    had = f"had {counted(failovers, 'failover')} and " if failovers else ""
-    size = f"The run {had}lost {lost_count:,} of {counted(total, 'acknowledged write')}"
+    had = f"had {format_count(failovers, 'failover')} and " if failovers else ""
+    size = f"The run {had}lost {lost_count:,} of {format_count(total, 'acknowledged write')}"
     starts = (headline, headline.partition(": ")[0], worst.heading or headline)
     return next(
         (each for start in starts if len(each := f"{start}. {size}") < MAX_HEADLINE_CHARS), headline
@@ -108,14 +108,14 @@ def _valid_run_headline(tested: Scope | None) -> str:
     """Return `No violations in 14,587 operations under 8 network partitions`."""
     if tested is None:
         return "No violations found"
-    clean = f"No violations in {counted(sum(tested.operations.values()), 'operation')}"
+    clean = f"No violations in {format_count(sum(tested.operations.values()), 'operation')}"
     kinds = [name for name, each in tested.faults.items() if each.effective]
     if not kinds:
         injected = any(each.injected for each in tested.faults.values())
         return f"{clean}; no fault {'had an effect' if injected else 'was injected'}"
     noun = "network partition" if all(map(_is_partition, kinds)) else "injected fault"
-    clean += f" under {counted(sum(each.effective for each in tested.faults.values()), noun)}"
-    names = listed([named(kind, tested) for kind in kinds], MAX_FAULT_KINDS)
+    clean += f" under {format_count(sum(each.effective for each in tested.faults.values()), noun)}"
+    names = join_with_and([label_faults(kind, tested) for kind in kinds], MAX_FAULT_KINDS)
     if kinds == ["partition"] and tested.faults["partition"].only_clients:
         return f"{clean} between clients and servers only"
     return clean if names == "partition" else _first_that_fits([f"{clean}: {names}", clean])

@@ -38,21 +38,21 @@ from harness.checkers.scope import (
 )
 from harness.checkers.verdict import UNKNOWN, Checker, Valid, worst
 from harness.environments.nodes import node_names
-from harness.history.application_events import OthersSeen
+from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.events import (
     BugHit,
-    Compared,
     InvariantBroken,
-    RivalsSeen,
+    ReplicasCompared,
     RoutesSeen,
     Settled,
     SlotsSeen,
+    StalePrimaryProbes,
 )
 from harness.history.faults import REPLIED
 from harness.history.operations import CRASHED
-from harness.history.record import Asked, Promise, Results, RunRecord, Scope
+from harness.history.record import Promise, ResolvedSpec, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, listed, measured
+from harness.history.sentences import describe_fault_effect, format_count, join_with_and
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
@@ -94,7 +94,7 @@ def judge(
         checked[name] = checker.check(recorded)
     data_checks = {*workload_checkers, "waited", "copies"}
     claims = excuse_interference(checked, data_checks, recorded)
-    guarantees = (record.asked or Asked()).under
+    guarantees = (record.asked or ResolvedSpec()).under
     claims = apply_guarantees(claims, guarantees, recorded, workload_checkers)
     valid = worst(v.valid for v in claims.values() if v.judged)
     # The first decisive check leads the explanation. Missing coverage is often the reason that
@@ -126,7 +126,7 @@ def judge(
     )
     caveats += workload.notes()
     caveats += _guarantee_notes(guarantees, valid)
-    notes = [*warnings, *caveats, *_notes(recorded, record, bug_hits)]
+    notes = [*warnings, *caveats, *_verdict_caveats(recorded, record, bug_hits)]
     results = Results(
         valid=valid, why=why, expect=spec.expect, claims=claims, warnings=notes, bug_hits=bug_hits,
         by_settings=by_settings, tested=scope,
@@ -167,7 +167,7 @@ def _generic_checkers(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
     settles = record.faults or recorded.events.of(Settled)
-    asked = record.asked or Asked()
+    asked = record.asked or ResolvedSpec()
     broken = recorded.events.of(InvariantBroken)
     return {
         **({"invariants": Invariants()} if asked.invariants or broken else {}),
@@ -176,10 +176,10 @@ def _generic_checkers(
         **({} if spec.is_recorded else {"demoted": AnsweredByReplica()}),
         **({} if isinstance(workload, Scripted) else {"copies": ReplicasMatchPrimary()}),
         **({"consumers": ConsumersMatchPrimary()} if _has_consumer_groups(recorded) else {}),
-        **({"others": UnrecordedTraffic()} if recorded.events.of(OthersSeen) else {}),
+        **({"others": UnrecordedTraffic()} if recorded.events.of(UnrecordedTrafficSeen) else {}),
         **({"slots": SlotOwnership()} if recorded.events.of(SlotsSeen) else {}),
         **({"routes": CorrectTopology()} if recorded.events.of(RoutesSeen) else {}),
-        **({"one-primary": NoSplitBrain()} if recorded.events.of(RivalsSeen) else {}),
+        **({"one-primary": NoSplitBrain()} if recorded.events.of(StalePrimaryProbes) else {}),
         **({"waited": wait_checker} if waited else {}),
         "crashes": Crashes(),
         "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
@@ -206,7 +206,7 @@ def _generic_checkers(
     }
 
 
-def _notes(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Iterator[str]:
+def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Iterator[str]:
     """Yield the caveats to print with the verdict. `bug_hits` counts the triggers of `--bug`."""
     spec = record.spec
     if record.asked is not None and record.asked.unchecked:
@@ -214,19 +214,20 @@ def _notes(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Itera
         yield f"not checked, because the target has no probe for it: {', '.join(checks)}"
     errors = (pair.done.error for pair in recorded.pairs if pair.done is not None)
     if crashes := [error[error.index(CRASHED) :] for error in errors if error and CRASHED in error]:
-        yield f"the outcome of {counted(len(crashes), 'operation')} is unknown: {crashes[0]}"
-    gone = [node for event in recorded.events.of(Compared) for node in event.what.gone]
+        yield f"the outcome of {format_count(len(crashes), 'operation')} is unknown: {crashes[0]}"
+    gone = [node for event in recorded.events.of(ReplicasCompared) for node in event.what.gone]
     if gone:
         were = "they were" if gone[1:] else "it was"
         yield (
-            f"the verdict does not cover {listed(gone)}: {were} replaced as primary and could not "
+            f"the verdict does not cover {join_with_and(gone)}: {were} replaced as "
+            "primary and could not "
             "be reached afterwards"
         )
     for began, ended in recorded.events.faults():
         if ended is not None and (replied := ended.what.effect.get(REPLIED)):
             yield (
                 f"the {began.what.fault} fault at {began.time / 1e9:.1f} s had no effect: "
-                f"{measured({REPLIED: replied})}"
+                f"{describe_fault_effect({REPLIED: replied})}"
             )
     if omitted := sum(omitted_operations(recorded).values()):
         yield (
@@ -244,7 +245,7 @@ def _notes(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Itera
         if slower is not None:
             yield slower
     if spec.bug is not None:
-        times = "an unknown number of times" if bug_hits is None else counted(bug_hits, "time")
+        times = "an unknown number of times" if bug_hits is None else format_count(bug_hits, "time")
         yield f"the bug {spec.bug} was enabled deliberately with --bug and was triggered {times}"
     if record.no_room:
         yield (
@@ -284,11 +285,11 @@ def _workload_checkers(
 
 def _has_consumer_groups(recorded: Recorded) -> bool:
     """Return whether the replica comparison included consumer groups of streams."""
-    return any(event.what.groups for event in recorded.events.of(Compared))
+    return any(event.what.groups for event in recorded.events.of(ReplicasCompared))
 
 
 def _faults_that_harm(resource: str, record: RunRecord) -> list[str]:
-    """Return the planned fault kinds that can damage `resource`; see `Asked.harms`."""
+    """Return the planned fault kinds that can damage `resource`; see `ResolvedSpec.harms`."""
     harms = record.asked.harms if record.asked is not None else {}
     return [kind for kind in record.faults if resource in harms.get(kind, ())]
 

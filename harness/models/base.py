@@ -2,6 +2,17 @@
 
 `init` and `step` suffice for any model. Most other protocols declare in advance what a search would
 discover by calling `step` many times. The checker trusts them, so they must agree with `step`.
+
+For example, this is a complete model of a register:
+
+    class Register:
+        def init(self):
+            return None
+
+        def step(self, state, f, value, known):
+            if f == "write":
+                return value
+            return state if not known or value == state else INCONSISTENT
 """
 
 from __future__ import annotations
@@ -53,7 +64,7 @@ class Model(Protocol):
         ...
 
 
-def recurs(model: Model) -> bool:
+def can_revisit_state(model: Model) -> bool:
     """Return whether a model can return to an earlier state. The default is True."""
     return bool(getattr(model, "recurs", True))
 
@@ -106,7 +117,7 @@ class Container(Protocol):
 
 
 @runtime_checkable
-class Texts(Protocol):
+class StringModel(Protocol):
     """A model of one string: operations for which `versions` returns None append to it."""
 
     def appended(self, f: str, value: Any) -> Any:
@@ -115,21 +126,21 @@ class Texts(Protocol):
 
 
 @runtime_checkable
-class Removing(Protocol):
+class HasRemovals(Protocol):
     """A model with operations that remove what they return, or return None and change nothing."""
 
     removals: frozenset[str]
 
 
 @runtime_checkable
-class Reading(Protocol):
+class IdentifiesReads(Protocol):
     """A model that identifies read-only operations, even where `versions` returns None."""
 
     def reads(self, f: str, value: Any) -> bool: ...
 
 
 @runtime_checkable
-class Touching(Protocol):
+class ReportsAccessedKeys(Protocol):
     """A model with many keys, each of whose operations uses only a few."""
 
     def touched(self, f: str, value: Any) -> Collection[Hashable] | None:
@@ -152,7 +163,7 @@ def only_reads(model: Model, f: str, value: Any, known: bool) -> bool:
 _OFFERED: dict[tuple[type, Any], bool] = {}
 
 
-def offers(model: object, protocol: Any) -> bool:
+def implements_protocol(model: object, protocol: Any) -> bool:
     """Return `isinstance(model, protocol)`, cached by class because protocol checks are slow."""
     key = type(model), protocol
     known = _OFFERED.get(key)
@@ -162,7 +173,7 @@ def offers(model: object, protocol: Any) -> bool:
 
 
 @runtime_checkable
-class Parted(Protocol):
+class Partitionable(Protocol):
     """A model with independent parts, which can be checked separately (Horn & Kroening 2015).
 
     This applies to histories in which no operation covers the whole object.
@@ -176,7 +187,7 @@ class Parted(Protocol):
 
 
 @runtime_checkable
-class Suited(Protocol):
+class Simplifiable(Protocol):
     """A model that a simpler one can replace if some operations do not occur."""
 
     def suited(self, names: Collection[str]) -> Model:
@@ -212,7 +223,7 @@ class Constrained(Protocol):
 
 
 @runtime_checkable
-class Placing(Protocol):
+class InfersIntervals(Protocol):
     """A model that infers from the history when operations of unknown outcome took effect."""
 
     def placed(self, operations: Sequence[Operation]) -> Sequence[tuple[int, int, int]] | None:
@@ -224,7 +235,7 @@ class Placing(Protocol):
 
 
 @runtime_checkable
-class Deciding(Protocol):
+class DecidesWithoutSearch(Protocol):
     """A model that decides some histories without a search."""
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
@@ -244,7 +255,7 @@ def last_read(certain: Sequence[Operation]) -> Operation | None:
 
 
 @runtime_checkable
-class Growing(Protocol):
+class MonotonicModel(Protocol):
     """A model in which operations for which `versions` returns None only let the state grow."""
 
     def reaches(self, state: Any, later: Any) -> bool:
@@ -253,7 +264,7 @@ class Growing(Protocol):
 
 
 @runtime_checkable
-class Worded(Protocol):
+class FormatsStates(Protocol):
     """A model that formats its own states for counterexamples."""
 
     def told(self, state: Any) -> str: ...

@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Any
 
 from harness.history.columns import freeze
-from harness.history.truth import told_apart
+from harness.history.strict_bool import with_strict_bools
 
 
 class PerKey:
@@ -19,7 +19,9 @@ class PerKey:
     """
 
     def __init__(self, values: Mapping[Any, Any], default: Hashable = None) -> None:
-        self.values = {key_name(key): freeze(told_apart(value)) for key, value in values.items()}
+        self.values = {
+            key_name(key): freeze(with_strict_bools(value)) for key, value in values.items()
+        }
         self.default = default
 
     def __str__(self) -> str:

@@ -5,7 +5,7 @@ later. So if each element is pushed once, the whole history is analyzed first. T
 element entered and left the queue, and a push that contradicts the bounds is rejected immediately.
 
 Elements leave in the order in which they entered, and the length that a push returns shows how many
-had left by then. So the bounds of one element narrow those of others: see `narrow`.
+had left by then. So the bounds of one element narrow those of others: see `tighten_bounds`.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class ElementBounds:
     def bounds(self) -> tuple[int, ...]:
         return self.in_lo, self.in_hi, self.out_lo, self.out_hi, self.at_lo, self.at_hi
 
-    def returned(self, call: int, ret: int, *, left: bool) -> None:
+    def record_returned(self, call: int, ret: int, *, left: bool) -> None:
         """Record that an operation returned the element, and also removed it if `left`."""
         self.sure = True
         self.in_hi = min(self.in_hi, ret)
@@ -97,7 +97,7 @@ class _SuffixMin:
         return self._values[bisect_left(self._keys, -bound)]
 
 
-def narrow(stays: Sequence[ElementBounds]) -> None:
+def tighten_bounds(stays: Sequence[ElementBounds]) -> None:
     """Tighten the bounds until they reach a fixed point, or for at most `MAX_ROUNDS` rounds."""
     for s in stays:
         if s.sure:
@@ -201,7 +201,7 @@ class ListQueue:
 
     def step(self, state: tuple[Any, ...], f: str, value: Any, known: bool) -> Any:
         if f == "push":
-            element, length = pushed(value)
+            element, length = parse_push(value)
             if known and length is not None and length != len(state) + 1:
                 return INCONSISTENT
             return (*state, element)
@@ -227,7 +227,7 @@ class ListQueue:
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
         if f == "push":
-            return frozenset({pushed(value)[0]})
+            return frozenset({parse_push(value)[0]})
         if not known or value is None:
             return frozenset()
         return frozenset(value if f == "read" else {value})
@@ -236,7 +236,7 @@ class ListQueue:
         """Drop the length of a push. A bare list would be read as [element, length]."""
         if f != "push":
             return value
-        element = pushed(value)[0]
+        element = parse_push(value)[0]
         return (element, None) if isinstance(element, tuple) else element
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
@@ -250,16 +250,16 @@ class ListQueue:
     def constrained(self, operations: Sequence[Operation]) -> Model:
         """Return a model that prunes impossible push orders, if the elements are unique.
 
-        The order of pops constrains the order of pushes (see `narrow`), and a pop of unknown
-        outcome can only have removed an element that no other operation accounts for.
+        The order of pops constrains the order of pushes (see `tighten_bounds`), and a pop of
+        unknown outcome can only have removed an element that no other operation accounts for.
         """
-        elements = [pushed(e.value)[0] for e in operations if e.f == "push"]
+        elements = [parse_push(e.value)[0] for e in operations if e.f == "push"]
         if len(set(elements)) != len(elements):
             return self
         return _PruningQueue(_PushConstraints(operations))
 
 
-def pushed(value: Any) -> tuple[Any, int | None]:
+def parse_push(value: Any) -> tuple[Any, int | None]:
     """Return (element, length after it, if it is known) of a push."""
     return value if isinstance(value, tuple) else (value, None)
 
@@ -279,7 +279,7 @@ class _PushConstraints:
         certain = [e for e in operations if e.known and e.ret != OPEN]
         # No pop of unknown outcome after the last read would explain anything.
         last = last_read(certain)
-        self.stays = _stays(operations, certain, last)
+        self.stays = _element_bounds(operations, certain, last)
         self.bits = {v: 1 << i for i, v in enumerate(self.stays)}
         self.returned = {e.value for e in certain if e.f == "pop"}
         self.returned.update(last.value if last is not None else ())
@@ -311,8 +311,8 @@ class _PushConstraints:
         They are interchangeable, so they enter in order of invocation. If a final read lacks them,
         each needs a pop of unknown outcome, and must precede the elements that the read returned.
         """
-        seen = {v for e in operations if e.known for v in _returns(e)}
-        seen.update(pushed(e.value)[0] for e in operations if e.f == "push" and e.known)
+        seen = {v for e in operations if e.known for v in _returned_elements(e)}
+        seen.update(parse_push(e.value)[0] for e in operations if e.f == "push" and e.known)
         unseen = sorted((s.in_lo, self.bits[v], v) for v, s in self.stays.items()
                         if not s.sure and v not in seen)  # fmt: skip
         unknown_pops = sum(e.f == "pop" and not (e.known and e.ret != OPEN) for e in operations)
@@ -326,29 +326,29 @@ class _PushConstraints:
             earlier = bit
 
 
-def _returns(e: Operation) -> tuple[Any, ...]:
+def _returned_elements(e: Operation) -> tuple[Any, ...]:
     return e.value if e.f == "read" else (e.value,) if e.f == "pop" and e.value is not None else ()
 
 
-def _stays(
+def _element_bounds(
     operations: Sequence[Operation], certain: Sequence[Operation], last: Operation | None
 ) -> dict[Any, ElementBounds]:
     stays: dict[Any, ElementBounds] = {}
     for e in operations:
         if e.f == "push":
-            element, length = pushed(e.value)
+            element, length = parse_push(e.value)
             stays[element] = ElementBounds(e.call, e.ret, length if e.ret != OPEN else None)
     for e in certain:
-        for v in _returns(e):
+        for v in _returned_elements(e):
             if v in stays:
-                stays[v].returned(e.call, e.ret, left=e.f == "pop")
+                stays[v].record_returned(e.call, e.ret, left=e.f == "pop")
     if last is not None:
         for v, s in stays.items():
             if v in last.value:
                 s.out_lo = OPEN
             elif s.sure:
                 s.out_hi = min(s.out_hi, last.ret)
-    narrow(list(stays.values()))
+    tighten_bounds(list(stays.values()))
     return stays
 
 
@@ -375,7 +375,7 @@ class _PruningQueue:
         number, popped = state
         sequence = self._sequences[number]
         if f == "push":
-            element, length = pushed(value)
+            element, length = parse_push(value)
             if known and length is not None and length != len(sequence) - popped + 1:
                 return INCONSISTENT
             entered, constraints, stay = (

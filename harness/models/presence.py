@@ -16,7 +16,7 @@ from harness.models.base import Operation
 Span = tuple[int, int]  # the positions of a call and a return
 
 
-def placed(operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None:
+def search_intervals(operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None:
     """Return (index, call, return) of the operations to search, in order of invocation.
 
     An operation of unknown outcome gets a completion if its effect was observed, and is dropped if
@@ -39,8 +39,8 @@ def placed(operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None
         present, absent = seen.of(element)
         if present:
             last = max(o.call for o in present)
-            spans[i] = _between(call, (o.call for o in absent if o.ret < last), present)
-        elif not seen.counted(call, () if element in removals else absent):
+            spans[i] = _effect_interval(call, (o.call for o in absent if o.ret < last), present)
+        elif not seen.size_may_have_counted(call, () if element in removals else absent):
             del spans[i]
     for element, i in removals.items():
         call, ret = spans[i]
@@ -51,9 +51,11 @@ def placed(operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None
         begun = spans[added][1] if added in spans else OPEN
         after = [o for o in absent if o.call > begun]
         if after:
-            spans[i] = _between(call, (o.call for o in present), after)
+            spans[i] = _effect_interval(call, (o.call for o in present), after)
         elif added not in spans or not (
-            begun == OPEN or seen.counted(call, present) or any(o.ret > call for o in absent)
+            begun == OPEN
+            or seen.size_may_have_counted(call, present)
+            or any(o.ret > call for o in absent)
         ):
             del spans[i]
     return sorted(((i, *span) for i, span in spans.items()), key=lambda each: each[1])
@@ -66,7 +68,7 @@ def split(value: Any) -> tuple[Any, Any]:
     return value, None
 
 
-def _between(call: int, before: Iterable[int], seen_by: Sequence[Operation]) -> Span:
+def _effect_interval(call: int, before: Iterable[int], seen_by: Sequence[Operation]) -> Span:
     """Return the interval in which an operation took effect.
 
     If it is empty, the history is not linearizable. The original interval is returned then, and the
@@ -105,7 +107,7 @@ class _Observations:
             (present if inside else absent).append(op)
         return present, absent
 
-    def counted(self, since: int, unchanged: Iterable[Operation]) -> bool:
+    def size_may_have_counted(self, since: int, unchanged: Iterable[Operation]) -> bool:
         """Return whether a `size` may have counted a change after `since`.
 
         Each operation in `unchanged` shows that the change had not happened before its invocation.

@@ -18,7 +18,7 @@ from harness.models.base import (
     require_number,
     unknown_operation,
 )
-from harness.models.presence import placed, split
+from harness.models.presence import search_intervals, split
 
 # A grow-only set to which each element is added at most once needs no search. Its reads show when
 # each element was added: after the reads that lack it, and before those that contain it. So the
@@ -26,7 +26,7 @@ from harness.models.presence import placed, split
 # its predecessors allow, still precedes its return.
 
 
-def decided(operations: Sequence[Operation]) -> bool | None:
+def decide_grow_only_set(operations: Sequence[Operation]) -> bool | None:
     """Decide an initially empty grow-only set without a search.
 
     Returns None if an element is added twice, or for operations besides `add`, `contains` and
@@ -173,7 +173,7 @@ class _Elements:
         return REMOVED if split(value)[0] in dropped else value
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
-        return decided(operations)
+        return decide_grow_only_set(operations)
 
 
 class GrowSet(_Elements):
@@ -200,7 +200,7 @@ class Set(_Elements):
         return GrowSet() if {"add", "read"}.issuperset(names) else self
 
     def placed(self, operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None:
-        return placed(operations)
+        return search_intervals(operations)
 
     def part(self, f: str, value: Any, known: bool) -> tuple[Hashable, Any] | None:
         return None if f in ("read", "size", "any") else split(value)

@@ -51,7 +51,7 @@ class Transactions:
         contents = dict(state)
         for kind, key, each in value or ():
             if kind == "append":
-                now = contents.get(key, self._listed(key))
+                now = contents.get(key, self._explicit_initial_value(key))
                 if not isinstance(now, tuple | NoneType):
                     raise ValueError(f"cannot append to {key!r}: its value {now!r} is not a list")
                 contents[key] = (*(now or ()), each)
@@ -59,26 +59,30 @@ class Transactions:
                 contents[key] = each
             elif kind not in READS:
                 raise ValueError(f"unknown transaction step {kind!r}; expected append, w or r")
-            elif known and each not in self._visible(contents, key):
+            elif known and each not in self._readable_values(contents, key):
                 return INCONSISTENT
         return self._state(contents)
 
     def told(self, state: frozenset[Any]) -> str:
         return rows_text(state)
 
-    def _listed(self, key: Hashable) -> Any:
+    def _explicit_initial_value(self, key: Hashable) -> Any:
         """Return the initial value that was set for this key in particular.
 
         Unlike a value for all keys, it also applies to a list.
         """
         return self.initial.values.get(key_name(key)) if isinstance(self.initial, PerKey) else None
 
-    def _visible(self, contents: dict[Any, Any], key: Hashable) -> Collection[Any]:
+    def _readable_values(self, contents: dict[Any, Any], key: Hashable) -> Collection[Any]:
         """Return the values that a read may return. An empty list equals an absent one."""
         now = contents[key] if key in contents else initial_of(self.initial, key)
         if now in (None, ()):
             return None, ()
-        return (now,) if key in contents or self._listed(key) is not None else (now, ())
+        return (
+            (now,)
+            if key in contents or self._explicit_initial_value(key) is not None
+            else (now, ())
+        )
 
     def _state(self, contents: dict[Any, Any]) -> frozenset[Any]:
         if self.initial is None:

@@ -66,7 +66,9 @@ class UnorderedQueue:
             elif op.known:
                 taken[op.value].append(op)
         found_empty = taken.pop(None, [])
-        if not all(_enough(added[value], removals) for value, removals in taken.items()):
+        if not all(
+            _enqueues_cover_dequeues(added[value], removals) for value, removals in taken.items()
+        ):
             return False
         occupied, left = [], []
         for value, additions in added.items():
@@ -109,10 +111,10 @@ class _Copies:
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
         added = [op for op in operations if op.f == "enqueue"]
-        return _enough(added, [op for op in operations if op.f == "dequeue"])
+        return _enqueues_cover_dequeues(added, [op for op in operations if op.f == "dequeue"])
 
 
-def _enough(added: Iterable[Operation], taken: Iterable[Operation]) -> bool:
+def _enqueues_cover_dequeues(added: Iterable[Operation], taken: Iterable[Operation]) -> bool:
     return never_negative(0, ((op.call, 1) for op in added), ((op.ret, 1) for op in taken))
 
 

@@ -18,10 +18,10 @@ from harness.environments.protocol import (
 from harness.errors import UsageError
 from harness.registry import load, names
 
-OWN = "; use --fault-command to inject the fault with your own commands"
+CUSTOM_FAULT_HINT = "; use --fault-command to inject the fault with your own commands"
 
 
-def lacking(
+def unavailable_reason(
     target: Database,
     env: Environment,
     *,
@@ -39,18 +39,18 @@ def lacking(
     """
     if environment is not None and not isinstance(env, environment[0]):
         kind, what = environment
-        others = _those_that_do("harness.environments", kind)
-        own = "" if env.simulated or isinstance(env, CanStart) else OWN
+        others = _hint_for_capability("harness.environments", kind)
+        own = "" if env.simulated or isinstance(env, CanStart) else CUSTOM_FAULT_HINT
         return f"the {env.name} environment {what}{others}{own}"
     if capability is not None and not isinstance(target, capability[0]):
         kind, what = capability
-        return f"target {target.name} {what}{_those_that_do('harness.targets', kind)}"
+        return f"target {target.name} {what}{_hint_for_capability('harness.targets', kind)}"
     if len(env.nodes) < nodes:
         return f"it needs at least {nodes} nodes; increase --nodes"
     return None
 
 
-def _those_that_do(group: str, kind: type | tuple[type, ...]) -> str:
+def _hint_for_capability(group: str, kind: type | tuple[type, ...]) -> str:
     """Return a hint that names the registered classes with a capability."""
     kinds = kind if isinstance(kind, tuple) else (kind,)
     members = [_own_members(each) for each in kinds]
@@ -89,14 +89,18 @@ def environment_can(protocol: type | tuple[type, ...], action: str) -> Requireme
     """Require an environment that implements a protocol, or one of several."""
     return Requirement(
         f"an environment that can {action}",
-        lambda target, env: lacking(target, env, environment=(protocol, f"cannot {action}")),
+        lambda target, env: unavailable_reason(
+            target, env, environment=(protocol, f"cannot {action}")
+        ),
     )
 
 
 def target_has(protocol: type, feature: str, otherwise: str = "") -> Requirement:
     """Require a target with a capability. `otherwise` completes "target NAME ..."."""
     capability = protocol, otherwise or f"does not support {feature}"
-    return Requirement(feature, lambda target, env: lacking(target, env, capability=capability))
+    return Requirement(
+        feature, lambda target, env: unavailable_reason(target, env, capability=capability)
+    )
 
 
 def target_feature(field: str, feature: str, otherwise: str) -> Requirement:
@@ -120,7 +124,9 @@ def target_is(summary: str, condition: Callable[[Any], object], otherwise: str) 
 
 
 def min_nodes(count: int) -> Requirement:
-    return Requirement(f"{count} nodes", lambda target, env: lacking(target, env, nodes=count))
+    return Requirement(
+        f"{count} nodes", lambda target, env: unavailable_reason(target, env, nodes=count)
+    )
 
 
 KILLS = environment_can(CanKill, "kill processes")
@@ -130,6 +136,6 @@ ANY_LINKS = environment_can((CanPartition, CanCutClients), "block or delay netwo
 _ATTACHES = CanStart, "only attaches to running nodes, and cannot start new processes"
 STARTS = Requirement(
     "an environment that can start processes",
-    lambda target, env: lacking(target, env, environment=_ATTACHES),
+    lambda target, env: unavailable_reason(target, env, environment=_ATTACHES),
 )
 LOG = target_has(HasLog, "a separate transaction log", "has no separate transaction log")

@@ -37,19 +37,19 @@ def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
     return instance
 
 
-def every() -> list[Fault]:
+def all_faults() -> list[Fault]:
     """Return all registered faults, by layer and name, except those of a built-in plug-in whose
     client library is not installed."""
     return in_order([fault(name) for name in usable_names(GROUP)])
 
 
-def named(text: str, commands: Mapping[str, str] = NO_COMMANDS) -> list[Fault]:
+def parse_nemesis_option(text: str, commands: Mapping[str, str] = NO_COMMANDS) -> list[Fault]:
     """Return the faults of `--nemesis`: comma-separated names, `none`, or `all`. Raises
     `UsageError` for an unknown name."""
     if text == NONE:
         return []
     if text == ALL:
-        return every()
+        return all_faults()
     by_name: dict[str, Fault] = {}
     for name in text.split(","):
         if name in (ALL, NONE):

@@ -9,7 +9,7 @@ from typing import Any
 from harness.db import Database
 from harness.environments.protocol import CanPause, CanSkewClocks, Environment
 from harness.errors import EnvironmentFailed
-from harness.history.sentences import Told, lasting
+from harness.history.sentences import FaultSentence, format_duration_ms
 from harness.nemesis import victims
 from harness.nemesis.availability import PAUSES, environment_can
 from harness.nemesis.definition import ANY_NODE, Definition, Injection, Parameter, integer
@@ -49,10 +49,12 @@ class ClockJump(Definition):
     effective_if = "the clock jumped by 1 ms or more"
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         ms = did["clock_ms"] if "clock_ms" in did else did["ms"]  # `ms` in old runs
         direction = "ahead" if ms > 0 else "back"
-        return Told(f"the clock of {did['node']} jumped {lasting(abs(ms))} {direction}")
+        return FaultSentence(
+            f"the clock of {did['node']} jumped {format_duration_ms(abs(ms))} {direction}"
+        )
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
         ms = max(1, chance.scaled(60_000) >> chance.rng.randrange(12))
@@ -73,7 +75,7 @@ class ClockJump(Definition):
         return Injection({"node": node, "clock_ms": round((after - before) / 1e6, 3)}, heal)
 
 
-def _draw_ppm(chance: DrawContext, system: System[Any, Any]) -> int:
+def _random_drift_ppm(chance: DrawContext, system: System[Any, Any]) -> int:
     maximum = min(MAX_PPM, chance.scaled(50_000))
     return chance.rng.randint(maximum // 10, maximum) * chance.rng.choice((-1, 1))
 
@@ -89,7 +91,9 @@ class ClockDrift(Definition):
     requires = (CLOCKS,)
     parameters = {
         "ppm": Parameter(
-            integer(-MAX_PPM, MAX_PPM), "parts per million; up to 5 % too fast or slow", _draw_ppm
+            integer(-MAX_PPM, MAX_PPM),
+            "parts per million; up to 5 % too fast or slow",
+            _random_drift_ppm,
         ),
         "victim": ANY_NODE,
     }
@@ -98,9 +102,9 @@ class ClockDrift(Definition):
     effective_if = "the clock gained or lost 1 ms or more"
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         percent, speed = abs(did["ppm"]) / 10_000, "fast" if did["ppm"] > 0 else "slow"
-        return Told(f"the clock of {did['node']} ran {percent:.2g} % too {speed}")
+        return FaultSentence(f"the clock of {did['node']} ran {percent:.2g} % too {speed}")
 
     async def inject(
         self, system: System[CanSkewClocks, Database], arguments: Arguments
@@ -108,15 +112,17 @@ class ClockDrift(Definition):
         env, node = system.env, victims.resolve(arguments["victim"], system)
         clock = await monotonic_clock(system, node)
         _, before = await env.clock_error(node)
-        _borrow_rate(system, node)
+        _reserve_clock_rate(system, node)
 
         async def heal() -> Effect:
             """Undo what the wall clock gained; a monotonic clock cannot be set back."""
             await env.drift_clock(node, 0)
             _, after = await env.clock_error(node)
             await env.jump_clock(node, before - after)
-            system.borrowed.discard(_rate_of(system, node))
-            return await with_clock(_offset_effect(node, after - before), system, node, clock)
+            system.borrowed.discard(_clock_rate_resource(system, node))
+            return await note_unaffected_clock(
+                _offset_effect(node, after - before), system, node, clock
+            )
 
         drifting = Injection({"node": node, "ppm": arguments["ppm"]}, heal)
         async with rolled_back_on_failure(drifting):
@@ -124,7 +130,7 @@ class ClockDrift(Definition):
         return drifting
 
 
-def _draw_freeze_ms(chance: DrawContext, system: System[Any, Any]) -> int:
+def _random_freeze_ms(chance: DrawContext, system: System[Any, Any]) -> int:
     features = system.target.features
     failover_ms = features.takeover_ms or features.failover_ms or DEFAULT_FAILOVER_MS
     return min(MAX_FREEZE_MS, chance.rng.randint(failover_ms // 2, 2 * failover_ms))
@@ -144,7 +150,7 @@ class ClockFreeze(Definition):
     parameters = {
         "victim": ANY_NODE,
         "ms": Parameter(
-            integer(1, MAX_FREEZE_MS), "half to twice the time of a failover", _draw_freeze_ms
+            integer(1, MAX_FREEZE_MS), "half to twice the time of a failover", _random_freeze_ms
         ),
         "corrected": Parameter(
             bool,
@@ -158,25 +164,27 @@ class ClockFreeze(Definition):
     effective_if = "the clocks lost 1 ms or more, and the node did not reply"
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
-        duration = lasting(-did["clock_ms"])
-        return Told(f"{did['node']} was frozen, including its clocks, for {duration}")
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
+        duration = format_duration_ms(-did["clock_ms"])
+        return FaultSentence(f"{did['node']} was frozen, including its clocks, for {duration}")
 
-    async def inject(self, system: System[CanSkewClocks, Database], arguments: Arguments) -> Frozen:
+    async def inject(
+        self, system: System[CanSkewClocks, Database], arguments: Arguments
+    ) -> FrozenHost:
         node = victims.resolve(arguments["victim"], system)
         clock = await monotonic_clock(system, node)
         on_host = system.on(system.env.processes[node])
         if not system.tolerated(on_host):
             raise Skipped(f"losing the host of {node} would exceed the target's fault tolerance")
-        _borrow_rate(system, node)
+        _reserve_clock_rate(system, node)
         running = [p for p in on_host if p not in system.down | system.paused]
-        frozen = Frozen(system, node, running, clock)
+        frozen = FrozenHost(system, node, running, clock)
         async with rolled_back_on_failure(frozen):
-            await frozen.stand_still(arguments["ms"], corrected=arguments["corrected"])
+            await frozen.freeze(arguments["ms"], corrected=arguments["corrected"])
         return frozen
 
 
-class Frozen:
+class FrozenHost:
     """A host whose clocks are behind after a freeze."""
 
     def __init__(
@@ -197,7 +205,7 @@ class Frozen:
         # The time that the monotonic clock lost, and how far the wall clock is still behind.
         self._lost_ns = self._behind_ns = 0
 
-    async def stand_still(self, ms: int, *, corrected: bool) -> None:
+    async def freeze(self, ms: int, *, corrected: bool) -> None:
         env, node = self._env, self._node
         assert isinstance(env, CanPause)
         _, before = await env.clock_error(node)
@@ -212,14 +220,14 @@ class Frozen:
             self._lost_ns = self._behind_ns = before - (await env.clock_error(node))[1]
         self.did |= {"clock_ms": -round(self._lost_ns / 1e6, 3), "corrected": corrected}
         if corrected:
-            await self._correct()
-        await self._wake()
+            await self._correct_wall_clock()
+        await self._resume_processes()
 
-    async def _correct(self) -> None:
+    async def _correct_wall_clock(self) -> None:
         await self._env.jump_clock(self._node, self._behind_ns)
         self._behind_ns = 0
 
-    async def _wake(self) -> None:
+    async def _resume_processes(self) -> None:
         assert isinstance(self._env, CanPause)
         while self._paused:
             self._probe.stop(self._paused[-1])
@@ -227,12 +235,12 @@ class Frozen:
             self._paused.pop()
 
     async def heal(self) -> Effect:
-        await self._wake()
-        await self._correct()
-        self._system.borrowed.discard(_rate_of(self._system, self._node))
+        await self._resume_processes()
+        await self._correct_wall_clock()
+        self._system.borrowed.discard(_clock_rate_resource(self._system, self._node))
         measured = {"node": self._node, "ahead_ms": -round(self._lost_ns / 1e6, 3)}
         effect = self._probe.effect(self._lost_ns >= NOTICEABLE_NS, measured)
-        return await with_clock(effect, self._system, self._node, self._clock)
+        return await note_unaffected_clock(effect, self._system, self._node, self._clock)
 
 
 async def monotonic_clock(system: System[Environment, Database], node: str) -> str | None:
@@ -248,7 +256,7 @@ async def monotonic_clock(system: System[Environment, Database], node: str) -> s
         return None
 
 
-async def with_clock(
+async def note_unaffected_clock(
     effect: Effect, system: System[Any, Any], node: str, clock: str | None
 ) -> Effect:
     """Add the server's monotonic clock to an effect if the fault could not change it: the library
@@ -259,17 +267,19 @@ async def with_clock(
     return Effect(effect.effective, {**effect.measured, "monotonic_clock": clock})
 
 
-def _rate_of(system: System[Any, Any], node: str) -> str:
+def _clock_rate_resource(system: System[Any, Any], node: str) -> str:
     return f"the rate of the clocks of {system.env.processes[node]}"
 
 
-def _borrow_rate(system: System[Any, Any], node: str) -> None:
+def _reserve_clock_rate(system: System[Any, Any], node: str) -> None:
     """Reserve a host's clock rate for this fault. Raises `Skipped` if another fault has changed the
     rate, because healing either fault would undo the drift of both.
     """
-    if _rate_of(system, node) in system.borrowed:
-        raise Skipped(f"another fault has changed {_rate_of(system, node)} and not healed yet")
-    system.borrowed.add(_rate_of(system, node))
+    if _clock_rate_resource(system, node) in system.borrowed:
+        raise Skipped(
+            f"another fault has changed {_clock_rate_resource(system, node)} and not healed yet"
+        )
+    system.borrowed.add(_clock_rate_resource(system, node))
 
 
 def _offset_effect(node: str, ahead_ns: int) -> Effect:

@@ -1,7 +1,7 @@
 """Compound faults: sequences of steps that independent faults rarely produce in the right order.
 
-A step is a coroutine function of an `Execution`. It reads arguments and the results of earlier
-steps from `values`, and appends whatever must be healed later to `parts`.
+A step is a coroutine function of an `CompoundFaultState`. It reads arguments and the results of
+earlier steps from `values`, and appends whatever must be healed later to `parts`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Literal
 
 from harness.environments.protocol import Grudge
 from harness.errors import EnvironmentFailed
-from harness.history.sentences import Told
+from harness.history.sentences import FaultSentence
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import KILLS, LOG, NODE_LINKS, PAUSES, min_nodes
 from harness.nemesis.definition import (
@@ -27,18 +27,18 @@ from harness.nemesis.definition import (
     victim_fields,
 )
 from harness.nemesis.disk import (
+    BIT_POSITION,
     DAMAGES,
     LOG_REPLICA,
-    PLACE,
     WIPES,
     Damage,
     LostReplica,
     Wipe,
-    spare,
+    expendable_log_replica,
 )
 from harness.nemesis.move_slots import MoveSlots, resolve_migration
-from harness.nemesis.partition import Cut, Partition, prepared
-from harness.nemesis.process import KILLING, Kill, Killed, PauseProbe
+from harness.nemesis.partition import ActivePartition, Partition, prepare_partition
+from harness.nemesis.process import KILLING, Kill, KilledProcess, PauseProbe
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, NoPrimary, Skipped, roll_back
 from harness.nemesis.system import System
 
@@ -48,7 +48,7 @@ MIN_DEAF_MS, MAX_DEAF_MS = 100, 250  # longer than between two lease renewals; s
 
 
 @dataclass
-class Execution:
+class CompoundFaultState:
     """The state of one injection of a compound fault.
 
     Attributes:
@@ -90,8 +90,8 @@ class Execution:
         return Effect(effective, measured)
 
 
-Step = Callable[[Execution], Awaitable[None]]
-Links = Callable[[Execution], Grudge]
+Step = Callable[[CompoundFaultState], Awaitable[None]]
+Links = Callable[[CompoundFaultState], Grudge]
 
 
 class Compound(Definition):
@@ -100,10 +100,10 @@ class Compound(Definition):
     steps: ClassVar[Sequence[Step]]
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injection:
-        return await Execution(system, dict(arguments)).run(self.steps, self.records)
+        return await CompoundFaultState(system, dict(arguments)).run(self.steps, self.records)
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         """Templates may use `{partition}`, the sentence about the recorded grudge."""
         partition = grudges.describe(did["grudge"]) if "grudge" in did else None
         return super().describe({**did, "partition": partition})
@@ -112,14 +112,14 @@ class Compound(Definition):
 # --- steps that select processes
 
 
-async def select_victim(run: Execution) -> None:
+async def select_victim(run: CompoundFaultState) -> None:
     """Set `node`, and its `peers`: the log replicas, or the other nodes if there is no log."""
     node = victims.resolve(run.values["victim"], run.system)
     peers = run.system.azs or [n for n in run.system.env.nodes if n != node]
     run.values |= victim_fields(run.system, node) | {"peers": peers}
 
 
-async def select_migrating_primary(run: Execution) -> None:
+async def select_migrating_primary(run: CompoundFaultState) -> None:
     """Set `node` to the primary of the migration's source or target shard."""
     shard = run.system.target.topology().shard_named(run.values[run.values["whose"]])
     if shard is None or shard.primary is None:
@@ -127,7 +127,7 @@ async def select_migrating_primary(run: Execution) -> None:
     run.values |= victim_fields(run.system, shard.primary)
 
 
-async def select_log_replicas(run: Execution) -> None:
+async def select_log_replicas(run: CompoundFaultState) -> None:
     """Set `behind`, `process` and `cut_off` to three consecutive log replicas."""
     system, azs = run.system, run.system.azs
     if system.grudges or not {*azs}.isdisjoint(system.down | system.paused | system.wiped):
@@ -139,25 +139,27 @@ async def select_log_replicas(run: Execution) -> None:
 # --- links to block
 
 
-def to_victim(run: Execution) -> Grudge:
+def links_to_victim(run: CompoundFaultState) -> Grudge:
     return grudges.one_way(run.values["peers"], [run.values["node"]])
 
 
-def from_victim(run: Execution) -> Grudge:
+def links_from_victim(run: CompoundFaultState) -> Grudge:
     return grudges.one_way([run.values["node"]], run.values["peers"])
 
 
-def around_victim(run: Execution) -> Grudge:
+def links_around_victim(run: CompoundFaultState) -> Grudge:
     return grudges.split([run.values["node"]], run.values["peers"])
 
 
-def within_log(run: Execution) -> Grudge:
-    return grudges.one_host(run.system.azs, spare(run.system, run.values["number"]))
+def links_within_log(run: CompoundFaultState) -> Grudge:
+    return grudges.isolate_host(
+        run.system.azs, expendable_log_replica(run.system, run.values["number"])
+    )
 
 
-def around(name: str) -> Links:
+def links_around(name: str) -> Links:
     """Return a selector of all links between the process `values[name]` and the other processes."""
-    return lambda run: grudges.one_host(list(run.system.env.processes), run.values[name])
+    return lambda run: grudges.isolate_host(list(run.system.env.processes), run.values[name])
 
 
 # --- steps that act
@@ -170,9 +172,9 @@ def wait(parameter: str) -> Step:
 def block(links: Links, *, victim_dies: bool = False) -> Step:
     """Start a partition. `victim_dies`: the target must also tolerate the loss of the victim."""
 
-    async def step(run: Execution) -> None:
+    async def step(run: CompoundFaultState) -> None:
         lost = [run.values["node"]] if victim_dies else []
-        _add_partition(run, await prepared(run.system, links(run), {}, lost))
+        _add_partition(run, await prepare_partition(run.system, links(run), {}, lost))
         await run.system.network.apply(run.system.grudge())
 
     return step
@@ -181,36 +183,36 @@ def block(links: Links, *, victim_dies: bool = False) -> Step:
 def block_next(links: Links, *, beyond_tolerance: bool = False) -> Step:
     """Prepare a partition that replaces the current one, without a gap, at `switch_partition`."""
 
-    async def step(run: Execution) -> None:
+    async def step(run: CompoundFaultState) -> None:
         system, grudge = run.system, links(run)
         if beyond_tolerance:
             counters = await system.network.stats()
-            cut = Cut(system, system.hold(grudge), grudge, counters, {})
+            cut = ActivePartition(system, system.hold(grudge), grudge, counters, {})
         else:
-            cut = await prepared(system, grudge, {})
+            cut = await prepare_partition(system, grudge, {})
         _add_partition(run, cut)
 
     return step
 
 
-def _add_partition(run: Execution, cut: Cut) -> None:
+def _add_partition(run: CompoundFaultState, cut: ActivePartition) -> None:
     run.parts.append(cut.heal)
     run.values |= cut.did
 
 
-async def switch_partition(run: Execution) -> None:
+async def switch_partition(run: CompoundFaultState) -> None:
     await run.parts[0]()  # healing applies the remaining grudges
     del run.parts[0]
 
 
-async def kill(run: Execution) -> None:
+async def kill(run: CompoundFaultState) -> None:
     """Kill the victim. Healing restarts it."""
-    killed = Killed(run.system, run.values["node"])
+    killed = KilledProcess(run.system, run.values["node"])
     run.parts.append(killed.heal)
     await killed.kill()
 
 
-async def kill_on_heal(run: Execution) -> None:
+async def kill_on_heal(run: CompoundFaultState) -> None:
     """Kill the victim just before the partition heals, so that its held packets never arrive."""
     system, node, heal_partition = run.system, run.values["node"], run.parts.pop()
 
@@ -226,14 +228,14 @@ async def kill_on_heal(run: Execution) -> None:
     run.parts.append(heal)
 
 
-async def kill_during_partition(run: Execution) -> None:
+async def kill_during_partition(run: CompoundFaultState) -> None:
     """Kill the victim now, and discard its held packets. It restarts after the partition heals."""
     await kill_on_heal(run)
     await run.system.env.kill(run.values["node"], drop_held=True)
     run.system.down.add(run.values["node"])
 
 
-async def pause_replicas(run: Execution) -> None:
+async def pause_replicas(run: CompoundFaultState) -> None:
     """Pause the other running nodes of the victim's shard, and list them in `paused`."""
     system, probe = run.system, PauseProbe(run.system)
     shard = victims.shard_of(run.values["victim"], system)
@@ -263,17 +265,17 @@ async def pause_replicas(run: Execution) -> None:
         probe.start(node)
 
 
-async def resume_replicas(run: Execution) -> None:
+async def resume_replicas(run: CompoundFaultState) -> None:
     await run.parts[0]()  # the part stays, because its effect says whether a replica replied
 
 
-async def start_migration(run: Execution) -> None:
+async def start_migration(run: CompoundFaultState) -> None:
     move = resolve_migration(run.system, run.values)
     await move.begin(run.system)
     run.values |= move._asdict()
 
 
-async def _kill_log_replica(run: Execution) -> LostReplica:
+async def _kill_log_replica(run: CompoundFaultState) -> LostReplica:
     replica = LostReplica(run.system, run.values["process"])
 
     async def heal() -> Effect:
@@ -285,24 +287,24 @@ async def _kill_log_replica(run: Execution) -> LostReplica:
     return replica
 
 
-async def wipe_log_replica(run: Execution) -> None:
+async def wipe_log_replica(run: CompoundFaultState) -> None:
     await _kill_log_replica(run)
     await run.system.env.wipe(run.values["process"])
 
 
-async def damage_log_replica(run: Execution) -> None:
+async def damage_log_replica(run: CompoundFaultState) -> None:
     replica = await _kill_log_replica(run)
-    await replica.flip(run.values["place"], last=True)
+    await replica.flip_bit(run.values["place"], last=True)
     run.values |= replica.did
 
 
-async def restart_log_replica(run: Execution) -> None:
+async def restart_log_replica(run: CompoundFaultState) -> None:
     await run.system.target.restart(run.values["process"])
 
 
 # --- the faults
 
-TURN = (block(to_victim), wait("deaf_ms"), block_next(from_victim), switch_partition)
+TURN = (block(links_to_victim), wait("deaf_ms"), block_next(links_from_victim), switch_partition)
 
 
 class PartitionTurn(Compound):
@@ -338,7 +340,7 @@ class CutAndKill(Compound):
     partition."""
 
     name = "cut-and-kill"
-    steps = (select_victim, block(around_victim, victim_dies=True), kill_on_heal)
+    steps = (select_victim, block(links_around_victim, victim_dies=True), kill_on_heal)
     traits = replace(KILLING, disturbs=frozenset({"links", "processes"}), often=True)
     tags = frozenset({"kills"})
     requires = (KILLS, min_nodes(2), NODE_LINKS)
@@ -354,8 +356,11 @@ class SplitAndKill(Compound):
 
     name = "split-and-kill"
     steps = (
-        select_victim, block(within_log, victim_dies=True), wait("after_ms"), kill_during_partition,
-    )  # fmt: skip
+        select_victim,
+        block(links_within_log, victim_dies=True),
+        wait("after_ms"),
+        kill_during_partition,
+    )
     traits = replace(CutAndKill.traits, often=False)
     tags = frozenset({"kills"})
     requires = (KILLS, LOG, NODE_LINKS)
@@ -374,7 +379,7 @@ class SplitAndKill(Compound):
     sentence, detail = CutAndKill.sentence, CutAndKill.detail
 
 
-def _up_to_leases(count: int) -> Callable[[DrawContext, System[Any, Any]], int]:
+def _random_ms_up_to_leases(count: int) -> Callable[[DrawContext, System[Any, Any]], int]:
     def draw(chance: DrawContext, system: System[Any, Any]) -> int:
         lease_ms = system.target.features.lease_ms or DEFAULT_LEASE_MS
         return chance.rng.randint(1, count * lease_ms)
@@ -398,12 +403,14 @@ class PauseAndKill(Compound):
     parameters = {
         "victim": PRIMARY,
         "behind_ms": Parameter(
-            integer(1, 10_000), "the time until the kill; up to one lease", _up_to_leases(1)
+            integer(1, 10_000),
+            "the time until the kill; up to one lease",
+            _random_ms_up_to_leases(1),
         ),
         "silent_ms": Parameter(
             integer(1, 10_000),
             "the time from the kill until the replicas resume; up to two leases",
-            _up_to_leases(2),
+            _random_ms_up_to_leases(2),
         ),
     }
     waits = ("behind_ms", "silent_ms")
@@ -445,7 +452,7 @@ class MoveAndKill(Compound):
         return {**super().draw(chance, system), "whose": whose, "after_ms": after_ms}
 
 
-def _stale_majority(harm: Step) -> Sequence[Step]:
+def _stale_majority_steps(harm: Step) -> Sequence[Step]:
     """Return steps that leave the log with a majority that lacks the last committed record.
 
     One replica lags, a second loses the record through `harm`, and the third is partitioned. A
@@ -453,8 +460,8 @@ def _stale_majority(harm: Step) -> Sequence[Step]:
     produces it, but one copy of every record survives.
     """
     return (
-        select_log_replicas, block(around("behind")), wait("behind_ms"),
-        block_next(around("cut_off"), beyond_tolerance=True), harm, switch_partition,
+        select_log_replicas, block(links_around("behind")), wait("behind_ms"),
+        block_next(links_around("cut_off"), beyond_tolerance=True), harm, switch_partition,
         restart_log_replica,
     )  # fmt: skip
 
@@ -465,7 +472,7 @@ class WipeBehind(Compound):
     log must then wait for the third."""
 
     name = "wipe-behind"
-    steps = _stale_majority(wipe_log_replica)
+    steps = _stale_majority_steps(wipe_log_replica)
     traits = replace(
         KILLING, disturbs=frozenset({"links", "processes", "disks"}), in_all=False,
         stops_everything=True, partitions=True,
@@ -499,11 +506,11 @@ class DamageBehind(WipeBehind):
     """
 
     name = "damage-behind"
-    steps = _stale_majority(damage_log_replica)
+    steps = _stale_majority_steps(damage_log_replica)
     requires = (DAMAGES, LOG, NODE_LINKS)
     parameters = {
         **WipeBehind.parameters,
-        "place": replace(PLACE, doc=f"{PLACE.doc} of the last 256 bytes of the log"),
+        "place": replace(BIT_POSITION, doc=f"{BIT_POSITION.doc} of the last 256 bytes of the log"),
     }
     records = (*WipeBehind.records, "file")
     measures = (*Damage.measures, *Partition.measures)

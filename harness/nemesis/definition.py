@@ -2,6 +2,13 @@
 
 The type of a fault's arguments, its random arguments, its availability, its sentence in reports
 and its rows in docs/faults.md are all derived from the fields of a `Definition`.
+
+A fault goes through four steps, and `process.Pause` is a short example of all of them:
+
+1. `requires` decides whether the target and the environment support the fault.
+2. `parameters` generate its arguments when the run is planned.
+3. `inject` applies the fault, and returns an `Injection` with a function that heals it.
+4. That function returns the measured `Effect`, which shows whether the fault did anything.
 """
 
 from __future__ import annotations
@@ -17,7 +24,12 @@ from msgspec import Meta
 from harness.db import Database
 from harness.environments.protocol import Environment
 from harness.history.faults import Tag
-from harness.history.sentences import Told, lasting, listed, were
+from harness.history.sentences import (
+    FaultSentence,
+    format_duration_ms,
+    join_with_and,
+    names_with_verb,
+)
 from harness.nemesis import victims
 from harness.nemesis.availability import Requirement
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Injected, Traits
@@ -57,9 +69,9 @@ def one_of(*values: Any) -> Draw:
     return lambda chance, system: chance.rng.choice(values)
 
 
-ANY_PROCESS = Parameter(victims.Name, "a node or an auxiliary process", victims.draw_process)
+ANY_PROCESS = Parameter(victims.Name, "a node or an auxiliary process", victims.choose_process_role)
 ANY_NODE = Parameter(victims.Name, "a node", victims.draw_node)
-PRIMARY = Parameter(victims.Name, "a primary", victims.draw_primary)
+PRIMARY = Parameter(victims.Name, "a primary", victims.choose_primary_role)
 
 
 class Definition:
@@ -77,7 +89,7 @@ class Definition:
         records: The fields of `did`.
         measures: The fields of the effect.
         effective_if: The condition under which an injection counts as effective.
-        sentence: A template for what an injection did, see `fill`.
+        sentence: A template for what an injection did, see `fill_template`.
         detail: A template for a further clause, which is omitted if `did` lacks one of its fields.
     """
 
@@ -115,7 +127,7 @@ class Definition:
         # Plans and histories list the victim first, even if it is chosen last.
         return {"victim": sampled.pop("victim"), **sampled} if "victim" in sampled else sampled
 
-    def check_given(self, given: Arguments) -> None:
+    def validate_arguments(self, given: Arguments) -> None:
         """Raise `UsageError` if the arguments that the user omitted cannot be chosen at random."""
 
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
@@ -125,19 +137,19 @@ class Definition:
         raise NotImplementedError
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         """Return what an injection did. Raises `KeyError` if `did` lacks a field."""
         detail = ""
         with contextlib.suppress(KeyError):
-            detail = fill(cls.detail, did)
-        return Told(fill(cls.sentence, did), detail)
+            detail = fill_template(cls.detail, did)
+        return FaultSentence(fill_template(cls.sentence, did), detail)
 
 
 class _Formatter(string.Formatter):
     SPECS: ClassVar[Mapping[str, Callable[[Any], str]]] = {
-        "duration": lasting,
-        "list": listed,
-        "were": were,
+        "duration": format_duration_ms,
+        "list": join_with_and,
+        "were": names_with_verb,
     }
 
     def format_field(self, value: Any, format_spec: str) -> str:
@@ -145,7 +157,7 @@ class _Formatter(string.Formatter):
         return format(value, format_spec) if special is None else special(value)
 
 
-def fill(template: str, did: Mapping[str, Any]) -> str:
+def fill_template(template: str, did: Mapping[str, Any]) -> str:
     """Format a template with the fields of `did`. Raises `KeyError` for a missing or null field.
 
     In addition to `str.format`, it has `{victim}` ("n1, the primary,"), `{links}` ("the links to
@@ -168,7 +180,7 @@ class Injection:
 
 
 @dataclass
-class Done:
+class CompletedFault:
     """A fault that is over and needs no healing."""
 
     did: dict[str, Any]

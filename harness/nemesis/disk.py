@@ -50,7 +50,7 @@ EXIT_WAIT_S = 0.2  # for a process to exit after a disk error
 FIRST_READ_TIMEOUT_NS = 2 * 10**9
 READMISSION_TIMEOUT_NS = 20 * 10**9
 DETECTION_TIMEOUT_NS = 5 * 10**9
-PLACES = 1 << 20  # the resolution of a bit's position in a file
+BIT_POSITIONS = 1 << 20  # the resolution of a bit's position in a file
 # Patterns in process logs; each captures a file name.
 DETECTED = re.compile(r"(\S+) is damaged at byte")
 # The file was removed unread, or its end was torn, so the flipped bit may be in no record.
@@ -58,24 +58,24 @@ UNREAD = re.compile(r"(\S+)(?: is obsolete|: truncated at a torn write|: rewrote
 UNUSABLE_SNAPSHOT = re.compile(r"(\S+) can't be used")
 
 
-def _draw_writer(chance: DrawContext, system: System[Any, Any]) -> str:
+def _choose_disk_victim(chance: DrawContext, system: System[Any, Any]) -> str:
     return chance.rng.choice(system.azs) if system.azs else victims.draw_node(chance, system)
 
 
-WRITER = Parameter(victims.Name, "a log replica, or a node if there is no log", _draw_writer)
+WRITER = Parameter(victims.Name, "a log replica, or a node if there is no log", _choose_disk_victim)
 LOG_REPLICA = Parameter(
     integer(1),
     "the log replica, counted from 1 among those whose loss is tolerated",
     lambda chance, system: chance.rng.randint(1, len(system.azs)),
 )
-PLACE = Parameter(
-    Annotated[int, Meta(ge=0, lt=PLACES)],
+BIT_POSITION = Parameter(
+    Annotated[int, Meta(ge=0, lt=BIT_POSITIONS)],
     "the position of the bit, as a fraction in units of 2^-20",
-    lambda chance, system: chance.rng.randrange(PLACES),
+    lambda chance, system: chance.rng.randrange(BIT_POSITIONS),
 )
 
 
-def spare(system: System[Any, Any], number: int) -> str:
+def expendable_log_replica(system: System[Any, Any], number: int) -> str:
     """Return the `number`th log replica, from 1, among those whose loss is tolerated now.
 
     Raises `Skipped` if there is none.
@@ -86,10 +86,10 @@ def spare(system: System[Any, Any], number: int) -> str:
     return candidates[(number - 1) % len(candidates)]
 
 
-def _resolve_writer(victim: str, system: System[Any, Any]) -> str:
+def _resolve_disk_victim(victim: str, system: System[Any, Any]) -> str:
     """Return a process whose disk may fail now. Raises `Skipped`."""
     if victim in system.azs:
-        victim = spare(system, system.azs.index(victim) + 1)
+        victim = expendable_log_replica(system, system.azs.index(victim) + 1)
     process = victims.resolve(victim, system)
     if process in system.failing:
         raise Skipped(f"the disk of {process} is already failing")
@@ -104,7 +104,7 @@ def _check_syncs_unchanged(system: System[Any, Any]) -> None:
         raise Skipped("another fault has slowed down syncs and not healed yet")
 
 
-def _draw_fsync_ms(chance: DrawContext, system: System[Any, Any]) -> int:
+def _random_fsync_ms(chance: DrawContext, system: System[Any, Any]) -> int:
     lease_ms = system.target.features.lease_ms or 0
     maximum = chance.scaled(max(60, lease_ms // 10))
     return chance.rng.randint(min(5, maximum), maximum)
@@ -122,7 +122,7 @@ class SlowDisk(Definition):
             integer(1, 10_000),
             "a sync takes between this time and twice this time; 5 to 60 ms, or up to a tenth of "
             "a lease",
-            _draw_fsync_ms,
+            _random_fsync_ms,
         )
     }
     records = ("fsync_ms",)
@@ -172,7 +172,7 @@ class StalledDisk(Definition):
         self, system: System[CanSlowDisks, Database], arguments: Arguments
     ) -> Injection:
         _check_syncs_unchanged(system)
-        process, before = _resolve_writer(arguments["victim"], system), 0
+        process, before = _resolve_disk_victim(arguments["victim"], system), 0
 
         async def heal() -> Effect:
             syncs = await system.env.slow_disk(process, 0) - before
@@ -209,8 +209,10 @@ class DiskError(Definition):
     effective_if = "a system call failed"
     call: ClassVar[DiskCall]
 
-    async def inject(self, system: System[CanFailDisks, Database], arguments: Arguments) -> Failing:
-        failing = Failing(system, _resolve_writer(arguments["victim"], system), self.call)
+    async def inject(
+        self, system: System[CanFailDisks, Database], arguments: Arguments
+    ) -> FailingDisk:
+        failing = FailingDisk(system, _resolve_disk_victim(arguments["victim"], system), self.call)
         async with rolled_back_on_failure(failing):
             await failing.begin(0.0)
         return failing
@@ -249,10 +251,12 @@ class UnreadableDisk(DiskError):
     call = "read"
     sentence = "the disk of {node} could not be read"
 
-    async def inject(self, system: System[CanFailDisks, Database], arguments: Arguments) -> Failing:
+    async def inject(
+        self, system: System[CanFailDisks, Database], arguments: Arguments
+    ) -> FailingDisk:
         assert isinstance(system.env, CanKill)
-        process = _resolve_writer(arguments["victim"], system)
-        failing = Failing(system, process, self.call)
+        process = _resolve_disk_victim(arguments["victim"], system)
+        failing = FailingDisk(system, process, self.call)
         failing.did["percent"] = arguments["percent"]
         async with rolled_back_on_failure(failing):
             await system.env.kill(process)
@@ -263,7 +267,7 @@ class UnreadableDisk(DiskError):
         return failing
 
 
-class Failing:
+class FailingDisk:
     """A process whose disk returns errors."""
 
     def __init__(
@@ -334,7 +338,7 @@ class Wipe(Definition):
     sentence, detail = "{process} was killed", "and its disk was erased"
 
     async def inject(self, system: System[CanWipe, HasLog], arguments: Arguments) -> LostReplica:
-        replica = LostReplica(system, spare(system, arguments["number"]))
+        replica = LostReplica(system, expendable_log_replica(system, arguments["number"]))
         async with rolled_back_on_failure(replica):
             await replica.kill()
             await system.env.wipe(replica.process)
@@ -352,7 +356,7 @@ class Damage(Definition):
     requires = (DAMAGES, LOG)
     parameters = {
         "number": LOG_REPLICA,
-        "place": PLACE,
+        "place": BIT_POSITION,
         "last": Parameter(
             bool,
             "the bit is in the last 256 bytes of the log, not in the first half of the largest "
@@ -370,10 +374,10 @@ class Damage(Definition):
         return {**sampled, "last": sampled["place"] % 2 == 1}
 
     async def inject(self, system: System[CanDamage, HasLog], arguments: Arguments) -> LostReplica:
-        replica = LostReplica(system, spare(system, arguments["number"]))
+        replica = LostReplica(system, expendable_log_replica(system, arguments["number"]))
         async with rolled_back_on_failure(replica):
             await replica.kill()
-            await replica.flip(arguments["place"], last=arguments.get("last", False))
+            await replica.flip_bit(arguments["place"], last=arguments.get("last", False))
         return replica
 
 
@@ -410,12 +414,12 @@ class LostReplica:
         self._system.wiped.add(self.process)
         await self._system.env.kill(self.process, drop_held=drop_held)
 
-    async def flip(self, place: int, *, last: bool) -> None:
+    async def flip_bit(self, place: int, *, last: bool) -> None:
         """Flip a bit in the data of the killed replica. Raises `Skipped` if it has no data."""
         env = self._system.env
         assert isinstance(env, CanDamage)
         logs = await LogTail.of(env)
-        file = await env.damage(self.process, place / PLACES - last)
+        file = await env.damage(self.process, place / BIT_POSITIONS - last)
         if file is None:
             raise Skipped(f"{self.process} has no data file to damage")
         self._logs, self.did["file"] = logs, file
@@ -470,7 +474,7 @@ class DamageSnapshot(Definition):
             "the replica, counted from 1",
             lambda chance, system: chance.rng.randint(1, max(1, len(system.env.nodes) - 1)),
         ),
-        "place": PLACE,
+        "place": BIT_POSITION,
     }
     records = ("process", "node", "file")
     measures = ("node", "noticed")
@@ -493,14 +497,16 @@ class DamageSnapshot(Definition):
                 if await system.env.state(process) == "dead":
                     await system.target.restart(process)
                 system.down.discard(process)
-            noticed = logs is not None and await _is_rejected(did["file"], logs, system.env)
+            noticed = logs is not None and await _wait_for_snapshot_rejection(
+                did["file"], logs, system.env
+            )
             return Effect(noticed, {"node": node, "noticed": noticed or None})
 
         damaged = Injection(did, heal)
         async with rolled_back_on_failure(damaged):
             system.down |= {store, node}
             await system.env.kill(store)
-            file = await system.env.damage(store, arguments["place"] / PLACES)
+            file = await system.env.damage(store, arguments["place"] / BIT_POSITIONS)
             if file is None:
                 raise Skipped("there is no snapshot to damage")
             did["file"] = file
@@ -511,7 +517,7 @@ class DamageSnapshot(Definition):
         return damaged
 
 
-async def _is_rejected(snapshot: str, logs: LogTail, env: Environment) -> bool:
+async def _wait_for_snapshot_rejection(snapshot: str, logs: LogTail, env: Environment) -> bool:
     """Wait until a process logs that a snapshot is unusable. Return False on a timeout."""
     deadline = env.now() + DETECTION_TIMEOUT_NS
     while not any(

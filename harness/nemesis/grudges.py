@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from harness.environments.protocol import Grudge
-from harness.history.sentences import listed
+from harness.history.sentences import join_with_and
 
 MAX_NAMES = 4  # in a sentence; a longer list is abbreviated
 _CLIENT_HOST = re.compile(r"c[0-9]+")
@@ -22,7 +22,7 @@ def split(*components: Sequence[str]) -> Grudge:
     return {n: everyone - frozenset(c) for c in components for n in c}
 
 
-def one_host(nodes: Sequence[str], host: str) -> Grudge:
+def isolate_host(nodes: Sequence[str], host: str) -> Grudge:
     """Cut one node off from all others."""
     return split([host], [n for n in nodes if n != host])
 
@@ -86,7 +86,7 @@ def join(grudges: Iterable[Grudge]) -> Grudge:
     return joined
 
 
-def flows(grudge: Grudge) -> set[tuple[str, str]]:
+def blocked_links(grudge: Grudge) -> set[tuple[str, str]]:
     """Return the directed pairs (from, to) that a grudge cuts."""
     return {(source, sink) for sink, sources in grudge.items() for source in sources}
 
@@ -108,7 +108,7 @@ def describe(grudge: Mapping[str, Sequence[str]]) -> str:
     flows = {sources: tuple(sorted(sinks)) for sources, sinks in groups.items()}
     clauses = []
     for sources, sinks in sorted(flows.items(), key=lambda flow: (len(flow[0]), flow)):
-        one, other = _processes(sources), _processes(sinks)
+        one, other = _format_processes(sources), _format_processes(sinks)
         if len(sinks) > MAX_NAMES and {*sources, *sinks} >= grudge.keys():
             other = "all others"
         if flows.get(sinks) != sources:
@@ -119,7 +119,7 @@ def describe(grudge: Mapping[str, Sequence[str]]) -> str:
     return "; ".join(clauses) or "no link was blocked"
 
 
-def _processes(names: Sequence[str]) -> str:
+def _format_processes(names: Sequence[str]) -> str:
     """Format a list of processes or client hosts for a sentence."""
     clients = "clients on " if all(map(_CLIENT_HOST.fullmatch, names)) else ""
-    return clients + listed(names, MAX_NAMES)
+    return clients + join_with_and(names, MAX_NAMES)

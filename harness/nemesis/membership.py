@@ -13,8 +13,8 @@ from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
 from harness.nemesis.availability import KILLS, STARTS, target_has, target_is
 from harness.nemesis.definition import Definition, Injection, Parameter
-from harness.nemesis.grudges import flows
-from harness.nemesis.move_slots import POLL_S, Move, MoveSlots, resolve_migration
+from harness.nemesis.grudges import blocked_links
+from harness.nemesis.move_slots import POLL_S, MoveSlots, SlotMigration, resolve_migration
 from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
@@ -120,7 +120,7 @@ class Membership(Definition):
 
     def draw(self, chance: DrawContext, system: System[CanKill, ChangesMembers]) -> Arguments:
         topology = system.target.topology()
-        shard, suffix = victims.draw_shard(chance.rng, topology)
+        shard, suffix = victims.choose_shard(chance.rng, topology)
         return {
             **super().draw(chance, system),
             "replica": f"replica {chance.rng.randint(1, max(1, len(shard.nodes) - 1))}{suffix}",
@@ -130,16 +130,16 @@ class Membership(Definition):
     async def inject(
         self, system: System[CanKill, ChangesMembers], arguments: Arguments
     ) -> DepartedNode:
-        node, home = _replica(system, arguments["replica"])
+        node, home = _removable_replica(system, arguments["replica"])
         left = DepartedNode(system, node, home.name, arguments)
         async with rolled_back_on_failure(left):
             await left.leave()
             if arguments["founds"] and _can_form_shard(system, node):
-                await left.found()
+                await left.create_shard()
         return left
 
 
-def _replica(system: System[Any, Any], role: str) -> tuple[str, Shard]:
+def _removable_replica(system: System[Any, Any], role: str) -> tuple[str, Shard]:
     """Return the replica in a role, and its shard. Raises `Skipped` if none can be removed.
 
     The replica and its primary must both be up; otherwise another replica is chosen.
@@ -168,7 +168,7 @@ def _can_form_shard(system: System[Any, Any], node: str) -> bool:
     """
     if system.target.features.store in system.down:
         return False
-    cut = flows(system.grudge())
+    cut = blocked_links(system.grudge())
     if not system.azs:
         return not any(node in link or on_port(node, "bus") in link for link in cut)
     reached = [az for az in system.azs if not {(node, az), (az, node)} & cut]
@@ -193,7 +193,7 @@ class DepartedNode:
         await self._system.env.kill(self._node)
         await self._system.target.leave(self._node)
 
-    async def found(self) -> None:
+    async def create_shard(self) -> None:
         """Make the node the primary of a new shard, and try briefly to migrate slots to it."""
         system = self._system
         self.did["founded"] = name = await system.target.join(self._node, None)
@@ -213,7 +213,7 @@ class DepartedNode:
         system, node = self._system, self._node
         shard = system.target.topology().of_node(node)
         if shard is not None and shard.name != self._home:
-            await self._drain(shard)
+            await self._drain_slots(shard)
             await self.leave()
             system.borrowed.discard(shard.name)
             shard = None
@@ -224,7 +224,7 @@ class DepartedNode:
         system.down.discard(node)
         return Effect(True, {"node": node, "joined": self._home})
 
-    async def _drain(self, founded: Shard) -> None:
+    async def _drain_slots(self, founded: Shard) -> None:
         """Move all slots away from a shard. Raises `EnvironmentFailed` if that takes too long."""
         system, shard = self._system, founded.name
         deadline = system.env.now() + DRAIN_TIMEOUT_NS
@@ -245,11 +245,11 @@ class DepartedNode:
                 for first, last in current.slots:
                     target = to[self._arguments["to"] % len(to)]
                     with contextlib.suppress(Skipped):  # retried in the next round
-                        await Move(first, last, shard, target).begin(system)
-            elif others and await self._all_owned(others[0], shard):
+                        await SlotMigration(first, last, shard, target).begin(system)
+            elif others and await self._all_slots_owned_elsewhere(others[0], shard):
                 empty += 1
 
-    async def _all_owned(self, node: str, excluded: str) -> bool:
+    async def _all_slots_owned_elsewhere(self, node: str, excluded: str) -> bool:
         """Return whether, according to `node`, every slot is owned by a shard other than
         `excluded`.
         """

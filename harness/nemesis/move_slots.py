@@ -31,7 +31,7 @@ FINISH_TIMEOUT_NS = 10**9
 PROPAGATION_TIMEOUT_NS = 5 * 10**8  # until the topology shows the result of a migration
 
 
-def _draw_destination(chance: DrawContext, system: System[Any, Any]) -> int:
+def _choose_destination(chance: DrawContext, system: System[Any, Any]) -> int:
     return chance.rng.randrange(max(1, len(system.target.topology().shards) - 1))
 
 
@@ -60,7 +60,9 @@ class MoveSlots(Definition):
             uniform(SLOTS // 8, 2 * SLOTS // 3),
         ),
         "to": Parameter(
-            integer(0), "the destination, counted from 0 among the other shards", _draw_destination
+            integer(0),
+            "the destination, counted from 0 among the other shards",
+            _choose_destination,
         ),
         "aimed": Parameter(
             bool,
@@ -75,13 +77,15 @@ class MoveSlots(Definition):
     effective_if = "slots changed their owner"
     sentence = "slots {first} to {last} migrated from {source} to {target}"
 
-    async def inject(self, system: System[Environment, MovesSlots], arguments: Arguments) -> Moving:
-        return Moving(system, resolve_migration(system, arguments))
+    async def inject(
+        self, system: System[Environment, MovesSlots], arguments: Arguments
+    ) -> RepeatingMigration:
+        return RepeatingMigration(system, resolve_migration(system, arguments))
 
 
 def resolve_migration(
     system: System[Any, MovesSlots], arguments: Arguments, to: str | None = None
-) -> Move:
+) -> SlotMigration:
     """Return the migration that the arguments denote in the current topology. Raises `Skipped`.
 
     `to` overrides the destination shard.
@@ -107,10 +111,10 @@ def resolve_migration(
     others = [shard.name for shard in shards if shard is not owner]
     if to is None and not others:
         raise Skipped("there is no other shard to migrate the slots to")
-    return Move(first, last, owner.name, to or others[arguments["to"] % len(others)])
+    return SlotMigration(first, last, owner.name, to or others[arguments["to"] % len(others)])
 
 
-class Move(NamedTuple):
+class SlotMigration(NamedTuple):
     """A migration of the slots `first` to `last` from one shard to another."""
 
     first: int
@@ -126,10 +130,10 @@ class Move(NamedTuple):
             raise Skipped(f"{self.source} did not start the slot migration: {e}") from e
 
 
-class Moving:
+class RepeatingMigration:
     """An active fault that migrates slots back and forth. `did` describes the first migration."""
 
-    def __init__(self, system: System[Environment, MovesSlots], first: Move) -> None:
+    def __init__(self, system: System[Environment, MovesSlots], first: SlotMigration) -> None:
         self.did = first._asdict()
         self._next = first
         self._system = system

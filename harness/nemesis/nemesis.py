@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-from harness.errors import EnvironmentFailed, reason
+from harness.errors import EnvironmentFailed, error_reason
 from harness.history import events
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.operations import Op
@@ -53,8 +53,8 @@ class Nemesis:
                     else self._end(name, number)
                 )
         except (EnvironmentFailed, OSError, TimeoutError) as e:
-            return op.completed("info", error=reason(e)[:300])
-        return op.completed("info", value=events.completed(what))
+            return op.completed("info", error=error_reason(e)[:300])
+        return op.completed("info", value=events.encode_completion(what))
 
     async def _begin(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:
         try:
@@ -93,7 +93,7 @@ class Nemesis:
             fault=name, number=number, effective=effect.effective, effect=effect.measured
         )
 
-    def healing(self) -> list[FaultEnded]:
+    def faults_to_heal(self) -> list[FaultEnded]:
         """Return an end event for each active fault, in the order in which to heal them."""
         ranked = sorted(
             self._injected.items(), key=lambda item: self._faults[item[1][0]].traits.layer

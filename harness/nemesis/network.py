@@ -21,8 +21,8 @@ from harness.nemesis.availability import ANY_LINKS, Requirement, environment_can
 from harness.nemesis.definition import (
     ANY_NODE,
     ANY_PROCESS,
+    CompletedFault,
     Definition,
-    Done,
     Injection,
     Parameter,
     integer,
@@ -87,10 +87,10 @@ class LinkFault(Definition):
         links = links_of(system, node, arguments.get("way", "both"))
         fields = {"way": self.default_way, **arguments}
         fields |= {"node": node, "only": self.limitation(system, node)}
-        before = await self._count(system, node)
+        before = await self._read_link_counter(system, node)
 
         async def heal() -> Effect:
-            count = await self._count(system, node) - before
+            count = await self._read_link_counter(system, node) - before
             await self.apply(system, links, 0)
             return Effect(count > 0, dict(zip(self.measures, (node, count), strict=True)))
 
@@ -100,12 +100,12 @@ class LinkFault(Definition):
             await self.apply(system, links, 1 if self.level is None else arguments[self.level])
         return injection
 
-    async def _count(self, system: System[Any, Any], node: str) -> int:
+    async def _read_link_counter(self, system: System[Any, Any], node: str) -> int:
         stats = await system.network.stats()
         return sum(stats.get(link, {}).get(self.counter, 0) for link in links_of(system, node))
 
 
-async def _shape(system: System[Any, Any], links: Links, **changes: float) -> None:
+async def _update_traffic_shaping(system: System[Any, Any], links: Links, **changes: float) -> None:
     """Change some arguments of `Network.shape`, and keep those that other faults have set."""
     for source, sink in links:
         settings = system.shapes.setdefault((source, sink), {})
@@ -121,7 +121,7 @@ def _why_only_clients(system: System[Any, Any]) -> str | None:
     return network.why_not_nodes if isinstance(network, SlowsClientsOnly) else None
 
 
-def _draw_delay_ms(chance: DrawContext, system: System[Any, Any]) -> int:
+def _random_delay_ms(chance: DrawContext, system: System[Any, Any]) -> int:
     maximum = chance.scaled(100)
     return chance.rng.randint(min(10, maximum), maximum)
 
@@ -135,7 +135,7 @@ class SlowLinks(LinkFault):
     requires = (ANY_LINKS,)
     parameters = {
         "delay_ms": Parameter(
-            integer(1, 60_000), "10 to 100 ms, with a jitter of up to a quarter", _draw_delay_ms
+            integer(1, 60_000), "10 to 100 ms, with a jitter of up to a quarter", _random_delay_ms
         ),
         "victim": ANY_PROCESS,
         "way": WAY,
@@ -151,7 +151,9 @@ class SlowLinks(LinkFault):
         return None if reason is None else f"links of clients: {reason}"
 
     async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
-        await _shape(system, links, delay_s=level / 1000, jitter_s=level / 1000 / 4)
+        await _update_traffic_shaping(
+            system, links, delay_s=level / 1000, jitter_s=level / 1000 / 4
+        )
 
 
 class Throttle(LinkFault):
@@ -176,7 +178,7 @@ class Throttle(LinkFault):
         return None if reason is None else f"links of clients: {reason}"
 
     async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
-        await _shape(system, links, bytes_per_s=1000 * level)
+        await _update_traffic_shaping(system, links, bytes_per_s=1000 * level)
 
 
 class LossyLinks(LinkFault):
@@ -228,7 +230,7 @@ class Garble(LinkFault):
             await system.env.garble(source, sink, level / 100)
 
 
-def _check_silences(target: Database, env: Environment) -> str | None:
+def _check_can_block_connections(target: Database, env: Environment) -> str | None:
     network: object = None
     if isinstance(env, CanPartition):
         network = env.network
@@ -246,7 +248,9 @@ class HalfOpen(LinkFault):
     name = "half-open"
     requires = (
         ANY_LINKS,
-        Requirement("an environment that can block individual connections", _check_silences),
+        Requirement(
+            "an environment that can block individual connections", _check_can_block_connections
+        ),
     )
     parameters = {"victim": ANY_PROCESS}
     counter = "held_total"
@@ -277,14 +281,14 @@ class Reset(Definition):
     effective_if = "connections were reset"
     sentence, detail = "the connections of {node} were reset", "only {only}"
 
-    async def inject(self, system: System[Any, Any], arguments: Arguments) -> Done:
+    async def inject(self, system: System[Any, Any], arguments: Arguments) -> CompletedFault:
         node = victims.resolve(arguments["victim"], system)
         found = {pair: await system.network.reset(*pair) for pair in links_of(system, node)}
         count = sum(found.values())
         did = {"node": node}
         if not any(n for pair, n in found.items() if not {*pair} & {*system.env.client_hosts}):
             did["only"] = "links of clients"
-        return Done(did, Effect(count > 0, {"node": node, "connections": count}))
+        return CompletedFault(did, Effect(count > 0, {"node": node, "connections": count}))
 
 
 class Disconnect(Definition):

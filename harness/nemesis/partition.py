@@ -23,7 +23,7 @@ from harness.db import Database, HasBus
 from harness.environments.nodes import on_port
 from harness.environments.protocol import CanAnnounce, Environment, Grudge
 from harness.errors import UsageError
-from harness.history.sentences import Told, counted
+from harness.history.sentences import FaultSentence, format_count
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import (
     ANY_LINKS,
@@ -54,7 +54,7 @@ MAX_ATTEMPTS = (
 )
 
 
-class Shape(NamedTuple):
+class PartitionShape(NamedTuple):
     """A kind of partition.
 
     Attributes:
@@ -73,7 +73,7 @@ class Shape(NamedTuple):
 
 
 def _isolate_primary(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
-    return grudges.one_host(hosts, hosts[0])
+    return grudges.isolate_host(hosts, hosts[0])
 
 
 def _one_way(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
@@ -83,23 +83,25 @@ def _one_way(hosts: list[str], system: System[Any, Any], rng: random.Random) -> 
     return grudges.one_way(others, [primary])
 
 
-def _clients(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+def _isolate_clients(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
     clients = list(system.env.client_hosts)
     some = rng.sample(clients, rng.randint(1, max(1, len(clients) - 1)))
     return grudges.split(some, hosts[:1])
 
 
-def _az(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+def _isolate_log_replica(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
     az = rng.choice(system.azs)
     return grudges.split([az], [p for p in system.env.processes if p != az])
 
 
-def _azs(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+def _split_log_replicas(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
     az = rng.choice(system.azs)
     return grudges.split([az], [other for other in system.azs if other != az])
 
 
-def _replicas(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+def _split_primary_from_replicas(
+    hosts: list[str], system: System[Any, Any], rng: random.Random
+) -> Grudge:
     followed = {
         primary: [h for h in hosts if re.fullmatch(rf"replica \d+{primary[len('primary') :]}", h)]
         for primary in hosts
@@ -111,7 +113,9 @@ def _replicas(hosts: list[str], system: System[Any, Any], rng: random.Random) ->
     )
 
 
-def _primaries(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+def _isolate_minority_of_primaries(
+    hosts: list[str], system: System[Any, Any], rng: random.Random
+) -> Grudge:
     primaries = [host for host in hosts if host.startswith("primary")]
     some = rng.sample(primaries, rng.randint(1, max(1, (len(primaries) - 1) // 2)))
     return grudges.split(some, [host for host in hosts if host not in some])
@@ -131,66 +135,81 @@ GROUP_REQUIRES: Mapping[str, Sequence[Requirement]] = {
     "log": (NODE_LINKS, LOG),
 }
 # `partition` chooses by position in this table, so another order changes every seed's plan.
-SHAPES: Mapping[str, Shape] = {
-    "one": Shape(
+SHAPES: Mapping[str, PartitionShape] = {
+    "one": PartitionShape(
         "Partition one node from all other nodes.",
-        lambda hosts, system, rng: grudges.one_host(hosts, rng.choice(hosts)),
+        lambda hosts, system, rng: grudges.isolate_host(hosts, rng.choice(hosts)),
     ),
-    "primary": Shape("Partition the primary from all other nodes.", _isolate_primary),
-    "halves": Shape(
+    "primary": PartitionShape("Partition the primary from all other nodes.", _isolate_primary),
+    "halves": PartitionShape(
         "Partition the nodes into two halves.",
         lambda hosts, system, rng: grudges.halves(hosts, rng),
     ),
-    "minority": Shape(
+    "minority": PartitionShape(
         "Partition a minority of the nodes from the majority.",
         lambda hosts, system, rng: grudges.minority(hosts, rng),
     ),
-    "ring": Shape(
+    "ring": PartitionShape(
         "Partition the nodes so that each node reaches a majority, but no two reach the same "
         "majority.",
         lambda hosts, system, rng: grudges.majorities_ring(hosts, rng),
         min_hosts=4,
     ),
-    "bridge": Shape(
+    "bridge": PartitionShape(
         "Split the nodes into two groups, with one bridge node that can reach both.",
         lambda hosts, system, rng: grudges.bridge(hosts, rng),
         min_hosts=3,
     ),
-    "one-way": Shape(
+    "one-way": PartitionShape(
         "Block traffic between the primary and the other nodes in one direction only.", _one_way
     ),
-    "client": Shape("Partition some client hosts from the primary.", _clients, "clients", 1),
-    "replicas": Shape(
+    "client": PartitionShape(
+        "Partition some client hosts from the primary.", _isolate_clients, "clients", 1
+    ),
+    "replicas": PartitionShape(
         "Partition the primary of a cluster shard from its replicas, but not from other shards.",
-        _replicas, "cluster",
+        _split_primary_from_replicas,
+        "cluster",
     ),
-    "primaries": Shape(
+    "primaries": PartitionShape(
         "Partition a minority of a cluster's primaries from all other nodes.",
-        _primaries, "cluster", requires=(THREE_SHARDS,),
+        _isolate_minority_of_primaries,
+        "cluster",
+        requires=(THREE_SHARDS,),
     ),
-    "bus": Shape(
+    "bus": PartitionShape(
         "Block only the cluster bus of a primary; clients and its replicas can still reach it.",
-        _isolate_primary, "cluster", requires=(SEPARATE_BUS,),
+        _isolate_primary,
+        "cluster",
+        requires=(SEPARATE_BUS,),
     ),
-    "log": Shape(
+    "log": PartitionShape(
         "Partition the primary from the transaction log, leaving its other links intact.",
-        lambda hosts, system, rng: grudges.split(hosts[:1], system.azs), "log", 1,
+        lambda hosts, system, rng: grudges.split(hosts[:1], system.azs),
+        "log",
+        1,
     ),
-    "acks": Shape(
+    "acks": PartitionShape(
         "Block traffic from the transaction log to the primary, but not in the other direction.",
-        lambda hosts, system, rng: grudges.one_way(system.azs, hosts[:1]), "log", 1,
+        lambda hosts, system, rng: grudges.one_way(system.azs, hosts[:1]),
+        "log",
+        1,
     ),
-    "az": Shape(
+    "az": PartitionShape(
         "Isolate one replica of the transaction log (an availability zone) from all other "
         "processes.",
-        _az, "log", 1,
+        _isolate_log_replica,
+        "log",
+        1,
     ),
-    "azs": Shape(
+    "azs": PartitionShape(
         "Partition one transaction log replica from the other log replicas, but not from the "
         "nodes.",
-        _azs, "log", 1,
+        _split_log_replicas,
+        "log",
+        1,
     ),
-}  # fmt: skip
+}
 
 
 def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None:
@@ -226,10 +245,10 @@ class Partition(Definition):
     kind: ClassVar[str | None] = None  # the fixed shape of a preset
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
-        return Told(grudges.describe(did["grudge"]))
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
+        return FaultSentence(grudges.describe(did["grudge"]))
 
-    def check_given(self, given: Arguments) -> None:
+    def validate_arguments(self, given: Arguments) -> None:
         if given.keys() in ({"kind"}, {"grudge"}):
             raise UsageError(
                 "set both 'kind' and 'grudge' (the links to block) or neither, or use a "
@@ -242,27 +261,34 @@ class Partition(Definition):
         Both must hold whichever node is the primary at injection. Raises `UsageError` if no such
         grudge is found.
         """
-        kinds = [self.kind] if self.kind is not None else _kinds(chance, system)
+        kinds = [self.kind] if self.kind is not None else _applicable_shapes(chance, system)
         topology = system.target.topology()
-        hosts = _roles(system, victims.draw_shard(chance.rng, topology)[0])
+        hosts = _hosts_by_role(system, victims.choose_shard(chance.rng, topology)[0])
         for _ in range(MAX_ATTEMPTS):
             kind = chance.rng.choice(kinds)
             grudge = SHAPES[kind].draw(hosts, system, chance.rng)
             assumed = [topology.with_primary(node) for node in system.env.nodes]
-            if all(_fits(system, kind, grudge, each, chance) for each in assumed):
+            if all(
+                _is_effective_and_tolerated(system, kind, grudge, each, chance) for each in assumed
+            ):
                 return {"kind": kind, "grudge": grudges.as_json(grudge)}
         raise UsageError(
-            f"--nemesis {self.name}: with {counted(len(system.env.nodes), 'node')}, this partition "
+            f"--nemesis {self.name}: with {format_count(len(system.env.nodes), 'node')}, "
+            "this partition "
             "would either block no link that is in use, or block more links than the target is "
             "designed to tolerate; use more nodes or another fault"
         )
 
-    async def inject(self, system: System[Environment, Database], arguments: Arguments) -> Cut:
+    async def inject(
+        self, system: System[Environment, Database], arguments: Arguments
+    ) -> ActivePartition:
         topology, kind = system.target.topology(), arguments["kind"]
-        grudge = _resolved(system, kind, grudges.from_json(arguments["grudge"]), topology)
-        if not grudges.flows(grudge) & _links_in_use(system, topology):
+        grudge = _resolve_grudge(system, kind, grudges.from_json(arguments["grudge"]), topology)
+        if not grudges.blocked_links(grudge) & _links_in_use(system, topology):
             raise Skipped("the partition would not block any link that is in use")
-        cut = await prepared(system, grudge, {"kind": kind, "primaries": topology.primaries})
+        cut = await prepare_partition(
+            system, grudge, {"kind": kind, "primaries": topology.primaries}
+        )
         async with rolled_back_on_failure(cut):
             await system.network.apply(system.grudge())
         return cut
@@ -299,9 +325,9 @@ PartitionAz = _preset("az")
 PartitionAzs = _preset("azs")
 
 
-async def prepared(
+async def prepare_partition(
     system: System[Any, Any], grudge: Grudge, did: dict[str, Any], lost: Sequence[str] = ()
-) -> Cut:
+) -> ActivePartition:
     """Register a partition, which takes effect when the system's grudge is next applied.
 
     Raises `Skipped` if the target would not tolerate it together with the active faults and the
@@ -313,10 +339,10 @@ async def prepared(
         )
     before = await system.network.stats()
     did = {**did, "grudge": grudges.as_json(grudge)}
-    return Cut(system, system.hold(grudge), grudge, before, did)
+    return ActivePartition(system, system.hold(grudge), grudge, before, did)
 
 
-class Cut:
+class ActivePartition:
     """An active partition. `before`: the counters of the links when it began."""
 
     def __init__(
@@ -330,7 +356,7 @@ class Cut:
         self.did = did
         self._system = system
         self._number = number
-        self._flows = grudges.flows(grudge)
+        self._flows = grudges.blocked_links(grudge)
         self._before = before
         self._is_healed = False
 
@@ -354,7 +380,7 @@ class Cut:
         return Effect(total > 0, {"bytes_held": total, "by_link": by_link})
 
 
-def _roles(system: System[Any, Any], first: Shard) -> list[str]:
+def _hosts_by_role(system: System[Any, Any], first: Shard) -> list[str]:
     """Return the hosts: nodes by role, the primary of `first` first, others by name."""
     shards = system.target.topology().shards
     roles: list[str] = []
@@ -370,7 +396,7 @@ def _role_names(shard: Shard, *, of_several: bool) -> list[str]:
     return [f"primary{suffix}", *replicas]
 
 
-def _kinds(chance: DrawContext, system: System[Any, Any]) -> list[str]:
+def _applicable_shapes(chance: DrawContext, system: System[Any, Any]) -> list[str]:
     """Return the shapes that can block a link here. If the primary moves in the same cycle, they
     must block a link between servers."""
     if not system.cuts_nodes:
@@ -395,7 +421,9 @@ def _links_in_use(system: System[Any, Any], topology: Topology) -> set[tuple[str
     return bus | set(system.target.links(topology))
 
 
-def _resolved(system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology) -> Grudge:
+def _resolve_grudge(
+    system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology
+) -> Grudge:
     """Resolve a grudge to processes. Raises `Skipped` if a primary that it names is not known."""
     names: dict[str, str] = {}
     mentioned = {*grudge, *(source for sources in grudge.values() for source in sources)}
@@ -417,15 +445,15 @@ def _resolved(system: System[Any, Any], kind: str, grudge: Grudge, topology: Top
     return named if SHAPES[kind].group == "log" else grudges.expand(named, system.env.processes)
 
 
-def _fits(
+def _is_effective_and_tolerated(
     system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology, chance: DrawContext
 ) -> bool:
     """Return whether, in this topology, a grudge cuts a link in use and is tolerated.
 
     If the primary moves, its replication stream to some replica must be cut.
     """
-    found = _resolved(system, kind, grudge, topology)
-    cut = grudges.flows(found)
+    found = _resolve_grudge(system, kind, grudge, topology)
+    cut = grudges.blocked_links(found)
     if chance.primary_moves and kind not in ("client", "bus") and not system.azs:
         streams = ((s.primary, replica) for s in topology.shards for replica in s.replicas)
         if not any(stream in cut for stream in streams):

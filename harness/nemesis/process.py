@@ -14,7 +14,13 @@ from harness.db import Database, Failover, HandsOver, Upgradable
 from harness.environments.protocol import CanCutPower, CanKill, CanPause, Environment
 from harness.errors import EnvironmentFailed
 from harness.history.faults import REPLIED
-from harness.history.sentences import Told, counted, lasting, listed, were
+from harness.history.sentences import (
+    FaultSentence,
+    format_count,
+    format_duration_ms,
+    join_with_and,
+    names_with_verb,
+)
 from harness.nemesis import victims
 from harness.nemesis.availability import (
     KILLS,
@@ -28,8 +34,8 @@ from harness.nemesis.availability import (
 from harness.nemesis.definition import (
     ANY_NODE,
     ANY_PROCESS,
+    CompletedFault,
     Definition,
-    Done,
     Injection,
     Parameter,
     integer,
@@ -69,14 +75,16 @@ class Kill(Definition):
     effective_if = "the process was dead"
     sentence = "{victim} was killed"
 
-    async def inject(self, system: System[CanKill, Database], arguments: Arguments) -> Killed:
-        killed = Killed(system, victims.resolve(arguments["victim"], system))
+    async def inject(
+        self, system: System[CanKill, Database], arguments: Arguments
+    ) -> KilledProcess:
+        killed = KilledProcess(system, victims.resolve(arguments["victim"], system))
         async with rolled_back_on_failure(killed):
             await killed.kill()
         return killed
 
 
-class Killed:
+class KilledProcess:
     """A process that stays dead until the fault is healed."""
 
     def __init__(self, system: System[CanKill, Database], node: str) -> None:
@@ -116,7 +124,9 @@ class Restart(Definition):
     effective_if = "the process was dead"
     sentence, detail = "{victim} was killed", "and restarted at once"
 
-    async def inject(self, system: System[CanKill, Database], arguments: Arguments) -> Done:
+    async def inject(
+        self, system: System[CanKill, Database], arguments: Arguments
+    ) -> CompletedFault:
         node = victims.resolve(arguments["victim"], system)
         did = victim_fields(system, node)
         await system.env.kill(node)
@@ -124,7 +134,9 @@ class Restart(Definition):
         began = system.env.now()
         if effective:
             await system.target.restart(node)
-        return Done(did, Effect(effective, {"node": node, "away_ms": system.ms_since(began)}))
+        return CompletedFault(
+            did, Effect(effective, {"node": node, "away_ms": system.ms_since(began)})
+        )
 
 
 class PauseProbe:
@@ -199,7 +211,7 @@ class Pause(Definition):
         return paused
 
 
-def _draw_pauses(chance: DrawContext, system: System[CanPause, Database]) -> list[int]:
+def _random_pause_lengths(chance: DrawContext, system: System[CanPause, Database]) -> list[int]:
     lease_ms = system.target.features.lease_ms or 0
     low, high = lease_ms - lease_ms // 2, lease_ms + lease_ms * 3 // 2
     return [min(chance.rng.randint(low, high), MAX_PAUSE_MS) for _ in range(PAUSE_COUNT)]
@@ -221,7 +233,7 @@ class PauseAtLease(Definition):
                 Meta(min_length=1, max_length=PAUSE_COUNT),
             ],
             "the length of each pause; three pauses of 0.5 to 2.5 leases",
-            _draw_pauses,
+            _random_pause_lengths,
         )
     }
     records = ("pauses",)
@@ -229,19 +241,22 @@ class PauseAtLease(Definition):
     effective_if = "the process was stopped at least once, and never replied while paused"
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         pauses = did["pauses"]
         nodes = list(dict.fromkeys(pause["node"] for pause in pauses))
-        return Told(
-            f"{were(nodes) if nodes else 'no node was'} paused {counted(len(pauses), 'time')}",
-            f"for {listed([lasting(pause['ms']) for pause in pauses])}",
+        return FaultSentence(
+            f"{names_with_verb(nodes) if nodes else 'no node was'} paused "
+            f"{format_count(len(pauses), 'time')}",
+            f"for {join_with_and([format_duration_ms(pause['ms']) for pause in pauses])}",
         )
 
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
         pauses = arguments["pauses_ms"]
         return sum(pauses) + len(pauses) * _gap_ms(target)
 
-    async def inject(self, system: System[CanPause, Database], arguments: Arguments) -> Done:
+    async def inject(
+        self, system: System[CanPause, Database], arguments: Arguments
+    ) -> CompletedFault:
         pauses: list[dict[str, Any]] = []
         probe = PauseProbe(system)
         for ms in arguments["pauses_ms"]:
@@ -262,7 +277,9 @@ class PauseAtLease(Definition):
             await asyncio.sleep(_gap_ms(system.target) / 1000)
         if not pauses:
             raise NoPrimary
-        return Done({"pauses": pauses}, probe.effect(any(p["stopped"] for p in pauses), {}))
+        return CompletedFault(
+            {"pauses": pauses}, probe.effect(any(p["stopped"] for p in pauses), {})
+        )
 
 
 def _running_primary(system: System[CanPause, Database]) -> str | None:
@@ -308,7 +325,9 @@ class Upgrade(Definition):
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
         return int(arguments["between_ms"]) * len(target.features.upgradable)
 
-    async def inject(self, system: System[CanKill, Upgradable], arguments: Arguments) -> Done:
+    async def inject(
+        self, system: System[CanKill, Upgradable], arguments: Arguments
+    ) -> CompletedFault:
         """Upgrade the running processes. A killed process gets the new version on restart."""
         env, target = system.env, system.target
         if system.paused:
@@ -325,7 +344,7 @@ class Upgrade(Definition):
             if process in system.down:
                 continue
             try:
-                await self._hand_over(process, system)
+                await self._transfer_leadership(process, system)
                 await env.kill(process)
                 await target.restart(process)
             except EnvironmentFailed as e:  # the other processes must still be upgraded
@@ -335,10 +354,10 @@ class Upgrade(Definition):
             await asyncio.sleep(arguments["between_ms"] / 1000)
         if failed is not None:
             raise failed
-        return Done({"processes": upgraded}, Effect(bool(upgraded), {"version": version}))
+        return CompletedFault({"processes": upgraded}, Effect(bool(upgraded), {"version": version}))
 
     @staticmethod
-    async def _hand_over(node: str, system: System[Any, Any]) -> None:
+    async def _transfer_leadership(node: str, system: System[Any, Any]) -> None:
         """Perform a planned failover if the node is a primary, as an operator would. Raises
         `EnvironmentFailed`."""
         target = system.target

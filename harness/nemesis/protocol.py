@@ -178,7 +178,7 @@ class Fault(Protocol):
 
 
 @runtime_checkable
-class Lasting(Fault, Protocol):
+class SlowToInject(Fault, Protocol):
     """A fault whose injection takes a while."""
 
     def injection_ms(self, arguments: Arguments, target: Database, /) -> int:

@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 
 from harness.db import Database, Failover, TakesOver
 from harness.environments.protocol import CanKill, CanPartition, CanPause, Environment
-from harness.history.sentences import Told, size
+from harness.history.sentences import FaultSentence, format_byte_size
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import Requirement, min_nodes, target_has
 from harness.nemesis.definition import Definition, Injection, Parameter
@@ -20,7 +20,7 @@ from harness.nemesis.protocol import Arguments, Effect, Layer, NoPrimary, Skippe
 from harness.nemesis.system import System
 from harness.points import sometimes
 
-NEW_PRIMARY = Parameter(victims.Name, "the replica to promote", victims.draw_replica)
+NEW_PRIMARY = Parameter(victims.Name, "the replica to promote", victims.choose_replica_role)
 
 
 def _check_controls_nodes(target: Database, env: Environment) -> str | None:
@@ -54,16 +54,20 @@ class PromoteReplica(Definition):
     effective_if = "the replica became the primary"
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         if did.get("new") is None:
-            return Told("no node was promoted")
+            return FaultSentence("no node was promoted")
         detail = ""
         if did.get("old_offset") is not None and did.get("new_offset") is not None:
             behind = did["old_offset"] - did["new_offset"]
-            detail = f"{size(behind)} behind the old primary" if behind > 0 else "fully caught up"
+            detail = (
+                f"{format_byte_size(behind)} behind the old primary"
+                if behind > 0
+                else "fully caught up"
+            )
         elif did.get("separated"):
             detail = f"while partitioned from {did.get('old') or 'the primary'}"
-        return Told(f"{did['new']} was promoted", detail)
+        return FaultSentence(f"{did['new']} was promoted", detail)
 
     async def inject(
         self, system: System[Environment, Failover], arguments: Arguments
@@ -77,7 +81,7 @@ class PromoteReplica(Definition):
             raise Skipped(
                 "the shard owns no slots, so the cluster would not accept a new primary for it"
             )
-        cut = grudges.flows(system.grudge())
+        cut = grudges.blocked_links(system.grudge())
         running_replicas = [n for n in shard.replicas if n in system.up]
         separated = [n for n in running_replicas if (shard.primary, n) in cut]
         candidates = separated or running_replicas

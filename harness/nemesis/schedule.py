@@ -27,7 +27,7 @@ class PlanStep(msgspec.Struct, frozen=True):
     number: int
 
 
-class Planned(msgspec.Struct, frozen=True):
+class FaultSchedule(msgspec.Struct, frozen=True):
     """Begins and heals the faults of a plan, in order.
 
     A fault that begins late, because the nemesis was busy, keeps its duration. A fault that was
@@ -59,11 +59,13 @@ class Planned(msgspec.Struct, frozen=True):
         fault = self.faults[step.number]
         left = self.steps[1:]
         if not step.begins:
-            op = invocation(ctx, *events.invoked(FaultEnded(fault=fault.fault, number=step.number)))
+            op = invocation(
+                ctx, *events.encode_invocation(FaultEnded(fault=fault.fault, number=step.number))
+            )
             return op, replace(self, steps=left)
         op = invocation(
             ctx,
-            *events.invoked(
+            *events.encode_invocation(
                 FaultBegan(fault=fault.fault, number=step.number, arguments=fault.arguments)
             ),
         )
@@ -78,13 +80,13 @@ class Planned(msgspec.Struct, frozen=True):
             steps = tuple(s for s in steps if s.number != self.beginning)
         return replace(self, steps=steps, beginning=None)
 
-    def left(self) -> list[tuple[int, PlannedFault]]:
+    def unstarted_faults(self) -> list[tuple[int, PlannedFault]]:
         """Return the faults that have not begun, with their numbers."""
         return [(step.number, self.faults[step.number]) for step in self.steps if step.begins]
 
 
-def planned(faults: Sequence[PlannedFault], limit: int | None = None) -> Planned:
-    """Return the generator for a plan. For `limit`, see `Planned`.
+def schedule_faults(faults: Sequence[PlannedFault], limit: int | None = None) -> FaultSchedule:
+    """Return the generator for a plan. For `limit`, see `FaultSchedule`.
 
     Faults with the same end time are healed in the order in which they began, and before any fault
     that begins at that time.
@@ -94,4 +96,4 @@ def planned(faults: Sequence[PlannedFault], limit: int | None = None) -> Planned
         steps.append(PlanStep(round(fault.at_s * NANOS), True, number))
         steps.append(PlanStep(round(fault.until_s * NANOS), False, number))
     steps.sort(key=lambda s: (s.at, s.begins, s.number))
-    return Planned(tuple(faults), tuple(steps), limit)
+    return FaultSchedule(tuple(faults), tuple(steps), limit)

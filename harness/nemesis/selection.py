@@ -16,7 +16,9 @@ def in_order(faults: Iterable[Fault]) -> list[Fault]:
     return sorted(faults, key=lambda f: f.traits.layer)
 
 
-def possible(text: str, faults: Sequence[Fault], target: Database, env: Environment) -> list[Fault]:
+def select_available_faults(
+    text: str, faults: Sequence[Fault], target: Database, env: Environment
+) -> list[Fault]:
     """Return the available faults among those that `--nemesis` names.
 
     Raises `UsageError` if an explicitly named fault is unavailable, or if `all` finds none.

@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 
 from harness.db import Database
 from harness.environments.protocol import CanCutClients, CanPartition, Environment, Grudge, Network
-from harness.nemesis.grudges import flows, join
+from harness.nemesis.grudges import blocked_links, join
 
 E_co = TypeVar("E_co", bound=Environment, covariant=True)
 T_co = TypeVar("T_co", bound=Database, covariant=True)
@@ -92,7 +92,9 @@ class System(Generic[E_co, T_co]):
         if self.beyond_tolerance:
             return True
         out = self.down | self.paused | self.wiped | self.failing | set(more)
-        return self.target.tolerates(out, flows(self.grudge() if grudge is None else grudge))
+        return self.target.tolerates(
+            out, blocked_links(self.grudge() if grudge is None else grudge)
+        )
 
     def grudge(self) -> Grudge:
         """Return the union of the active grudges."""

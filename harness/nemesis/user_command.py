@@ -49,7 +49,7 @@ def parse_command(name: str, text: str) -> dict[str, str]:
     return parts
 
 
-def _check_real(target: Database, env: Environment) -> str | None:
+def _check_not_simulated(target: Database, env: Environment) -> str | None:
     if env.simulated:
         return "commands from --fault-command need real servers, and cannot run in a simulation"
     return None
@@ -63,7 +63,7 @@ class UserCommand(Definition):
     `begin`, `heal` or `probe` in HARNESS_STEP.
     """
 
-    requires = (Requirement("real servers", _check_real),)
+    requires = (Requirement("real servers", _check_not_simulated),)
     records = ("command", "said")
     measures = ("probe",)
     effective_if = "the probe command succeeded"
@@ -78,9 +78,9 @@ class UserCommand(Definition):
         self.name = name
         self._commands = parse_command(name, text)
 
-    async def inject(self, system: System[Any, Any], arguments: Arguments) -> Commanded:
+    async def inject(self, system: System[Any, Any], arguments: Arguments) -> ActiveUserFault:
         variables = _variables(system)
-        commanded = Commanded(self.name, self._commands, variables, system)
+        commanded = ActiveUserFault(self.name, self._commands, variables, system)
         if self.name in system.borrowed:
             raise Skipped(
                 "this fault is already active, and a --fault-command fault cannot overlap itself"
@@ -91,7 +91,7 @@ class UserCommand(Definition):
         return commanded
 
 
-class Commanded:
+class ActiveUserFault:
     """An active --fault-command fault."""
 
     def __init__(

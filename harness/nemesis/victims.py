@@ -21,16 +21,16 @@ from msgspec import Meta
 
 from harness.db import Failover
 from harness.errors import UsageError
-from harness.nemesis.grudges import flows
+from harness.nemesis.grudges import blocked_links
 from harness.nemesis.protocol import DrawContext, NoPrimary, Skipped
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 
-HELPERS_PERCENT = 40  # the chance of choosing an auxiliary process, if there is one
+AUXILIARY_PERCENT = 40  # the chance of choosing an auxiliary process, if there is one
 _ROLE = re.compile(r"(primary|replica ([1-9]\d*)|helper ([1-9]\d*))(?: of (\S+))?")
 
 
-def draw_shard(rng: random.Random, topology: Topology) -> tuple[Shard, str]:
+def choose_shard(rng: random.Random, topology: Topology) -> tuple[Shard, str]:
     """Choose a shard at random. Return it and the suffix for its roles."""
     shards = topology.shards
     if len(shards) == 1:
@@ -39,14 +39,14 @@ def draw_shard(rng: random.Random, topology: Topology) -> tuple[Shard, str]:
     return shard, f" of {shard.name}"
 
 
-def draw_primary(chance: DrawContext, system: System[Any, Any]) -> str:
+def choose_primary_role(chance: DrawContext, system: System[Any, Any]) -> str:
     """Return the role of a random shard's primary."""
-    return f"primary{draw_shard(chance.rng, system.target.topology())[1]}"
+    return f"primary{choose_shard(chance.rng, system.target.topology())[1]}"
 
 
-def draw_replica(chance: DrawContext, system: System[Any, Any]) -> str:
+def choose_replica_role(chance: DrawContext, system: System[Any, Any]) -> str:
     """Return the role of a random replica."""
-    shard, suffix = draw_shard(chance.rng, system.target.topology())
+    shard, suffix = choose_shard(chance.rng, system.target.topology())
     return f"replica {chance.rng.randint(1, max(1, len(shard.nodes) - 1))}{suffix}"
 
 
@@ -57,7 +57,7 @@ def draw_node(chance: DrawContext, system: System[Any, Any]) -> str:
     primary itself performs the planned failover.
     """
     rng, target = chance.rng, system.target
-    shard, suffix = draw_shard(rng, target.topology())
+    shard, suffix = choose_shard(rng, target.topology())
     count = len(shard.nodes)
     if chance.primary_moves:
         if isinstance(target, Failover) and target.features.hands_over and count > 1:
@@ -69,10 +69,10 @@ def draw_node(chance: DrawContext, system: System[Any, Any]) -> str:
     return f"replica {number}{suffix}" if number else f"primary{suffix}"
 
 
-def draw_process(chance: DrawContext, system: System[Any, Any]) -> str:
+def choose_process_role(chance: DrawContext, system: System[Any, Any]) -> str:
     """Return the role of a random node, or sometimes of an auxiliary process."""
     helpers = system.helpers
-    if helpers and chance.rng.randrange(100) < HELPERS_PERCENT:
+    if helpers and chance.rng.randrange(100) < AUXILIARY_PERCENT:
         return f"helper {chance.rng.randint(1, len(helpers))}"
     return draw_node(chance, system)
 
@@ -92,14 +92,16 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
         spare = [p for p in running if system.tolerated([p])]
         if not spare:
             raise Skipped("losing an auxiliary process would exceed the target's fault tolerance")
-        return _nth([p for p in spare if _can_elect_without(p, system)] or spare, victim)
+        return _select_by_role_number(
+            [p for p in spare if _can_elect_without(p, system)] or spare, victim
+        )
     shard = shard_of(victim, system)
     up = [n for n in shard.nodes if n in system.up]
     if not up:
         raise Skipped("no node is running")
     primary = primary_of(shard, system)
     if not victim.startswith("primary"):
-        return _nth([n for n in up if n != primary] or up, victim)
+        return _select_by_role_number([n for n in up if n != primary] or up, victim)
     if primary is None:
         raise NoPrimary
     return primary if primary in up else up[0]
@@ -114,7 +116,7 @@ def _can_elect_without(process: str, system: System[Any, Any]) -> bool:
     """Return whether some Sentinel would still reach a majority, if the target has any."""
     if not system.target.features.sentinels:
         return True
-    sentinels, cut = system.target.features.sentinels, flows(system.grudge())
+    sentinels, cut = system.target.features.sentinels, blocked_links(system.grudge())
     left = [each for each in sentinels if each not in {process, *system.down, *system.paused}]
     reached = (sum(cut.isdisjoint({(one, other), (other, one)}) for other in left) for one in left)
     return max(reached, default=0) > len(sentinels) // 2
@@ -137,10 +139,10 @@ def choose(victim: str, candidates: list[str]) -> str:
         return victim
     if victim.startswith("primary") or not _ROLE.fullmatch(victim):
         raise Skipped(f"{victim} cannot be faulted now; choose from {', '.join(candidates)}")
-    return _nth(candidates, victim)
+    return _select_by_role_number(candidates, victim)
 
 
-def _nth(processes: list[str], role: str) -> str:
+def _select_by_role_number(processes: list[str], role: str) -> str:
     found = _ROLE.fullmatch(role)
     assert found is not None
     return processes[(int(found[2] or found[3]) - 1) % len(processes)]

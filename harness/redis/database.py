@@ -18,17 +18,17 @@ from harness.db import Database, Features, MovesSlots, Operations, ProbeContext,
 from harness.environments.protocol import CanRevive, CanStart, CanWatchPoints
 from harness.errors import EnvironmentFailed
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.redis.client import ConnectFailed, RedisConnection, SupportsDiscovery
 from harness.redis.probes.clocks import ClockProbe
+from harness.redis.probes.cluster_topology import check_reported_topology
 from harness.redis.probes.recovery import await_write
 from harness.redis.probes.replica_data import compare
-from harness.redis.probes.routes import routes
-from harness.redis.probes.slot_owners import owners
+from harness.redis.probes.slot_owners import wait_for_slot_agreement
 from harness.redis.probes.stale_primary import StalePrimaryProbe
 from harness.topology import Shard, slot_of
 
-ASK_TIMEOUT_S: Final = 5.0
+QUERY_TIMEOUT_S: Final = 5.0
 INFO_TIMEOUT_S: Final = 0.5
 CONNECT_ATTEMPTS, CONNECT_PAUSE_S = 3, 0.5
 UNLINK_BATCH: Final = 500
@@ -128,14 +128,14 @@ class RedisProbes(Probes):
     def _connection(self, node: str) -> RedisConnection:
         return self._database.open_to(node, self.run.env.client_hosts[0])
 
-    def _reader(self, node: str) -> RedisConnection:
+    def _readonly_connection(self, node: str) -> RedisConnection:
         return self._database.open_to(node, self.run.env.client_hosts[0], readonly=True)
 
     async def ask_primary(
         self,
         shard: Shard,
         ask: Callable[[RedisConnection], Awaitable[None]],
-        timeout_s: float = ASK_TIMEOUT_S,
+        timeout_s: float = QUERY_TIMEOUT_S,
     ) -> None:
         if shard.primary is None:
             raise EnvironmentFailed("no node reports that it is the primary")
@@ -151,7 +151,7 @@ class RedisProbes(Probes):
 
     async def with_primary(self, shard: Shard) -> Shard:
         """Return the current state of a shard once it has a primary, or after a timeout."""
-        deadline = self.run.env.now() + int(ASK_TIMEOUT_S * 1e9)
+        deadline = self.run.env.now() + int(QUERY_TIMEOUT_S * 1e9)
         while True:
             current = self._database.topology().shard_named(shard.name) or shard
             if current.primary is not None or self.run.env.now() > deadline:
@@ -162,7 +162,7 @@ class RedisProbes(Probes):
 
     async def watch_clocks(self) -> None:
         if not isinstance(self.run.env, CanStart):
-            self._clocks = ClockProbe(self.run.env.nodes, self._reader, self.run.now)
+            self._clocks = ClockProbe(self.run.env.nodes, self._readonly_connection, self.run.now)
             await self.run.undo.enter_async_context(self._clocks.watched())
 
     def watch_takeovers(self) -> None:
@@ -188,11 +188,15 @@ class RedisProbes(Probes):
 
     async def check_routes(self, primaries: Sequence[str | None]) -> None:
         run, database = self.run, self._database
-        self._departed = await self._departed_of(primaries)
+        self._departed = await self._find_departed_primaries(primaries)
         if isinstance(database, MovesSlots) and len(database.topology().shards) > 1:
             slots = sorted({slot_of(key) for key in run.keys})
-            run.note(await owners(database, self._present(), slots, run.now))
-        if seen := await routes(self._present(), list(run.keys), self._reader, run.now):
+            run.note(
+                await wait_for_slot_agreement(database, self._remaining_nodes(), slots, run.now)
+            )
+        if seen := await check_reported_topology(
+            self._remaining_nodes(), list(run.keys), self._readonly_connection, run.now
+        ):
             run.note(seen)
         # A cluster lists the slots that lost their owner and that the harness reassigned.
         repairs: Sequence[SlotsRepaired] = getattr(database, "repairs", ())
@@ -200,10 +204,10 @@ class RedisProbes(Probes):
             since, until = run.since_begin(repair.since), run.since_begin(repair.until)
             run.note(msgspec.structs.replace(repair, since=since, until=until))
 
-    def _present(self) -> list[str]:
+    def _remaining_nodes(self) -> list[str]:
         return [node for node in self.run.env.nodes if node not in self._departed]
 
-    async def _departed_of(self, primaries: Sequence[str | None]) -> list[str]:
+    async def _find_departed_primaries(self, primaries: Sequence[str | None]) -> list[str]:
         """Return the former primaries that were replaced and are unreachable.
 
         Users test their own failover by stopping a primary permanently, so such nodes are excluded
@@ -218,7 +222,7 @@ class RedisProbes(Probes):
 
     async def _reachable(self, node: str) -> bool:
         for _ in range(CONNECT_ATTEMPTS):
-            connection = self._reader(node)
+            connection = self._readonly_connection(node)
             try:
                 await connection.open()
                 return True
@@ -235,7 +239,11 @@ class RedisProbes(Probes):
                 shard = await self.with_primary(each)
                 keys = [key for key in run.keys if each.serves(slot_of(key))]
                 compared = await compare(
-                    shard, keys, self._reader, lambda: run.env.now() / 1e9, gone=self._departed
+                    shard,
+                    keys,
+                    self._readonly_connection,
+                    lambda: run.env.now() / 1e9,
+                    gone=self._departed,
                 )
                 run.note(compared)
 
@@ -264,7 +272,7 @@ class RedisProbes(Probes):
                 try:
                     await self.ask_primary(await self.with_primary(shard), partial(_unlink, own))
                 except EnvironmentFailed as e:
-                    count = counted(len(own), "test key")
+                    count = format_count(len(own), "test key")
                     self.run.tell(f"could not delete {count} matching {prefix}*: {e}")
 
 

@@ -115,7 +115,7 @@ def _check_logins(
             "--password"
         )
     for container in refusing:  # may also be a Sentinel or an unrelated server
-        if _replicates(container, nodes, credentials):
+        if _is_replication_peer(container, nodes, credentials):
             raise UsageError(
                 f"{container.name} rejects the credentials that {nodes[0].container.name} accepts; "
                 "use credentials that all nodes accept"
@@ -181,7 +181,7 @@ def _monitored_primaries(
                 return
 
 
-def _replicates(container: Any, found: Sequence[Server], credentials: Credentials) -> bool:
+def _is_replication_peer(container: Any, found: Sequence[Server], credentials: Credentials) -> bool:
     """Return whether a container is the primary or a replica of one of the nodes found.
 
     Polls, because a replica that has just started may not be connected to its primary yet.

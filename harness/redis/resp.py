@@ -122,107 +122,111 @@ def encode(reply: Any, protocol: int = 2) -> bytes:
     encoder = _ENCODERS.get(type(reply))
     if encoder is None:
         if isinstance(reply, Error):
-            return _error(reply, protocol)
+            return _encode_error(reply, protocol)
         raise TypeError(f"a {type(reply).__name__} can't be encoded as a reply")
     return encoder(reply, protocol)
 
 
-def _bulk(reply: bytes, protocol: int) -> bytes:
+def _encode_bulk(reply: bytes, protocol: int) -> bytes:
     return b"$%d\r\n%s\r\n" % (len(reply), reply)
 
 
-def _simple(reply: Simple, protocol: int) -> bytes:
-    return b"+%s\r\n" % _one_line(reply)
+def _encode_simple(reply: Simple, protocol: int) -> bytes:
+    return b"+%s\r\n" % _replace_newlines(reply)
 
 
-def _integer(reply: int, protocol: int) -> bytes:
+def _encode_integer(reply: int, protocol: int) -> bytes:
     return b":%d\r\n" % reply
 
 
-def _bool(reply: bool, protocol: int) -> bytes:
+def _encode_bool(reply: bool, protocol: int) -> bytes:
     return (b"#t\r\n" if reply else b"#f\r\n") if protocol == 3 else b":%d\r\n" % reply
 
 
-def _error(reply: Error, protocol: int) -> bytes:
-    return b"-%s\r\n" % _one_line(str(reply).encode("utf-8", "surrogateescape"))
+def _encode_error(reply: Error, protocol: int) -> bytes:
+    return b"-%s\r\n" % _replace_newlines(str(reply).encode("utf-8", "surrogateescape"))
 
 
-def _array(reply: Iterable[Any], protocol: int) -> bytes:
+def _encode_array(reply: Iterable[Any], protocol: int) -> bytes:
     parts = [encode(each, protocol) for each in reply]
     return b"*%d\r\n" % len(parts) + b"".join(parts)
 
 
-def _double(reply: Double, protocol: int) -> bytes:
-    return b",%s\r\n" % number_text(reply) if protocol == 3 else _bulk(number_text(reply), 2)
+def _encode_double(reply: Double, protocol: int) -> bytes:
+    return b",%s\r\n" % number_text(reply) if protocol == 3 else _encode_bulk(number_text(reply), 2)
 
 
-def _formatted(reply: Formatted, protocol: int) -> bytes:
-    return b",%s\r\n" % reply if protocol == 3 else _bulk(reply, 2)
+def _encode_formatted_double(reply: Formatted, protocol: int) -> bytes:
+    return b",%s\r\n" % reply if protocol == 3 else _encode_bulk(reply, 2)
 
 
-def _big_number(reply: BigNumber, protocol: int) -> bytes:
-    return b"(%s\r\n" % _one_line(reply) if protocol == 3 else _bulk(_one_line(reply), 2)
+def _encode_big_number(reply: BigNumber, protocol: int) -> bytes:
+    return (
+        b"(%s\r\n" % _replace_newlines(reply)
+        if protocol == 3
+        else _encode_bulk(_replace_newlines(reply), 2)
+    )
 
 
-def _verbatim(reply: Verbatim, protocol: int) -> bytes:
-    return b"=" + _bulk(reply, 3)[1:] if protocol == 3 else _bulk(reply[4:], 2)
+def _encode_verbatim(reply: Verbatim, protocol: int) -> bytes:
+    return b"=" + _encode_bulk(reply, 3)[1:] if protocol == 3 else _encode_bulk(reply[4:], 2)
 
 
-def _encoded(reply: Encoded, protocol: int) -> bytes:
+def _encode_preencoded(reply: Encoded, protocol: int) -> bytes:
     return reply
 
 
-def _map(reply: Map, protocol: int) -> bytes:
+def _encode_map(reply: Map, protocol: int) -> bytes:
     parts = [encode(each, protocol) for pair in reply for each in pair]
     return b"%c%d\r\n" % ((b"%", len(reply)) if protocol == 3 else (b"*", len(parts))) + b"".join(
         parts
     )
 
 
-def _pairs(reply: Pairs, protocol: int) -> bytes:
+def _encode_pairs(reply: Pairs, protocol: int) -> bytes:
     if protocol == 3:
-        return _array([list(pair) for pair in reply], 3)
-    return _map(Map(reply), 2)
+        return _encode_array([list(pair) for pair in reply], 3)
+    return _encode_map(Map(reply), 2)
 
 
-def _by_name(reply: ByName, protocol: int) -> bytes:
+def _encode_map_or_pairs(reply: ByName, protocol: int) -> bytes:
     if protocol == 3:
-        return _map(Map(reply), 3)
-    return _array([list(pair) for pair in reply], 2)
+        return _encode_map(Map(reply), 3)
+    return _encode_array([list(pair) for pair in reply], 2)
 
 
-def _members(reply: Members, protocol: int) -> bytes:
-    encoded = _array(reply, protocol)
+def _encode_set(reply: Members, protocol: int) -> bytes:
+    encoded = _encode_array(reply, protocol)
     return b"~" + encoded[1:] if protocol == 3 else encoded
 
 
-def _push(reply: Push, protocol: int) -> bytes:
-    encoded = _array(reply, protocol)
+def _encode_push(reply: Push, protocol: int) -> bytes:
+    encoded = _encode_array(reply, protocol)
     return b">" + encoded[1:] if protocol == 3 else encoded
 
 
-def _nil_array(reply: NilArray, protocol: int) -> bytes:
+def _encode_nil_array(reply: NilArray, protocol: int) -> bytes:
     return b"*-1\r\n" if protocol == 2 else b"_\r\n"
 
 
 _ENCODERS: dict[type, Callable[[Any, int], bytes]] = {
-    bytes: _bulk,
-    int: _integer,
-    Simple: _simple,
-    list: _array,
-    Error: _error,
-    bool: _bool,
-    Double: _double,
-    Formatted: _formatted,
-    Encoded: _encoded,
-    BigNumber: _big_number,
-    Verbatim: _verbatim,
-    Map: _map,
-    ByName: _by_name,
-    Pairs: _pairs,
-    Members: _members,
-    Push: _push,
-    NilArray: _nil_array,
+    bytes: _encode_bulk,
+    int: _encode_integer,
+    Simple: _encode_simple,
+    list: _encode_array,
+    Error: _encode_error,
+    bool: _encode_bool,
+    Double: _encode_double,
+    Formatted: _encode_formatted_double,
+    Encoded: _encode_preencoded,
+    BigNumber: _encode_big_number,
+    Verbatim: _encode_verbatim,
+    Map: _encode_map,
+    ByName: _encode_map_or_pairs,
+    Pairs: _encode_pairs,
+    Members: _encode_set,
+    Push: _encode_push,
+    NilArray: _encode_nil_array,
 }
 
 
@@ -231,10 +235,10 @@ def number_text(number: float, *, shortest: bool = False) -> bytes:
 
     With `shortest`, use the fewest digits that round-trip, as Redis 7.2 and Valkey do.
     """
-    return _shortest(number) if shortest else b"%.17g" % number
+    return _format_shortest_double(number) if shortest else b"%.17g" % number
 
 
-def _shortest(number: float) -> bytes:
+def _format_shortest_double(number: float) -> bytes:
     """Format a double as `d2string` of Redis 7.2 does, by fpconv."""
     if number != number or abs(number) == float("inf"):
         return b"%.17g" % number
@@ -282,7 +286,7 @@ def to_resp2(reply: Any, *, shortest: bool = False) -> Any:
     return reply
 
 
-def _one_line(text: bytes) -> bytes:
+def _replace_newlines(text: bytes) -> bytes:
     return text.replace(b"\r", b" ").replace(b"\n", b" ")
 
 
@@ -478,7 +482,7 @@ class RequestParser:
         try:
             while self.error is None:
                 before = position
-                position = self._step(position, commands)
+                position = self._parse_next(position, commands)
                 if position == before:
                     break
         except _NotResp as e:
@@ -488,7 +492,7 @@ class RequestParser:
         self.buffered = len(self._buffer) + self._argument_bytes
         return commands
 
-    def _step(self, position: int, commands: list[Command]) -> int:
+    def _parse_next(self, position: int, commands: list[Command]) -> int:
         """Parse the next line or argument if it is complete; return the new position."""
         if self._length >= 0:
             end = position + self._length
@@ -513,10 +517,10 @@ class RequestParser:
             return position
         if end - position >= INLINE_BYTES_MAX:
             raise _NotResp("too big inline request")
-        self._line(bytes(self._buffer[position:end]), commands)
+        self._parse_line(bytes(self._buffer[position:end]), commands)
         return end + 1
 
-    def _line(self, line: bytes, commands: list[Command]) -> None:
+    def _parse_line(self, line: bytes, commands: list[Command]) -> None:
         if self._argument_count:
             if line[:1] != b"$":
                 got = line[:1].decode("latin-1").replace("\r", " ")

@@ -18,7 +18,7 @@ from harness.history import sentences
 from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.history.wording import cut
+from harness.history.wording import format_grudge
 from harness.report.downtime import down_intervals, subtract_intervals
 
 # Fraction of the run; a longer gap between lost writes starts a new period.
@@ -122,9 +122,9 @@ def _losses(recorded: Recorded, lost: Iterable[int]) -> Lane:
         periods[-1].append(time)
     lane = Lane(name="lost writes", periods=[])
     for times in periods:
-        count = sentences.counted(len(times), "acknowledged write")
+        count = sentences.format_count(len(times), "acknowledged write")
         sentence = f"{count} {'were' if times[1:] else 'was'} lost"
-        labels = [sentences.counted(len(times), "write"), str(len(times))]
+        labels = [sentences.format_count(len(times), "write"), str(len(times))]
         lane.periods.append(_period(times[0], times[-1], "lost", sentence, *labels))
     return lane
 
@@ -162,7 +162,7 @@ def _faults(recorded: Recorded) -> list[Lane]:
         if began.happened:
             name, did = began.what.fault, began.what.did
             until = recorded.ended_at if healed is None else healed.ended or healed.time
-            sentence = sentences.did(name, did)
+            sentence = sentences.describe_fault_action(name, did)
             labels = dict.fromkeys([str(sentence), sentence.what, _short_label(did)])
             period = _period(began.time, until, "fault", str(sentence), *labels)
             lanes.setdefault(name, Lane(name=name, periods=[])).periods.append(period)
@@ -172,7 +172,7 @@ def _faults(recorded: Recorded) -> list[Lane]:
 def _short_label(did: Mapping[str, Any]) -> str:
     """Return a short label that names the nodes affected by a fault."""
     if did.get("grudge"):
-        return cut(did["grudge"]).removeprefix("cut ")
+        return format_grudge(did["grudge"]).removeprefix("cut ")
     if "new" in did:
         return f"{did['new'] or 'no node'} promoted"
     named = did.get("node") or did.get("nodes") or did.get("process") or did.get("processes") or ""

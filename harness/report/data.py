@@ -37,7 +37,7 @@ from harness.report.logs import Logs, logs
 from harness.report.operation_columns import Operations, operations
 from harness.report.scope import lines
 from harness.report.timeline import Timeline, timeline
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 
 
 class ClaimRow(msgspec.Struct, kw_only=True):
@@ -128,7 +128,7 @@ def document(
     groups = explained(results, recorded, None if when is None else when.loss)
     report = Document(
         record=record,
-        verdict=WORDS[results.valid],
+        verdict=VERDICT_NAMES[results.valid],
         headline=results.headline or results.why,
         timeline=timeline(recorded, when),
         extent=summarize_impact(results),
@@ -170,7 +170,7 @@ def document(
 def _claim_row(name: str, claim: Verdict) -> ClaimRow:
     return ClaimRow(
         name=name,
-        verdict=WORDS[claim.valid],
+        verdict=VERDICT_NAMES[claim.valid],
         judged=claim.judged,
         why=claim.why,
         evidence=evidence_rows(claim.evidence),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from harness.history import notes, sentences
+from harness.history import event_descriptions, sentences
 from harness.history.events import Event, FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
 
@@ -61,11 +61,11 @@ def _action(began: Event[FaultBegan]) -> str:
         return "not completed"
     if began.what.skipped is not None:
         return f"skipped: {began.what.skipped}"
-    return began.error or str(sentences.did(began.what.fault, began.what.did))
+    return began.error or str(sentences.describe_fault_action(began.what.fault, began.what.did))
 
 
 def _effect(ended: Event[FaultEnded]) -> str:
-    return ended.error or sentences.measured(ended.what.effect)
+    return ended.error or sentences.describe_fault_effect(ended.what.effect)
 
 
 def events(recorded: Recorded) -> list[EventRow]:
@@ -74,5 +74,5 @@ def events(recorded: Recorded) -> list[EventRow]:
     return [
         EventRow(time_s=event.time / 1e9, what=event.what.NAME, said=description)
         for event in others
-        if (description := notes.told(event))
+        if (description := event_descriptions.describe_run_event(event))
     ]

@@ -17,11 +17,11 @@ from markupsafe import Markup
 from harness.checkers.accesses import is_transaction
 from harness.checkers.findings import OUTCOMES, Row
 from harness.checkers.witness import Edge, Order, Witness, witnesses
-from harness.history.moments import are_real
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
+from harness.history.timestamps import has_real_timestamps
 from harness.judging.violation_time import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
@@ -374,7 +374,7 @@ def explanations(
 
     `orders` are the orders of operations that show a valid history to be valid.
     """
-    explainer = Explainer(recorded, timed=are_real(recorded.history))
+    explainer = Explainer(recorded, timed=has_real_timestamps(recorded.history))
     keyed = bool(verdict.evidence.get("keyed"))
     return [
         explainer.witness(each, each.sentence or verdict.why, keyed=keyed)

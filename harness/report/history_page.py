@@ -11,15 +11,15 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.health.performance import MIN_OPS_PER_WINDOW, series
 from harness.checkers.verdict import Verdict
-from harness.checkers.witness import Witness, holds, witness_size
-from harness.history.moments import are_real
+from harness.checkers.witness import Witness, strongest_satisfied_models, witness_size
 from harness.history.recorded import Recorded
+from harness.history.timestamps import has_real_timestamps
 from harness.report.drawings import charts
 from harness.report.evidence import evidence_rows, evidence_tables
 from harness.report.explanations import explanations
 from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 
 WORST_FIRST: Final = ("error", "invalid", "unknown", "valid")
 
@@ -78,8 +78,8 @@ def _section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
     evidence = verdict.evidence
     details = {name: value for name, value in evidence.items() if name != "models"}
     pairs = recorded.pairs
-    timed = are_real(recorded.history)
-    label = "error" if checked.failed else WORDS[verdict.valid]
+    timed = has_real_timestamps(recorded.history)
+    label = "error" if checked.failed else VERDICT_NAMES[verdict.valid]
     counts: dict[str, dict[str, int]] = {}
     for p in pairs:
         by_type = counts.setdefault(p.invoke.f, {})
@@ -91,10 +91,10 @@ def _section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
         "rank": WORST_FIRST.index(label),
         "why": verdict.why.removeprefix(f"{checked.name}: "),
         "operations": len(pairs) or None,
-        "holds": holds(evidence),
+        "holds": strongest_satisfied_models(evidence),
         "witness": witness_size(evidence),
         "models": [
-            (n, WORDS[result["valid"]], result["why"])
+            (n, VERDICT_NAMES[result["valid"]], result["why"])
             for n, result in evidence.get("models", {}).items()
         ],
         "explained": explanations(verdict, recorded, checked.orders),

@@ -16,7 +16,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.history.record import Results
-from harness.printing import as_shown
+from harness.printing import escape_unprintable
 from harness.report.scope import lines
 from harness.results import write_whole
 
@@ -55,7 +55,7 @@ def write_junit(path: Path, suites: Sequence[Suite]) -> None:
     names: dict[str, int] = {}
     for id, suite in enumerate(suites):
         names[suite.name] = count = names.get(suite.name, 0) + 1
-        name = as_shown(suite.name if count == 1 else f"{suite.name} ({count})")
+        name = escape_unprintable(suite.name if count == 1 else f"{suite.name} ({count})")
         root.append(_suite(suite, name, str(id)))
     try:
         write_whole(path, ET.tostring(root, encoding="utf-8", xml_declaration=True))
@@ -79,7 +79,7 @@ def _suite(suite: Suite, name: str, id: str) -> ET.Element:
     )  # fmt: skip
     properties = ET.SubElement(element, "properties")
     for key, value in suite.properties.items():
-        ET.SubElement(properties, "property", name=key, value=as_shown(value))
+        ET.SubElement(properties, "property", name=key, value=escape_unprintable(value))
     if suite.seconds is not None and "run" not in claims:
         ET.SubElement(element, "testcase", classname=name, name="run", time=f"{suite.seconds:.3f}")
     counts = {"failure": 0, "error": 0, "skipped": 0}
@@ -94,7 +94,9 @@ def _suite(suite: Suite, name: str, id: str) -> ET.Element:
             output.append(f"{claim}: {verdict.why}")
             continue
         counts[kind] += 1
-        problem = ET.SubElement(case, kind, message=as_shown(verdict.headline or verdict.why))
+        problem = ET.SubElement(
+            case, kind, message=escape_unprintable(verdict.headline or verdict.why)
+        )
         problem.text = _text(_details(verdict))
         if kind != "skipped":
             problem.set("type", "invalid" if kind == "failure" else "unknown")
@@ -124,4 +126,4 @@ def _details(verdict: Verdict) -> Iterator[str]:
 
 def _text(lines: Iterable[str]) -> str:
     """Join lines, escaping characters that are invisible or not allowed in XML."""
-    return "\n".join(map(as_shown, lines))
+    return "\n".join(map(escape_unprintable, lines))

@@ -6,13 +6,13 @@ import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from harness.checkers.consistency.checker import implied
+from harness.checkers.consistency.checker import implied_models
 from harness.checkers.replication.sessions import ALL_MODELS, SourceResult
-from harness.history.files import uncollected
+from harness.history.files import gc_disabled
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
-from harness.history.wording import named
+from harness.history.wording import label_faults
 from harness.report.data import Document, document
 from harness.report.drawings import charts
 from harness.report.template import TEMPLATES, rendered
@@ -32,7 +32,7 @@ def write_report(
 
     `keys_of` returns the keys that an operation uses.
     """
-    with uncollected():
+    with gc_disabled():
         report = document(record, results, recorded, keys_of, path.parent)
     write_whole(path, render(report, path.parent))
 
@@ -54,7 +54,9 @@ def render(
         shown=report,
         spec=record.spec,
         world=record.spec.world,
-        kinds=list(dict.fromkeys(named(fault.fault, report.tested) for fault in report.faults)),
+        kinds=list(
+            dict.fromkeys(label_faults(fault.fault, report.tested) for fault in report.faults)
+        ),
         still=charts.static_chart(report.series, report.axis.lanes),
         ladder=ladder(report.ladder),
         where=_setup_rows(record),
@@ -94,4 +96,4 @@ def _model_status(model: str, place: SourceResult) -> str:
         return "unknown"
     # The strongest model implies all others.
     held = model in place.held or ALL_MODELS[0] in place.held
-    return "holds" if held or any(model in implied(each) for each in place.held) else ""
+    return "holds" if held or any(model in implied_models(each) for each in place.held) else ""

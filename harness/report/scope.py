@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from harness.history.record import Results, Scope
-from harness.history.sentences import counted, listed, were
+from harness.history.sentences import format_count, join_with_and, names_with_verb
 
 LINKS: Final = {"nodes": "node-to-node", "clients": "client", "bus": "cluster bus"}
 MAX_COMMANDS: Final = 5  # in one line
@@ -44,20 +44,20 @@ def _effects(effects: Mapping[str, int] | None) -> Iterator[str]:
 def _nodes(tested: Scope) -> Iterator[str]:
     nodes = tested.nodes
     if nodes.answered:
-        yield f"{listed(nodes.answered)} served clients"
+        yield f"{join_with_and(nodes.answered)} served clients"
     for names, how in (
         (nodes.compared, "only compared with the primary"),
         (nodes.asked, "only queried for role or slots"),
         (nodes.unseen, "not observed"),
     ):
         if names:
-            yield f"{were(names)} {how}"
+            yield f"{names_with_verb(names)} {how}"
 
 
 def _links(links: Mapping[str, int] | None) -> Iterator[str]:
     if links:
-        parts = [counted(n, f"{LINKS.get(kind, kind)} link") for kind, n in links.items()]
-        yield f"faults blocked traffic on {listed(parts)}"
+        parts = [format_count(n, f"{LINKS.get(kind, kind)} link") for kind, n in links.items()]
+        yield f"faults blocked traffic on {join_with_and(parts)}"
 
 
 def _found_no_loss(results: Results) -> bool:
@@ -74,9 +74,9 @@ def _found_no_loss(results: Results) -> bool:
 def _failovers(tested: Scope, no_loss: bool) -> Iterator[str]:
     if tested.failovers:
         count, at_risk = len(tested.failovers), sum(f.at_risk for f in tested.failovers)
-        writes = counted(at_risk, "acknowledged write")
+        writes = format_count(at_risk, "acknowledged write")
         exposed = f"at least {writes}" if at_risk else "no known acknowledged write"
         outcome = ", and no loss was found" if at_risk and no_loss else ""
-        yield f"{counted(count, 'failover')} put {exposed} at risk of loss{outcome}"
+        yield f"{format_count(count, 'failover')} put {exposed} at risk of loss{outcome}"
     elif tested.failovers is not None and tested.faults:
         yield "no failover occurred"

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.errors import UsageError
-from harness.printing import as_shown
+from harness.printing import escape_unprintable
 
 MAX_CELL_CHARS = 300
 
@@ -58,4 +58,6 @@ def _cell(text: str) -> str:
 
 def _escaped(text: str) -> str:
     """Escape text for a Markdown table cell."""
-    return "".join(f"\\{each}" if each in "\\`*_[]<>|&~$" else each for each in as_shown(text))
+    return "".join(
+        f"\\{each}" if each in "\\`*_[]<>|&~$" else each for each in escape_unprintable(text)
+    )

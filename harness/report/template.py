@@ -17,7 +17,7 @@ import jinja2
 import msgspec
 from markupsafe import Markup
 
-from harness.printing import as_shown
+from harness.printing import escape_unprintable
 from harness.violations.titles import title
 
 TEMPLATES: Final = Path(__file__).with_name("templates")
@@ -98,4 +98,4 @@ def _make_visible(value: Any) -> Any:
     Autoescaping keeps bidirectional control characters, with which a value could reverse the text
     next to it.
     """
-    return "\n".join(map(as_shown, value.split("\n"))) if type(value) is str else value
+    return "\n".join(map(escape_unprintable, value.split("\n"))) if type(value) is str else value

@@ -12,7 +12,7 @@ import msgspec
 
 from harness.checkers.durability.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
-from harness.history.sentences import did
+from harness.history.sentences import describe_fault_action
 from harness.judging.violation_time import ViolationInterval
 from harness.report.downtime import down_intervals, subtract_intervals
 
@@ -112,7 +112,7 @@ def _faults(recorded: Recorded, end: int) -> Iterator[Line]:
     for began, healed in recorded.events.faults():
         if began.happened:
             until = end if healed is None else healed.ended or healed.time
-            description = str(did(began.what.fault, began.what.did))
+            description = str(describe_fault_action(began.what.fault, began.what.did))
             by_kind.setdefault(began.what.fault, []).append(
                 _segment(began.time, until, end, description)
             )

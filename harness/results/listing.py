@@ -11,11 +11,11 @@ from typing import Literal
 import msgspec
 
 from harness.history.record import FORMAT, Scope
-from harness.history.wording import named
+from harness.history.wording import label_faults
 from harness.inputs.files import to_utf8
 from harness.results import Run
 from harness.spec import system_name
-from harness.verdicts import UNKNOWN, WORDS, Valid
+from harness.verdicts import UNKNOWN, VERDICT_NAMES, Valid
 
 MAX_DEPTH = 4  # folder levels that are searched for runs
 # Lists a matrix's runs that ended in an error; they may have no folder.
@@ -208,11 +208,11 @@ def _with_results(summary: Entry, results: _Results) -> Entry:
         claims[name].decoded_evidence() if name in claims else _Evidence()
         for name in ("performance", "availability", "loss")
     )
-    faults = named(summary.nemesis, results.tested)
+    faults = label_faults(summary.nemesis, results.tested)
     return msgspec.structs.replace(
         summary,
         faults=faults if faults != summary.nemesis else "",
-        verdict=WORDS[results.valid],
+        verdict=VERDICT_NAMES[results.valid],
         why=results.headline or results.why,
         failed=[n for n, claim in claims.items() if claim.judged and claim.valid is False],
         undecided=[n for n, claim in claims.items() if claim.judged and claim.valid == UNKNOWN],

@@ -25,7 +25,7 @@ import msgspec
 
 from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
-from harness.history.migrations import upgraded
+from harness.history.migrations import upgrade_run_record
 from harness.history.operations import History
 from harness.history.record import Hashes, Results, RunRecord
 from harness.inputs.files import to_utf8
@@ -72,7 +72,7 @@ class Run:
         """Read test.json, upgrading older formats. Raises `UsageError`, like the other readers."""
         data = self._read(self.test, dict[str, Any], "does not describe a run")
         try:
-            return msgspec.convert(upgraded(data, self.test, self._recorded), RunRecord)
+            return msgspec.convert(upgrade_run_record(data, self.test, self._recorded), RunRecord)
         except msgspec.ValidationError as e:
             raise UsageError(f"{self.test} does not describe a run: {e}") from e
         except HistoryError as e:

@@ -24,12 +24,12 @@ from harness.environments.protocol import (
 )
 from harness.errors import UsageError
 from harness.history.record import Plan
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.host import Address
-from harness.inputs.addresses import joined
+from harness.inputs.addresses import format_server_addresses
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
-from harness.running.plan import check_operations, complete, draw_plan, read_whole_plan
+from harness.running.plan import check_operations, complete_plan, generate_plan, read_whole_plan
 from harness.running.resolving import Resolved, make_workload, resolve
 from harness.running.worker import Worker
 from harness.spec import ALL, NONE, Spec
@@ -39,7 +39,7 @@ TRAFFIC = "traffic.bin"  # the recorded traffic of applications, in the run's fo
 
 
 @dataclass(frozen=True, kw_only=True)
-class Parts:
+class RunParts:
     """The objects that make up a run.
 
     Attributes:
@@ -70,7 +70,7 @@ def assemble(
     password: str | None = None,
     plan: Plan | None = None,
     trace: Path | None = None,
-) -> Parts:
+) -> RunParts:
     """Create the parts of a run without starting anything. Raises `UsageError`.
 
     Args:
@@ -83,7 +83,7 @@ def assemble(
         plan, where = read_whole_plan(Path(spec.plan)), f"--plan {spec.plan}"
     fixed_faults = None if plan is None else plan.faults
     resolved = resolve(spec, password, fixed_faults)
-    env = _environment(
+    env = _create_environment(
         resolved, folder, faults=fixed_faults is not None or spec.nemesis != NONE, trace=trace
     )
     if spec.is_recorded:
@@ -93,9 +93,9 @@ def assemble(
     if isinstance(env, HasMonitors) and env.monitors:
         resolved = resolved.with_sentinels()
     spec = resolved.spec
-    target = _database(resolved, env)
+    target = _create_database(resolved, env)
     moving = spec.nemesis != ALL and any(f.traits.moves_slots for f in resolved.faults.values())
-    workload = _workload(
+    workload = _create_workload(
         spec, env, target, folder, resolved.workload, resolved.protocol, moving=moving
     )
     _check_client_processes(spec, env, workload)
@@ -103,9 +103,9 @@ def assemble(
         _check_replicas(spec, resolved.concern, target)
     system = System(env, target, beyond_tolerance=spec.beyond_tolerance)
     if fixed_faults is None:
-        full_plan = draw_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
+        full_plan = generate_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
     else:
-        full_plan = complete(fixed_faults, spec, system, resolved.faults, where)
+        full_plan = complete_plan(fixed_faults, spec, system, resolved.faults, where)
     if plan is not None and plan.operations is not None:
         if spec.client_processes is not None:
             raise UsageError(
@@ -117,14 +117,14 @@ def assemble(
         resolved.faults[k].traits.preloads for k in full_plan.kinds
     ):
         env.preload()
-    return Parts(
+    return RunParts(
         spec=spec, env=env, target=target, workload=workload, system=system, plan=full_plan,
         faults=[resolved.faults[kind] for kind in full_plan.kinds], concern=resolved.concern,
         prefix=key_prefix(env, folder), protocol=resolved.protocol, worker=resolved.worker,
     )  # fmt: skip
 
 
-def _database(resolved: Resolved, env: Environment) -> Database:
+def _create_database(resolved: Resolved, env: Environment) -> Database:
     """Create the database of a run. Raises `UsageError` for options that it does not support."""
     spec = resolved.spec
     target: Database = resolved.target(
@@ -147,14 +147,16 @@ def _database(resolved: Resolved, env: Environment) -> Database:
     return target
 
 
-def workload_for(parts: Parts, spec: Spec, folder: Path) -> Workload:
+def workload_for(parts: RunParts, spec: Spec, folder: Path) -> Workload:
     """Create another instance of the run's workload, for a subset of its clients."""
     moving = any(fault.traits.moves_slots for fault in parts.faults)
     kind = type(parts.workload)
-    return _workload(spec, parts.env, parts.target, folder, kind, parts.protocol, moving=moving)
+    return _create_workload(
+        spec, parts.env, parts.target, folder, kind, parts.protocol, moving=moving
+    )
 
 
-def _workload(
+def _create_workload(
     spec: Spec,
     env: Environment,
     target: Database,
@@ -167,7 +169,7 @@ def _workload(
     return make_workload(
         spec, env.nodes, target.describe(), key_prefix(env, folder),
         promises=target.features.promises, owned=isinstance(env, CanStart),
-        replicas_of=partial(_replicas_of, target), kind=kind, moving=moving, protocol=protocol,
+        replicas_of=partial(_replica_count, target), kind=kind, moving=moving, protocol=protocol,
         leaderless=target.leaderless,
     )  # fmt: skip
 
@@ -192,7 +194,7 @@ def _given_addresses(spec: Spec) -> Sequence[Address]:
     return parse_nodes(spec.addresses) if spec.addresses else []
 
 
-def _environment(
+def _create_environment(
     resolved: Resolved, folder: Path, *, faults: bool, trace: Path | None
 ) -> Environment:
     """Create the environment. Raises `UsageError` for options that it does not support.
@@ -201,7 +203,7 @@ def _environment(
     """
     spec, addresses = resolved.spec, resolved.spec.addresses
     if addresses:
-        addresses = joined(
+        addresses = format_server_addresses(
             resolved.target.nodes_behind(_given_addresses(spec), resolved.credentials)
         )
     env: Environment = resolved.environment(
@@ -221,7 +223,8 @@ def _environment(
     )
     if spec.nodes is not None and len(env.nodes) != spec.nodes:
         raise UsageError(
-            f"--nodes {spec.nodes} does not match the {counted(len(env.nodes), 'node')} of --env "
+            f"--nodes {spec.nodes} does not match the "
+            f"{format_count(len(env.nodes), 'node')} of --env "
             f"{env.name}; remove --nodes"
         )
     if trace is not None and not isinstance(env, CanReplay):
@@ -269,7 +272,7 @@ def _check_replicas(spec: Spec, concern: WriteConcern, target: Database) -> None
         )
 
 
-def _replicas_of(target: Database, keys: Sequence[str]) -> int:
+def _replica_count(target: Database, keys: Sequence[str]) -> int:
     """Return the current number of replicas of the keys' shard; 0 if the keys span shards."""
     shard = target.topology().of_keys(keys)
     return 0 if shard is None else len(shard.nodes) - 1

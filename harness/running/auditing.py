@@ -11,7 +11,7 @@ from harness.running.crashes import exits_and_crashes
 from harness.running.invariants import broken_invariants
 
 
-async def ask_nodes(run: RunContext) -> None:
+async def probe_nodes(run: RunContext) -> None:
     """Run the probes that compare the nodes, and record what was monitored during the run."""
     run.begin("ask-nodes", "comparing the data on all nodes")
     await run.probes.check_routes([node for _, _, node in run.primaries.changes])

@@ -34,7 +34,7 @@ from harness.history.files import HistoryWriter
 from harness.history.operations import Op
 from harness.host import run_real
 from harness.running.assembly import workload_for
-from harness.running.clients import Clients
+from harness.running.clients import WorkerFactory
 from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
 from harness.streams import stream
@@ -232,7 +232,7 @@ async def _work(
     known_topology = [_decode_topology(await reader.readline())]
     run.target.topology = lambda: known_topology[0]  # type: ignore[method-assign]
     workload = workload_for(run.parts, own, run.folder.path)
-    clients = Clients(replace(run.parts, workload=workload), workload.keys_of)
+    clients = WorkerFactory(replace(run.parts, workload=workload), workload.keys_of)
     writer = HistoryWriter(file)
 
     def record(op: Op) -> None:

@@ -6,17 +6,17 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from harness.history.operations import Op
-from harness.running.assembly import Parts
+from harness.running.assembly import RunParts
 from harness.running.worker import MAX_CONNECTING, ConnectLimit, Worker, WorkerOptions
 from harness.streams import stream
 
 TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)
 
 
-class Clients:
+class WorkerFactory:
     """The factory of a run's workers. `keys_of` returns the keys of an operation."""
 
-    def __init__(self, parts: Parts, keys_of: Callable[[Op], Sequence[str]]) -> None:
+    def __init__(self, parts: RunParts, keys_of: Callable[[Op], Sequence[str]]) -> None:
         self._parts = parts
         self._keys_of = keys_of
         self._limit = ConnectLimit()

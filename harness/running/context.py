@@ -8,15 +8,15 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from harness.generators import Generator, Nothing
-from harness.history.events import Digests, LogEntry, What
+from harness.history.events import Digests, EventPayload, LogEntry
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
 from harness.nemesis.nemesis import ELECTION_S, Nemesis
 from harness.results import Run
-from harness.running.assembly import Parts
-from harness.running.clients import Clients
-from harness.running.events import Channel, Event, Listener, Message, PhaseBegan
-from harness.running.primaries import Primaries
+from harness.running.assembly import RunParts
+from harness.running.clients import WorkerFactory
+from harness.running.events import Event, EventBroadcaster, Listener, Message, PhaseBegan
+from harness.running.primaries import PrimaryTracker
 from harness.running.versions import versions
 from harness.workloads.values import Values
 
@@ -32,7 +32,7 @@ class RunContext:
         probes: The probes that the database offers.
     """
 
-    def __init__(self, parts: Parts, folder: Run, listeners: Sequence[Listener] = ()) -> None:
+    def __init__(self, parts: RunParts, folder: Run, listeners: Sequence[Listener] = ()) -> None:
         self.parts, self.folder = parts, folder
         self.spec, self.env, self.target = parts.spec, parts.env, parts.target
         self.workload = parts.workload
@@ -45,15 +45,15 @@ class RunContext:
         self.keys = parts.system.keys
         self.owns_keys = True
         self.tried: Counter[str] = Counter()
-        self.clients = Clients(parts, self.keys_of)
+        self.clients = WorkerFactory(parts, self.keys_of)
         self.faults_left: Generator = Nothing()  # the faults not begun by the time limit
         self.next_process = 0
         self.undo = contextlib.AsyncExitStack()
-        self.emit: Callable[[Event], None] = Channel(list(listeners))
+        self.emit: Callable[[Event], None] = EventBroadcaster(list(listeners))
         self._recorder: Recorder | None = None
         self._base = 0
         self.probes = parts.target.probes(self)
-        self.primaries = Primaries(parts.env, parts.target, self.probes, self.now)
+        self.primaries = PrimaryTracker(parts.env, parts.target, self.probes, self.now)
 
     def begin(self, phase: str, doing: str = "") -> None:
         """Notify listeners that a phase starts. `doing` is its description for the progress
@@ -93,14 +93,14 @@ class RunContext:
         """Convert a time from `env.now` to the history's time."""
         return time - self._base
 
-    def note(self, what: What, error: str | None = None) -> None:
+    def note(self, what: EventPayload, error: str | None = None) -> None:
         """Record an event."""
         self.recorder.note(what, self.now(), error)
 
     def note_log(self, log: list[LogEntry], digests: list[Digests]) -> None:
         """Record the audit of a transaction log."""
         values = Values(self.spec.seed, self.spec.value_size)
-        self.recorder.note_log(values.in_history(log), digests, self.now())
+        self.recorder.note_log(values.shorten_log_entries(log), digests, self.now())
 
     async def perform(self, f: str, value: Any) -> Op:
         """Invoke an operation on the nemesis, record it, and return its completion."""

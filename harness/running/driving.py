@@ -5,12 +5,12 @@ from __future__ import annotations
 from harness.environments.protocol import CanReplay
 from harness.generators import Generator, Nothing, TimeLimit, rate, seconds
 from harness.history.events import FinalBegan
-from harness.nemesis.schedule import planned
+from harness.nemesis.schedule import schedule_faults
 from harness.running.client_processes import run_client_processes
 from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
-from harness.running.planned_operations import repeated
-from harness.running.record import begin_time
+from harness.running.planned_operations import replay_operations
+from harness.running.record import start_history_clock
 from harness.streams import stream
 from harness.workloads.base import ScriptContext, Scripted
 
@@ -19,12 +19,12 @@ FINAL_READS_TIMEOUT_S = 60.0  # or the run's time limit, if that is longer
 
 
 def _begin_time(run: RunContext) -> None:
-    begin_time(run)
+    start_history_clock(run)
     if isinstance(run.env, CanReplay):
         run.env.note("clients begin: 0 s of the history")
 
 
-async def play(run: RunContext) -> None:
+async def run_script(run: RunContext) -> None:
     """Run a scripted workload."""
     assert isinstance(run.workload, Scripted)
     run.begin("play")
@@ -42,7 +42,7 @@ async def drive(run: RunContext) -> None:
     run.probes.watch_takeovers()
     limit = seconds(run.spec.time_limit_s)
     # A separate time limit heals the faults even while clients still wait for replies.
-    faults = TimeLimit(planned(run.parts.plan.faults, limit), limit + HEAL_GRACE_NS)
+    faults = TimeLimit(schedule_faults(run.parts.plan.faults, limit), limit + HEAL_GRACE_NS)
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
     if processes is None:
@@ -56,11 +56,11 @@ def _operations(run: RunContext) -> Generator:
     """Return the clients' generator: the plan's operations if it has any, else the workload's."""
     planned_ops = run.parts.plan.operations
     if planned_ops is not None:
-        return repeated(planned_ops, run.workload)
+        return replay_operations(planned_ops, run.workload)
     return rate(run.spec.rate, run.workload.generator())
 
 
-async def read_again(run: RunContext) -> None:
+async def run_final_reads(run: RunContext) -> None:
     """Run the workload's final reads, if it has any, with new clients."""
     final = run.workload.final()
     if final is None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from harness.history.operations import Op
-from harness.inputs import code as users_code
+from harness.inputs import user_errors as users_code
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ Event = Op | PhaseBegan | Message | StatusUpdate
 Listener = Callable[[Event], None]
 
 
-class Channel:
+class EventBroadcaster:
     """Delivers each event to all listeners, in order.
 
     A listener receives an operation as it is recorded, and must not modify it. A listener that
@@ -51,5 +51,5 @@ class Channel:
                 listener(event)
             except Exception as e:
                 self._listeners = [each for each in self._listeners if each is not listener]
-                where = users_code.place(e) or users_code.said(e)
+                where = users_code.locate_user_error(e) or users_code.describe_exception(e)
                 self(Message(f"an event listener raised an exception and was removed: {where}"))

@@ -10,12 +10,12 @@ import msgspec
 
 from harness.checkers.health.availability import DEFAULT_RECOVERY_LIMIT_S
 from harness.environments.protocol import CanCutClients, CanPartition, Environment
-from harness.errors import EnvironmentFailed, Unfinished
+from harness.errors import EnvironmentFailed, StepIncomplete
 from harness.generators import Generator, TimeLimit
 from harness.history.events import FaultBegan, Healed, Settled
-from harness.history.events import invoked as invocation_of
+from harness.history.events import encode_invocation as invocation_of
 from harness.history.record import PlannedFault
-from harness.nemesis.schedule import Planned
+from harness.nemesis.schedule import FaultSchedule
 from harness.running.context import RunContext
 
 HEAL_ATTEMPTS = 3
@@ -27,7 +27,7 @@ async def heal(run: RunContext) -> None:
     """Heal all faults, and wait until writes succeed and replicas catch up."""
     run.begin("heal", "healing: waiting for writes to succeed and replicas to catch up")
     await _end_faults(run)
-    for number, fault in _never_begun(run.faults_left):
+    for number, fault in _unstarted_faults(run.faults_left):
         run.note(
             FaultBegan(
                 fault=fault.fault,
@@ -45,7 +45,7 @@ async def heal(run: RunContext) -> None:
 
 async def _end_faults(run: RunContext) -> None:
     for _ in range(HEAL_ATTEMPTS):
-        for ended in run.nemesis.healing():
+        for ended in run.nemesis.faults_to_heal():
             await run.perform(*invocation_of(ended))
 
 
@@ -61,7 +61,7 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
         return Settled(), str(e)
     timeout_s = run.spec.max_recovery_s or DEFAULT_RECOVERY_LIMIT_S
     settled, error = await await_recovery(run, began_at, timeout_s, run.tried)
-    left = ", ".join(ended.fault for ended in run.nemesis.healing())
+    left = ", ".join(ended.fault for ended in run.nemesis.faults_to_heal())
     if left and error is not None:
         settled = msgspec.structs.replace(settled, unfinished=True)
         error = f"{left} could not be healed, and {error}"
@@ -87,7 +87,7 @@ async def await_recovery(
         deadline = since + int(timeout_s * 1e9)
         await run.probes.await_writes(deadline, Counter() if sent is None else sent)
     except EnvironmentFailed as e:
-        error, unfinished = str(e), isinstance(e, Unfinished)
+        error, unfinished = str(e), isinstance(e, StepIncomplete)
     finally:
         heartbeat.cancel()
         with contextlib.suppress(asyncio.CancelledError):
@@ -122,7 +122,7 @@ class _StallMeter:
             self.total_ns += late if late > MIN_STALL_NS else 0
 
 
-def _never_begun(faults: Generator) -> list[tuple[int, PlannedFault]]:
+def _unstarted_faults(faults: Generator) -> list[tuple[int, PlannedFault]]:
     if isinstance(faults, TimeLimit):
         faults = faults.inner
-    return faults.left() if isinstance(faults, Planned) else []
+    return faults.unstarted_faults() if isinstance(faults, FaultSchedule) else []

@@ -16,7 +16,7 @@ from typing import Protocol
 
 from harness.generators import Context, Generator, Later, Nothing
 from harness.history.operations import CRASHED, NEMESIS, Op, unclassified
-from harness.inputs import code as users_code
+from harness.inputs import user_errors as users_code
 
 
 class Invoker(Protocol):
@@ -41,7 +41,7 @@ class GeneratorStuck(Exception):
     """A generator waits for a completion although no operation is outstanding."""
 
 
-class Lane:
+class WorkerGroup:
     """A generator and its workers. `all` and `free` are bit sets of workers."""
 
     def __init__(self, generator: Generator, workers: range) -> None:
@@ -82,8 +82,8 @@ class Interpreter:
             first_process: A multiple of the number of clients, so that a second interpreter in one
                 run uses fresh process numbers.
         """
-        self._clients = Lane(generator, range(concurrency))
-        self._nemesis = Lane(faults or Nothing(), range(concurrency, concurrency + 1))
+        self._clients = WorkerGroup(generator, range(concurrency))
+        self._nemesis = WorkerGroup(faults or Nothing(), range(concurrency, concurrency + 1))
         self._invokers = [*(new_client(worker) for worker in range(concurrency)), nemesis]
         self._new_client = new_client
         self._concurrency = concurrency
@@ -114,8 +114,8 @@ class Interpreter:
         for worker in workers:
             worker.add_done_callback(self._worker_ended)
         try:
-            self._pump(self._clients)
-            self._pump(self._nemesis)
+            self._dispatch_available(self._clients)
+            self._dispatch_available(self._nemesis)
             await self._finished
         finally:
             for lane in (self._clients, self._nemesis):
@@ -134,7 +134,7 @@ class Interpreter:
         if error is not None:
             self._finished.set_exception(error)
 
-    def _context(self, lane: Lane, worker: int, time: int) -> Context:
+    def _context(self, lane: WorkerGroup, worker: int, time: int) -> Context:
         return Context(
             time,
             worker,
@@ -147,7 +147,7 @@ class Interpreter:
 
     # --- dispatching operations
 
-    def _pump(self, lane: Lane) -> None:
+    def _dispatch_available(self, lane: WorkerGroup) -> None:
         """Dispatch operations until the generator has none for any free worker."""
         if lane.timer is not None:
             if lane.sleeping:
@@ -161,12 +161,12 @@ class Interpreter:
         if lane.exhausted:
             self._finish_if_done()
 
-    def _dispatch_next(self, lane: Lane) -> bool:
+    def _dispatch_next(self, lane: WorkerGroup) -> bool:
         """Dispatch one operation; return False if the generator has none now."""
         untried, wake_at = lane.free, None
         lane.sleeping = False
         while untried:
-            worker = self._choose(untried)
+            worker = self._choose_free_worker(untried)
             untried &= ~(1 << worker)
             time = self._now()
             ctx = self._context(lane, worker, time)
@@ -190,7 +190,7 @@ class Interpreter:
             raise GeneratorStuck(repr(lane.generator)[:500])
         return False
 
-    def _choose(self, free: int) -> int:
+    def _choose_free_worker(self, free: int) -> int:
         """Choose a free worker at random, so that a low rate does not always use the same one."""
         if free & (free - 1) == 0:
             return free.bit_length() - 1
@@ -198,15 +198,15 @@ class Interpreter:
         rotated = free >> shift
         return shift + (rotated & -rotated).bit_length() - 1
 
-    def _on_timer(self, lane: Lane) -> None:
+    def _on_timer(self, lane: WorkerGroup) -> None:
         lane.timer = None
         try:
-            self._pump(lane)
+            self._dispatch_available(lane)
         except Exception as e:
             if self._finished is not None and not self._finished.done():
                 self._finished.set_exception(e)
 
-    def _dispatch(self, lane: Lane, worker: int, op: Op, time: int) -> None:
+    def _dispatch(self, lane: WorkerGroup, worker: int, op: Op, time: int) -> None:
         lane.free &= ~(1 << worker)
         op.index = self._next_index()
         self._record(op)
@@ -241,7 +241,7 @@ class Interpreter:
                 self._inbox[worker] = None
             self._dispatched[worker] = None
             self._complete(lane, worker, await self._invoke(worker, op))
-            self._pump(lane)
+            self._dispatch_available(lane)
 
     async def _invoke(self, worker: int, op: Op) -> Op:
         """Perform an operation.
@@ -258,10 +258,12 @@ class Interpreter:
             with contextlib.suppress(Exception):
                 await invoker.close()
             self._invokers[worker] = self._new_client(worker)
-            error = unclassified(f"{CRASHED}: {users_code.place(e) or users_code.said(e)}")
+            error = unclassified(
+                f"{CRASHED}: {users_code.locate_user_error(e) or users_code.describe_exception(e)}"
+            )
             return op.completed("info", error=error[:200])
 
-    def _complete(self, lane: Lane, worker: int, op: Op) -> None:
+    def _complete(self, lane: WorkerGroup, worker: int, op: Op) -> None:
         op.index = self._next_index()
         op.time = time = self._now()
         self._record(op)

@@ -7,14 +7,14 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Final, Protocol, runtime_checkable
 
-from harness.history.events import Noted
+from harness.history.events import RunEventPayload
 from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
-from harness.running.assembly import Parts
-from harness.running.auditing import ask_nodes, audit, look_for_crashes
+from harness.running.assembly import RunParts
+from harness.running.auditing import audit, look_for_crashes, probe_nodes
 from harness.running.context import RunContext
-from harness.running.driving import drive, play, read_again
+from harness.running.driving import drive, run_final_reads, run_script
 from harness.running.healing import heal
 from harness.running.starting import connect, prepare, start
 from harness.spec import Spec
@@ -22,9 +22,9 @@ from harness.workloads.base import Scripted
 
 Phase = Callable[[RunContext], Awaitable[None]]
 PHASES: Final[Sequence[Phase]] = (
-    start, prepare, connect, drive, heal, read_again, ask_nodes, audit, look_for_crashes,
+    start, prepare, connect, drive, heal, run_final_reads, probe_nodes, audit, look_for_crashes,
 )  # fmt: skip
-SCRIPTED: Final[Sequence[Phase]] = (start, prepare, play, look_for_crashes)
+SCRIPTED: Final[Sequence[Phase]] = (start, prepare, run_script, look_for_crashes)
 
 
 def after(phase: Phase, *more: Phase) -> Sequence[Phase]:
@@ -38,7 +38,7 @@ def recording_phases(record: Phase) -> Sequence[Phase]:
 
     `record` is the phase that runs and records those programs, and heals the faults.
     """
-    return start, prepare, record, ask_nodes, audit, look_for_crashes
+    return start, prepare, record, probe_nodes, audit, look_for_crashes
 
 
 @runtime_checkable
@@ -64,7 +64,7 @@ class RecordingWorkload(Protocol):
         """Return a new decoder for the lines of a history."""
         ...
 
-    def confirm(self, record: RunRecord, recorded: Recorded) -> Noted | None:
+    def confirm(self, record: RunRecord, recorded: Recorded) -> RunEventPayload | None:
         """Replay an invalid run's counterexamples on a fault-free server.
 
         Returns the replies as an event for the history, or None if there is nothing to replay.
@@ -80,7 +80,7 @@ class RecordingWorkload(Protocol):
         ...
 
 
-def phases_of(parts: Parts) -> Sequence[Phase]:
+def phases_of(parts: RunParts) -> Sequence[Phase]:
     """Return the phases that a run's workload needs."""
     if isinstance(parts.workload, RecordingWorkload):
         return parts.workload.phases(parts.spec)

@@ -23,15 +23,15 @@ import msgspec
 from harness.db import Disturbance
 from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
-from harness.history.migrations import check_known, upgraded
+from harness.history.migrations import reject_newer_format, upgrade_run_record
 from harness.history.record import FORMAT, Plan, PlannedFault, PlannedOperation
 from harness.inputs.files import to_utf8
 from harness.nemesis.definition import Definition
 from harness.nemesis.partition import Partition
-from harness.nemesis.protocol import Arguments, DrawContext, Fault, Lasting, Layer
-from harness.nemesis.selection import in_order, possible
+from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
+from harness.nemesis.selection import in_order, select_available_faults
 from harness.nemesis.system import System
-from harness.running.storm import draw_storm
+from harness.running.storm import generate_storm_plan
 from harness.spec import ALL, Spec
 from harness.streams import stream
 
@@ -56,7 +56,7 @@ TAKEOVER_OFFSET_MS = (-150, 100)  # relative to the takeover; held packets arriv
 DEMOTION_MS = 9000
 
 
-def draw_plan(
+def generate_plan(
     spec: Spec,
     system: System[Any, Any],
     named: Sequence[Fault],
@@ -70,7 +70,7 @@ def draw_plan(
 
     Raises `UsageError` if a fault is unavailable, or if none could affect the target or workload.
     """
-    faults = possible(spec.nemesis, named, system.target, system.env)
+    faults = select_available_faults(spec.nemesis, named, system.target, system.env)
     if not faults:
         return Plan()
     depends = depends_on | system.target.features.depends_on
@@ -84,7 +84,7 @@ def draw_plan(
     rng = stream(spec.seed, "faults")
     names = {f.name for f in harmful}
     for _ in range(MAX_ATTEMPTS):
-        plan = (draw_storm if spec.storm else _draw_cycles)(spec, system, faults, rng)
+        plan = (generate_storm_plan if spec.storm else _generate_cycles)(spec, system, faults, rng)
         if names.intersection(plan.kinds):
             return plan
     raise UsageError(
@@ -97,7 +97,7 @@ def _describe_disturbances(faults: Iterable[Fault]) -> str:
     return ", ".join(sorted({what for f in faults for what in f.traits.disturbs}))
 
 
-def _draw_cycles(
+def _generate_cycles(
     spec: Spec, system: System[Any, Any], faults: Sequence[Fault], rng: random.Random
 ) -> Plan:
     shuffles = spec.nemesis == ALL
@@ -114,7 +114,7 @@ def _draw_cycles(
     if shuffles and system.env.simulated:
         strength = rng.choice(STRENGTH_PERCENTS)
         if spec.interval_s is None:
-            interval_ms = _draw_interval_ms(rng, limit_ms)
+            interval_ms = _random_interval_ms(rng, limit_ms)
         # Each kind needs a cycle of its own at worst, and a cycle takes about four intervals.
         capacity = max(1, min(len(kinds), limit_ms // (4 * interval_ms + lasts_ms)))
         names = {f.name for f in rng.sample(kinds, rng.randint(1, capacity))}
@@ -134,14 +134,14 @@ def _draw_cycles(
     while began_ms < limit_ms:
         chosen: Sequence[Fault] = kinds
         if shuffles:
-            chosen, left = take_kinds(left or rng.sample(kinds, len(kinds)), rng)
+            chosen, left = take_compatible_faults(left or rng.sample(kinds, len(kinds)), rng)
         if one_cycle and spec.interval_s is None:
             interval_ms = min(interval_ms, limit_ms * 5 // (7 * (len(chosen) + 1)))
         chance = DrawContext(rng=rng, strength_percent=strength, together=chosen)
         step_ms = max(MIN_INTERVAL_MS, interval_ms)
         rest_ms = step_ms if spec.rest_s is None else round(spec.rest_s * 1000)
         timing = _CycleTiming(step_ms, rest_ms, lasts_ms, brisk=is_paced and not shuffles)
-        cycle, began_ms = _cycle(chosen, began_ms, timing, limit_ms, chance, system)
+        cycle, began_ms = _plan_cycle(chosen, began_ms, timing, limit_ms, chance, system)
         planned += cycle
         began_ms += _demotion_ms(spec, system, chosen)
         if one_cycle:
@@ -160,7 +160,7 @@ def _demotion_ms(spec: Spec, system: System[Any, Any], chosen: Sequence[Fault]) 
     return DEMOTION_MS if follows_sentinels and partitions and spec.interval_s is None else 0
 
 
-def _draw_interval_ms(rng: random.Random, limit_ms: int) -> int:
+def _random_interval_ms(rng: random.Random, limit_ms: int) -> int:
     """Choose 0.2 to 2 s in tenths of a second, at most an eighth of the run."""
     return 100 * rng.randint(2, max(2, min(20, round(limit_ms / 800))))
 
@@ -181,7 +181,7 @@ class _CycleTiming(NamedTuple):
     brisk: bool
 
 
-def _cycle(
+def _plan_cycle(
     chosen: Sequence[Fault],
     began_ms: int,
     timing: _CycleTiming,
@@ -200,7 +200,7 @@ def _cycle(
         # A fault that begins just before the end would do nothing.
         if now + interval_ms // 2 <= limit_ms:
             begun.append((now, fault, arguments))
-        if isinstance(fault, Lasting):
+        if isinstance(fault, SlowToInject):
             now += fault.injection_ms(arguments, system.target)
     until = now + max(lasts_ms, _jittered(interval_ms, chance.rng))
     if (
@@ -224,7 +224,9 @@ def _jittered(ms: int, rng: random.Random) -> int:
     return ms * rng.randint(60, 140) // 100
 
 
-def take_kinds(left: Sequence[Fault], rng: random.Random) -> tuple[list[Fault], list[Fault]]:
+def take_compatible_faults(
+    left: Sequence[Fault], rng: random.Random
+) -> tuple[list[Fault], list[Fault]]:
     """Return one to three compatible faults from the front of `left`, and the remaining ones."""
     size = rng.randint(1, MAX_KINDS_PER_CYCLE)
     chosen: list[Fault] = []
@@ -262,7 +264,7 @@ def read_whole_plan(path: Path) -> Plan:
     """
     try:
         data = msgspec.json.decode(to_utf8(path.read_bytes()))
-        faults = msgspec.convert(_planned(path, data), tuple[PlannedFault, ...])
+        faults = msgspec.convert(_extract_faults(path, data), tuple[PlannedFault, ...])
         found = data.get("operations") if isinstance(data, dict) else None
         return Plan(
             faults=faults, operations=msgspec.convert(found, tuple[PlannedOperation, ...] | None)
@@ -281,14 +283,16 @@ def read_whole_plan(path: Path) -> Plan:
         ) from e
 
 
-def _planned(path: Path, data: Any) -> Any:
+def _extract_faults(path: Path, data: Any) -> Any:
     """Return the faults in a file, as plain data."""
     if not isinstance(data, dict):
         return data
-    check_known(path, data.get("format"), FORMAT)
+    reject_newer_format(path, data.get("format"), FORMAT)
     # A test.json; before format 2, the faults are only in the history.
     if "environment" in data:
-        data = upgraded(data, path, lambda: read_history(path.with_name("history.jsonl"))[0])
+        data = upgrade_run_record(
+            data, path, lambda: read_history(path.with_name("history.jsonl"))[0]
+        )
     if "plan" not in data:
         raise UsageError(f"--plan {path}: the file contains no plan")
     return data["plan"]
@@ -308,7 +312,7 @@ def check_operations(given: Sequence[PlannedOperation], spec: Spec, where: str) 
             )
 
 
-def complete(
+def complete_plan(
     given: Sequence[PlannedFault],
     spec: Spec,
     system: System[Any, Any],
@@ -360,7 +364,7 @@ def complete_arguments(
         arguments = {name: value for name, value in sampled.items() if name not in optional} | given
     try:
         if isinstance(fault, Definition):
-            fault.check_given(given)
+            fault.validate_arguments(given)
         msgspec.convert(arguments, fault.takes)
         for name, hint in get_type_hints(fault.takes, include_extras=True).items():
             for meta in getattr(hint, "__metadata__", ()):

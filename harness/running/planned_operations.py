@@ -24,7 +24,7 @@ from harness.history.record import PlannedOperation
 from harness.workloads.base import Workload
 
 
-class Repeated(msgspec.Struct, frozen=True):
+class PlanReplayer(msgspec.Struct, frozen=True):
     """Emits each operation at its planned time, or as soon as its client is free.
 
     Attributes:
@@ -48,7 +48,7 @@ class Repeated(msgspec.Struct, frozen=True):
         if not queue[1:]:
             del left[ctx.worker]
         value = self.adapt_value(first.f, first.value)
-        return invocation(ctx, first.f, value, node=first.node, how=first.how), Repeated(
+        return invocation(ctx, first.f, value, node=first.node, how=first.how), PlanReplayer(
             left, self.adapt_value
         )
 
@@ -56,10 +56,10 @@ class Repeated(msgspec.Struct, frozen=True):
         return self
 
 
-def repeated(operations: Sequence[PlannedOperation], workload: Workload) -> Generator:
+def replay_operations(operations: Sequence[PlannedOperation], workload: Workload) -> Generator:
     """Return the generator of the operations of a plan."""
     by_client: dict[int, list[PlannedOperation]] = {}
     for each in sorted(operations, key=lambda queue: queue.at_s):
         by_client.setdefault(each.client, []).append(each)
     adapt_value = workload.asked_now
-    return Repeated(by_client, adapt_value)
+    return PlanReplayer(by_client, adapt_value)

@@ -9,7 +9,7 @@ import msgspec
 
 from harness.db import Database, Probes
 from harness.environments.protocol import Environment
-from harness.history.events import LagSeen, NodeRole, RolesSeen, What
+from harness.history.events import EventPayload, LagSeen, NodeRole, RolesSeen
 from harness.history.events import Primaries as PrimariesSeen
 
 # Events are split into chunks, because a line of the history has a size limit.
@@ -18,7 +18,7 @@ POLL_S = 0.25
 MAX_IDLE_NS = 60 * 10**9
 
 
-class Primaries:
+class PrimaryTracker:
     """Records changes of primaries, roles and replica lag. `now` returns the nanoseconds since the
     clients started.
 
@@ -76,7 +76,7 @@ class Primaries:
         if lag != (self._lags[-1][1] if self._lags else {}):
             self._lags.append((now, lag))
 
-    def events(self) -> Iterator[What]:
+    def events(self) -> Iterator[EventPayload]:
         """Yield everything that was recorded, one event for each line of the history."""
         if not self._env.simulated:
             self.update()

@@ -6,19 +6,19 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from harness.history.record import Asked, Found, Promise, RunRecord
+from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
 from harness.inputs.suggestions import options_of
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.workloads.base import Scripted
 
 
-def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
+def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
     """Return the content of test.json as known so far. `started`: whether the servers are up."""
     spec, plan, target = run.spec, run.parts.plan, run.target
     remedies = list(target.remedies(plan.kinds))
     sooner = target.features.sooner
-    weakness = volatile(run)
+    weakness = data_loss_warning(run)
     return RunRecord(
         spec=spec,
         command=spec.command(),
@@ -39,12 +39,12 @@ def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
         suggested_options={
             str(each): options_of(each) for each in (weakness, *remedies, sooner) if each
         },
-        asked=_asked(run),
-        found=_found(run) if started else None,
+        asked=_run_requirements(run),
+        found=_discovered_configuration(run) if started else None,
     )
 
 
-def begin_time(run: RunContext) -> None:
+def start_history_clock(run: RunContext) -> None:
     """Set the history's time zero, and store its wall-clock time for comparison with the logs."""
     run.begin_time()
     now = datetime.now(UTC).astimezone()
@@ -54,23 +54,23 @@ def begin_time(run: RunContext) -> None:
     run.folder.write_record(record)
 
 
-def _asked(run: RunContext) -> Asked:
+def _run_requirements(run: RunContext) -> ResolvedSpec:
     parts = {"target": run.target, "environment": run.env, "workload": run.workload}
     generated = run.parts.plan.operations is None  # a plan's own operations have no minimum counts
-    return Asked(
+    return ResolvedSpec(
         classes={name: _class_name(each) for name, each in parts.items()},
         promises=sorted(run.target.features.promises),
         minimum=dict(run.workload.minimum) if generated else {},
         harms={fault.name: fault.traits.harms for fault in run.faults},
         claims=list(run.workload.claims()),
         invariants=bool(run.target.features.broken_invariant),
-        under=_promises(run),
+        under=_guarantees_by_fault(run),
         protocol=run.parts.protocol,
         unchecked=run.probes.unchecked(),
     )
 
 
-def _promises(run: RunContext) -> dict[str, Promise]:
+def _guarantees_by_fault(run: RunContext) -> dict[str, Promise]:
     target = run.target
     found = {f.name: target.promise_under(f.name, f.traits.known_to_disturb) for f in run.faults}
     return {name: promise for name, promise in found.items() if promise is not None}
@@ -80,14 +80,16 @@ def _class_name(instance: object) -> str:
     return f"{type(instance).__module__}:{type(instance).__qualname__}"
 
 
-def _found(run: RunContext) -> Found:
+def _discovered_configuration(run: RunContext) -> DiscoveredServers:
     target = run.target
     settings = target.features.found_settings
     shards = list(target.topology().shards)
-    return Found(shards=shards, settings={node: dict(values) for node, values in settings.items()})
+    return DiscoveredServers(
+        shards=shards, settings={node: dict(values) for node, values in settings.items()}
+    )
 
 
-def volatile(run: RunContext) -> str | None:
+def data_loss_warning(run: RunContext) -> str | None:
     """Return why the target may lose data when killed; None if it cannot, or no fault kills."""
     kills = any(fault.traits.ends_processes for fault in run.faults)
     synced = run.concern is not None and run.concern.local  # clients wait for fsync

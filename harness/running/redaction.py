@@ -36,7 +36,7 @@ class Redactor:
     def __call__(self, text: bytes) -> bytes:
         return text if self._pattern is None else self._pattern.sub(b"(redacted)", text)
 
-    def in_text(self, text: str) -> str:
+    def redact_text(self, text: str) -> str:
         """Redact a string."""
         return self(text.encode(errors="replace")).decode(errors="replace")
 

@@ -2,8 +2,8 @@
 
 Names are resolved here, once, before anything starts. Repeated lookups could give different
 results, because a user's module may change during a run, and their errors would come late. Phases
-and checkers receive objects, and whatever must be known later is stored in test.json (see `Asked`).
-Checking a stored run looks up only its workload, whose checks are code.
+and checkers receive objects, and whatever must be known later is stored in test.json (see
+`ResolvedSpec`). Checking a stored run looks up only its workload, whose checks are code.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from harness.client import WriteConcern
 from harness.db import Database, features_of
 from harness.environments.nodes import node_names
 from harness.errors import UsageError
-from harness.history.record import Asked, PlannedFault, RunRecord, TargetInfo
+from harness.history.record import PlannedFault, ResolvedSpec, RunRecord, TargetInfo
 from harness.inputs.credentials import Credentials
-from harness.inputs.placement import naming
+from harness.inputs.placement import node_naming_option
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.registry import compat, load, names
+from harness.running.simulator_config import with_random_simulator_config
 from harness.running.worker import Worker
-from harness.running.world import with_world
 from harness.spec import ALL, APPLICATION, FLAGS, Spec
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.values import Values
@@ -46,7 +46,7 @@ class Resolved:
         environment: The environment's class.
         target: The target's class.
         workload: The workload's class.
-        protocol: See `Asked`.
+        protocol: See `ResolvedSpec`.
         faults: One instance of each requested kind of fault, by name.
         concern: The acknowledgements required for each write.
     """
@@ -67,7 +67,7 @@ class Resolved:
         if name is None:
             return self
         spec = msgspec.structs.replace(self.spec, target=name)
-        return replace(self, spec=spec, target=_target(spec, load(TARGETS, spec.target)))
+        return replace(self, spec=spec, target=_target_class(spec, load(TARGETS, spec.target)))
 
 
 def resolved(spec: Spec) -> Spec:
@@ -77,10 +77,15 @@ def resolved(spec: Spec) -> Spec:
 
 def _with_defaults(spec: Spec, target: Any, environment: Any) -> Spec:
     default_nodes = features_of(target).usual_nodes
-    if default_nodes and spec.nodes is None and not spec.addresses and naming(spec.place) is None:
+    if (
+        default_nodes
+        and spec.nodes is None
+        and not spec.addresses
+        and node_naming_option(spec.place) is None
+    ):
         spec = msgspec.structs.replace(spec, nodes=default_nodes)
     needs_random_world = environment.simulated and spec.nemesis == ALL and spec.world is None
-    return with_world(spec) if needs_random_world else spec
+    return with_random_simulator_config(spec) if needs_random_world else spec
 
 
 def resolve(
@@ -92,11 +97,11 @@ def resolve(
     """
     target, environment = load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment)
     protocol = _protocol(spec, target)
-    workload = _workload(spec, protocol)
+    workload = _workload_factory(spec, protocol)
     spec = _with_defaults(spec, target, environment)
     _check_env_options(spec, getattr(environment, "options", {}))
     if plan is None:
-        faults = catalogue.named(spec.nemesis, spec.fault_commands)
+        faults = catalogue.parse_nemesis_option(spec.nemesis, spec.fault_commands)
     else:
         kinds = dict.fromkeys(each.fault for each in plan)
         faults = [catalogue.fault(kind, spec.fault_commands) for kind in kinds]
@@ -108,12 +113,12 @@ def resolve(
             _credentials(spec, password), any_name=getattr(environment, "by_address", False)
         ),
         environment=environment,
-        target=_target(spec, target),
+        target=_target_class(spec, target),
         workload=workload,
         protocol=protocol,
-        worker=_worker(protocol),
+        worker=_worker_class(protocol),
         faults={fault.name: fault for fault in faults},
-        concern=_concern(spec, protocol),
+        concern=_parse_write_concern(spec, protocol),
     )
 
 
@@ -137,7 +142,7 @@ def _credentials(spec: Spec, password: str | None) -> Credentials:
     return result
 
 
-def _target(spec: Spec, kind: Any) -> Any:
+def _target_class(spec: Spec, kind: Any) -> Any:
     """Validate --bug and --command, and return the class to use. Raises `UsageError`."""
     features = features_of(kind)
     bugs = features.bugs
@@ -197,10 +202,10 @@ def _protocol(spec: Spec, target: type[Database]) -> str:
 
 def workload_class(name: str, protocol: str) -> Any:
     """Return the class of a workload for a protocol. Raises `UsageError`."""
-    return bound(load(WORKLOADS, name), protocol)
+    return with_protocol_binding(load(WORKLOADS, name), protocol)
 
 
-def bound(kind: Any, protocol: str) -> Any:
+def with_protocol_binding(kind: Any, protocol: str) -> Any:
     """Return a workload class with its binding to a protocol, if it has one. A user's subclass of a
     database-neutral workload inherits the binding."""
     for base in kind.__mro__:
@@ -218,19 +223,19 @@ def bound(kind: Any, protocol: str) -> Any:
     return kind
 
 
-def _workload(spec: Spec, protocol: str) -> Any:
+def _workload_factory(spec: Spec, protocol: str) -> Any:
     """Return the factory of a spec's workload. Raises `UsageError`."""
     if spec.driver is not None:
         return partial(load(WORKLOADS, APPLICATION).by_driver, spec.workload)
     return workload_class(spec.workload, protocol)
 
 
-def _worker(protocol: str) -> type[Worker]:
+def _worker_class(protocol: str) -> type[Worker]:
     return load(WORKERS, protocol) if protocol else Worker
 
 
-def _concern(spec: Spec, protocol: str) -> WriteConcern | None:
-    concern = _worker(protocol).parse_concern(spec.write_concern)
+def _parse_write_concern(spec: Spec, protocol: str) -> WriteConcern | None:
+    concern = _worker_class(protocol).parse_concern(spec.write_concern)
     if concern and spec.timeout_s is not None and spec.timeout_s < concern.least_timeout_s:
         raise UsageError(
             f"--write-concern requires a --timeout of at least {concern.least_timeout_s:g} s, "
@@ -257,7 +262,7 @@ def _check_env_options(spec: Spec, declared: Mapping[str, str]) -> None:
 # --- recorded runs
 
 
-def promises_of(record: RunRecord) -> frozenset[str]:
+def recorded_guarantees(record: RunRecord) -> frozenset[str]:
     """Return the target's recorded guarantees, or else those of its class. Raises `UsageError`."""
     asked = record.asked
     if asked is not None and asked.promises is not None:
@@ -270,12 +275,12 @@ def complete_record(record: RunRecord) -> RunRecord:
 
     Raises `UsageError` if a class no longer exists.
     """
-    asked = record.asked or Asked()
+    asked = record.asked or ResolvedSpec()
     harms = dict(asked.harms)
     for kind in record.faults:
         if kind not in harms:
             harms[kind] = catalogue.fault(kind, record.spec.fault_commands).traits.harms
-    promises = sorted(promises_of(record))
+    promises = sorted(recorded_guarantees(record))
     asked = msgspec.structs.replace(asked, harms=harms, promises=promises)
     return msgspec.structs.replace(record, asked=asked)
 
@@ -284,8 +289,8 @@ def workload_of(record: RunRecord) -> Workload:
     """Recreate the workload of a stored run. Raises `UsageError` if its class no longer exists."""
     nodes = record.nodes or node_names(record.spec.node_count)
     return make_workload(
-        record.spec, nodes, record.target, record.prefix, promises=promises_of(record),
-        protocol=(record.asked or Asked()).protocol,
+        record.spec, nodes, record.target, record.prefix, promises=recorded_guarantees(record),
+        protocol=(record.asked or ResolvedSpec()).protocol,
     )  # fmt: skip
 
 
@@ -313,7 +318,7 @@ def make_workload(
         promises = features_of(load(TARGETS, spec.target)).promises
     if protocol is None:
         protocol = _protocol(spec, load(TARGETS, spec.target))
-    result: Workload = (kind or _workload(spec, protocol))(
+    result: Workload = (kind or _workload_factory(spec, protocol))(
         WorkloadOptions(
             nodes=tuple(nodes),
             concurrency=spec.concurrency,
@@ -325,7 +330,7 @@ def make_workload(
             clock_error_ms=info.clock_error_ms,
             owned=owned,
             max_loss_s=spec.max_loss_s,
-            concern=_worker(protocol).parse_concern(spec.write_concern),
+            concern=_worker_class(protocol).parse_concern(spec.write_concern),
             values=Values(spec.seed, spec.value_size),
             keys=spec.keys,
             replicas_of=replicas_of,

@@ -8,14 +8,14 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Doubt
 from harness.history.record import RunRecord
 from harness.results import Run
-from harness.running.assembly import Parts
+from harness.running.assembly import RunParts
 from harness.running.auditing import has_crashed, look_for_crashes
 from harness.running.context import RunContext
 from harness.running.events import Listener
 from harness.running.invariants import StopOnBrokenInvariant
 from harness.running.phases import Phase, phases_of
 from harness.running.progress import Notify, Progress
-from harness.running.record import record_of
+from harness.running.record import build_run_record
 from harness.running.starting import begin_recording
 
 
@@ -24,7 +24,7 @@ class Runner:
 
     def __init__(
         self,
-        parts: Parts,
+        parts: RunParts,
         run: Run,
         *,
         say: Notify = lambda text: None,
@@ -38,7 +38,7 @@ class Runner:
 
     def record(self) -> RunRecord:
         """Return the content of test.json."""
-        return record_of(self._context)
+        return build_run_record(self._context)
 
     async def execute(self) -> None:
         """Execute the run; raises `HarnessError`. In any case, stop everything that was started."""

@@ -9,13 +9,13 @@ from collections.abc import Callable
 from harness.environments.protocol import CanCutClients, CanPartition, CanStart, Preloads
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed, HistoryError, Unreachable
-from harness.history.events import invoked as invocation_of
+from harness.history.events import encode_invocation as invocation_of
 from harness.history.operations import NEMESIS, Op
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
-from harness.running.record import record_of, volatile
-from harness.workloads.base import Prepared
+from harness.running.record import build_run_record, data_loss_warning
+from harness.workloads.base import PreparesOnServer
 
 PREPARE_TIMEOUT_S = 10.0
 
@@ -24,20 +24,20 @@ async def start(run: RunContext) -> None:
     """Start the servers, or connect to them, and begin to record."""
     run.folder.create()
     doing = "starting" if isinstance(run.env, CanStart) else "connecting to"
-    run.begin("start", f"{doing} {counted(len(run.env.nodes), 'node')}")
+    run.begin("start", f"{doing} {format_count(len(run.env.nodes), 'node')}")
     run.undo.callback(shutil.rmtree, run.folder.path / "data", ignore_errors=True)
     run.undo.push_async_callback(run.env.close)
     run.undo.push_async_callback(run.target.close)
     try:
         await run.env.open()
-        run.folder.write_record(record_of(run))
+        run.folder.write_record(build_run_record(run))
         await run.target.start()
         if isinstance(run.env, Preloads):
             await run.env.check_preloaded()
     except EnvironmentFailed as e:
         raise Unreachable(str(e)) from e
-    run.folder.write_record(record_of(run, started=True))
-    why = volatile(run)
+    run.folder.write_record(build_run_record(run, started=True))
+    why = data_loss_warning(run)
     if why is not None:
         run.tell(why)
     begin_recording(run)
@@ -48,10 +48,10 @@ def begin_recording(run: RunContext) -> None:
     if not run.records:
         run.folder.link_latest()
         run.open_history()
-        run.undo.push(_ending_history(run))
+        run.undo.push(_history_closer(run))
 
 
-def _ending_history(run: RunContext) -> Callable[..., None]:
+def _history_closer(run: RunContext) -> Callable[..., None]:
     """Return a callback that closes the history, without masking an error of the run."""
 
     def close(kind: type[BaseException] | None, *_: object) -> None:
@@ -63,13 +63,13 @@ def _ending_history(run: RunContext) -> Callable[..., None]:
 
 async def prepare(run: RunContext) -> None:
     """Let the workload and the write concern query the server for what it supports."""
-    run.undo.push_async_callback(_release, run)
+    run.undo.push_async_callback(_close_clients_and_clean_up, run)
     workload = run.workload
     shard = run.target.topology().shards[0]  # the nodes of all shards run the same version
-    if isinstance(workload, Prepared):
+    if isinstance(workload, PreparesOnServer):
         await run.probes.ask_primary(shard, workload.prepare, PREPARE_TIMEOUT_S)
     if run.concern is not None:
-        await run.probes.ask_primary(shard, run.concern.refuse_unknown, PREPARE_TIMEOUT_S)
+        await run.probes.ask_primary(shard, run.concern.require_server_support, PREPARE_TIMEOUT_S)
 
 
 async def connect(run: RunContext) -> None:
@@ -82,7 +82,7 @@ async def connect(run: RunContext) -> None:
         await run.clients.connect()
 
 
-async def _release(run: RunContext) -> None:
+async def _close_clients_and_clean_up(run: RunContext) -> None:
     await run.clients.close()
     if not isinstance(run.env, CanStart):
         await shielded(_clean_up(run))
@@ -91,7 +91,7 @@ async def _release(run: RunContext) -> None:
 
 async def _clean_up(run: RunContext) -> None:
     """Heal all faults and delete the run's keys on existing servers, even after an interrupt."""
-    for ended in run.nemesis.healing():
+    for ended in run.nemesis.faults_to_heal():
         f, value = invocation_of(ended)
         done = await run.nemesis.invoke(Op(0, run.now(), "invoke", NEMESIS, f, value))
         if done.error is not None:

@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.history.record import Plan, PlannedFault
-from harness.nemesis.protocol import Arguments, DrawContext, Fault, Lasting, Layer
+from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
 from harness.nemesis.system import System
 from harness.spec import Spec
 
@@ -31,7 +31,7 @@ WAITS_PER_MILLE: Final = (8, 16, 32, 64, 125, 250, 500, 1000)
 STRENGTH_PERCENTS: Final = (50, 100, 100, 200, 400)  # used only in simulations
 
 
-def draw_storm(
+def generate_storm_plan(
     spec: Spec, system: System[Any, Any], kinds: Sequence[Fault], rng: random.Random
 ) -> Plan:
     """Generate a plan in which faults of different kinds overlap arbitrarily."""
@@ -58,13 +58,13 @@ def draw_storm(
         if fault.name in lasting:
             end(fault, now)
             continue
-        while conflicting := [each for each in active() if _conflict(each, fault)]:
+        while conflicting := [each for each in active() if _faults_conflict(each, fault)]:
             end(conflicting[0], now)
         strength = rng.choice(STRENGTH_PERCENTS) if system.env.simulated else 100
         chance = DrawContext(rng=rng, strength_percent=strength, together=(fault,))
         arguments = fault.draw(chance, system)
         lasting[fault.name] = fault, now, arguments
-        if isinstance(fault, Lasting):
+        if isinstance(fault, SlowToInject):
             now += fault.injection_ms(arguments, system.target)
     while lasting:
         end(max(active(), key=_is_exclusive), limit_ms)
@@ -80,7 +80,7 @@ def _is_exclusive(fault: Fault) -> bool:
     return fault.traits.layer is Layer.PROCESSES and fault.traits.disturbs != {"processes"}
 
 
-def _conflict(one: Fault, other: Fault) -> bool:
+def _faults_conflict(one: Fault, other: Fault) -> bool:
     both = one.traits.layer is other.traits.layer is Layer.PROCESSES
     return both and (_is_exclusive(one) or _is_exclusive(other))
 

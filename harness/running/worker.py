@@ -24,7 +24,7 @@ from harness.errors import UsageError
 from harness.history.files import LINE_BYTES_MAX, encode
 from harness.history.operations import Op, OpType, wrong_reply
 from harness.host import Address
-from harness.inputs import code as users_code
+from harness.inputs import user_errors as users_code
 from harness.points import sometimes
 from harness.topology import Shard, Topology, slot_of
 from harness.workloads.base import Workload
@@ -113,18 +113,18 @@ class Worker:
         nodes = [self._leaderless_node(shard) or shard.primary for shard in topology.shards]
         with contextlib.suppress(ConnectFailed):
             for node in filter(None, nodes):
-                await self._connected(node, readonly=False)
+                await self._get_open_client(node, readonly=False)
 
     async def invoke(self, op: Op, /) -> Op:
         """Perform an operation and return its completion."""
         node = None
         try:
             node = await self._route(op)
-            client = await self._connected(node, readonly=op.node is not None)
+            client = await self._get_open_client(node, readonly=op.node is not None)
         except ConnectFailed as e:
             self._forget_route(op, node)
             await asyncio.sleep(BACKOFF_S)
-            return not_sent(op, e)
+            return fail_unsent_operation(op, e)
         return await self._send(op, node, client)
 
     async def close(self) -> None:
@@ -137,8 +137,8 @@ class Worker:
             async with asyncio.timeout(self._options.timeout_s):
                 done = await client.invoke(op)
         except Exception as e:
-            return await self._failed(op, node, client, e)
-        done = self._validated(op, done)
+            return await self._complete_after_error(op, node, client, e)
+        done = self._validate_completion(op, done)
         done.node = node
         if len(encode(done)) > LINE_BYTES_MAX - 64:
             type: OpType = "fail" if op.f in self._workload.reads else "info"
@@ -147,7 +147,7 @@ class Worker:
 
     # --- connections
 
-    async def _connected(self, node: str, *, readonly: bool) -> Client:
+    async def _get_open_client(self, node: str, *, readonly: bool) -> Client:
         """Return an open client for a node. Raises `ConnectFailed`."""
         client = self._clients.get((node, readonly))
         if client is None or not self._is_open(client):
@@ -244,20 +244,22 @@ class Worker:
             readonly=readonly,
         )
         address = database.env.address(node, seen_from=self._options.host)
-        return _Guarded(database.clients[self._workload.name], address, options)
+        return _GuardedClient(database.clients[self._workload.name], address, options)
 
     def _is_open(self, client: Client) -> bool:
         return True  # a client is discarded after any error
 
-    async def _failed(self, op: Op, node: str, client: Client, error: Exception) -> Op:
+    async def _complete_after_error(
+        self, op: Op, node: str, client: Client, error: Exception
+    ) -> Op:
         """Return the completion of an operation whose client raised an exception."""
         self._forget_route(op, node)
         definite = op.f in self._workload.reads or client.is_definite(error)
         await self._disconnect(node)
         await asyncio.sleep(BACKOFF_S)
-        return op.completed("fail" if definite else "info", error=_describe(error), node=node)
+        return op.completed("fail" if definite else "info", error=_describe_error(error), node=node)
 
-    def _validated(self, op: Op, done: Op) -> Op:
+    def _validate_completion(self, op: Op, done: Op) -> Op:
         """Return a completion as it will be stored.
 
         Raises `TypeError` if it is malformed; the interpreter records that as a crash of the
@@ -278,7 +280,7 @@ class Worker:
         return done
 
 
-def not_sent(op: Op, error: ConnectFailed) -> Op:
+def fail_unsent_operation(op: Op, error: ConnectFailed) -> Op:
     """Return the completion of an operation for which no connection could be opened."""
     text = wrong_reply(str(error)) if error.wrong_reply else f"connect: {error}"
     return op.completed("fail", error=text)
@@ -298,7 +300,7 @@ def _node_in_shard(node: str, shard: Shard, topology: Topology) -> str:
     return shard.nodes[everywhere.index(node) % len(shard.nodes)]
 
 
-def _describe(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """Return the text to record for an exception.
 
     Unless it is a network error, the text includes the line in the user's code, because the cause
@@ -308,11 +310,11 @@ def _describe(error: Exception) -> str:
         return "timeout"
     if isinstance(error, WrongReply):
         return wrong_reply(str(error)[:160])
-    place = None if isinstance(error, OSError | EOFError) else users_code.place(error)
-    return " ".join((place or users_code.said(error)).split())[:160]
+    place = None if isinstance(error, OSError | EOFError) else users_code.locate_user_error(error)
+    return " ".join((place or users_code.describe_exception(error)).split())[:160]
 
 
-class _Guarded(Client):
+class _GuardedClient(Client):
     """Wraps a user's client, so that none of its errors can end or stall the run."""
 
     def __init__(self, kind: type[Client], address: Address, options: ClientOptions) -> None:
@@ -322,13 +324,13 @@ class _Guarded(Client):
 
     async def open(self) -> None:
         try:
-            with _contained():
+            with _convert_exit_to_error():
                 self._inner = self._kind(self.address, self.options)
                 async with asyncio.timeout(self.options.timeout_s):
                     await self._inner.open()
         except Exception as e:
             await self.close()
-            raise ConnectFailed(_describe(e)) from e
+            raise ConnectFailed(_describe_error(e)) from e
         except asyncio.CancelledError:
             await self.close()
             raise
@@ -336,11 +338,11 @@ class _Guarded(Client):
     async def invoke(self, op: Op, /) -> Op:
         await asyncio.sleep(0)  # a client that never suspends would starve the nemesis
         # Copy the value: the client may mutate it, but the history and the generator share it.
-        with _contained():
+        with _convert_exit_to_error():
             return await self._inner.invoke(copy.deepcopy(op))
 
     async def close(self) -> None:
-        with contextlib.suppress(Exception), _contained():
+        with contextlib.suppress(Exception), _convert_exit_to_error():
             async with asyncio.timeout(self.options.timeout_s):
                 await self._inner.close()
 
@@ -351,7 +353,7 @@ class _Guarded(Client):
 
 
 @contextlib.contextmanager
-def _contained() -> Iterator[None]:
+def _convert_exit_to_error() -> Iterator[None]:
     """Turn `SystemExit` and a stray `CancelledError` into ordinary errors."""
     try:
         yield

@@ -24,7 +24,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from harness.errors import HarnessError
-from harness.pipeline import UNFIT
+from harness.pipeline import WORKLOAD_MISMATCH_ERRORS
 from harness.report.overview import FIGURES, differences, tests
 from harness.report.template import policy, rendered
 from harness.results.listing import Entry
@@ -110,7 +110,7 @@ class Pages:
             return RedirectResponse(f"/runs/{quote(path)}/{REPORT}")
         try:
             update = update_since(folder, int(since))
-        except (HarnessError, *UNFIT) as e:
+        except (HarnessError, *WORKLOAD_MISMATCH_ERRORS) as e:
             raise HTTPException(503, "the files of this run cannot be read") from e
         return Response(
             msgspec.json.encode(update), media_type="application/json", headers=headers()

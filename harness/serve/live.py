@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from harness.errors import HistoryError
-from harness.history.files import uncollected
+from harness.history.files import gc_disabled
 from harness.history.operations import NEMESIS, History, Op
 from harness.history.record import Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
@@ -162,7 +162,7 @@ def _history(path: Path, since: int) -> History:
     history = History()
     begun: set[int | str] = set()
     try:
-        with uncollected():
+        with gc_disabled():
             for line in _lines(path, since):
                 op = _operation.decode(line)
                 if op.process == NEMESIS or op.type == "invoke":

@@ -63,17 +63,17 @@ def _has_current_viewer(report: Path) -> bool:
 def _live(path: Path) -> str | None:
     try:
         return live.page(path)
-    except (HarnessError, *pipeline.UNFIT):
+    except (HarnessError, *pipeline.WORKLOAD_MISMATCH_ERRORS):
         return None
 
 
 def _regenerate(run: Run) -> str:
     """Render the report of a checked run; "" if its files are insufficient."""
     try:
-        checked = pipeline.judged_before(run)
+        checked = pipeline.load_checked_run(run)
         keys_of = checked.workload.keys_of
         return render(
             document(checked.record, checked.results, checked.recorded, keys_of), run.path
         )
-    except (HarnessError, *pipeline.UNFIT):
+    except (HarnessError, *pipeline.WORKLOAD_MISMATCH_ERRORS):
         return ""

@@ -22,7 +22,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextvars import copy_context
 
-from harness.host import check_range, flat
+from harness.host import check_range, require_flat_name
 from harness.native._core import Callback
 from harness.points import sometimes
 from harness.simulation.loop import SimulatedLoop
@@ -102,7 +102,7 @@ class SimulatedDisk:
         return bytes(content[offset:end])
 
     def append(self, name: str, data: bytes) -> None:
-        file = self._files.get(flat(name))
+        file = self._files.get(require_flat_name(name))
         if file is None:
             file = self._files[name] = _File()
             self._names_pending.append((None, name, file))
@@ -130,7 +130,7 @@ class SimulatedDisk:
 
     def rename(self, old: str, new: str) -> None:
         file = self._file(old)
-        if flat(new) == old:
+        if require_flat_name(new) == old:
             return
         del self._files[old]
         self._files[new] = file
@@ -270,7 +270,7 @@ class SimulatedDisk:
         self._names_synced += covered
 
     def _file(self, name: str) -> _File:
-        file = self._files.get(flat(name))
+        file = self._files.get(require_flat_name(name))
         if file is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
         return file

@@ -11,18 +11,18 @@ import msgspec
 
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, UsageError
-from harness.history.events import FaultBegan, FaultEnded, invoked, was_skipped
+from harness.history.events import FaultBegan, FaultEnded, encode_invocation, was_skipped
 from harness.history.operations import NEMESIS, Op
 from harness.history.record import Plan, PlannedFault
 from harness.host import Address
-from harness.inputs.addresses import joined
+from harness.inputs.addresses import format_server_addresses
 from harness.nemesis.nemesis import ELECTION_S, RETRY_S
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
 from harness.printing import echo
 from harness.running.context import RunContext
 from harness.running.phases import RecordingWorkload
 from harness.running.plan import MIN_FAULT_S
-from harness.running.record import record_of
+from harness.running.record import build_run_record
 from harness.spec import NONE
 from harness.streams import stream
 from harness.testing.fault_syntax import parse_fault
@@ -85,7 +85,7 @@ class Routing(msgspec.Struct, kw_only=True):
     addresses: dict[str, Address]
 
 
-class Controller:
+class FaultController:
     """Carries out the requests to a running database. Its methods raise `HarnessError`."""
 
     def __init__(self, run: RunContext, *, always_settle: bool = False) -> None:
@@ -115,7 +115,7 @@ class Controller:
         primaries = run.target.topology().primaries
         nodes = {
             process: Node(
-                address=joined([self._address(process)]),
+                address=format_server_addresses([self._address(process)]),
                 role="primary" if process in primaries
                 else "replica" if process in run.env.nodes else None,
                 state=await run.env.state(process),
@@ -133,7 +133,7 @@ class Controller:
 
     async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> ActiveFault:
         """Inject a fault, see `harness.testing.fault_syntax`; `for_s`: heal it after that time."""
-        active = await self._exclusive(self._inject(text, given, for_s))
+        active = await self._run_locked(self._inject(text, given, for_s))
         if for_s is not None:
             self._timers[active.number] = asyncio.create_task(
                 self._heal_after(active.number, for_s)
@@ -144,7 +144,7 @@ class Controller:
         """Heal one fault, or all in the same order as a run, and wait until all nodes are back."""
         if number is not None and number not in self._active:
             raise UsageError(f"there is no active fault with the number {number}")
-        healed = await self._exclusive(self._heal(number))
+        healed = await self._run_locked(self._heal(number))
         if healed and (self._always_settle or not self._active):
             await self._run.target.settle(SETTLE_S)
         return healed
@@ -156,7 +156,7 @@ class Controller:
         while self._steps:
             await asyncio.wait(self._steps)
 
-    async def _exclusive(self, step: Coroutine[Any, Any, T]) -> T:
+    async def _run_locked(self, step: Coroutine[Any, Any, T]) -> T:
         """Run a step under the lock. It completes even if its request is cancelled, because the
         history must not contain half of it."""
 
@@ -174,31 +174,33 @@ class Controller:
     ) -> ActiveFault:
         number = len(self._planned) + 1
         try:
-            fault, arguments = await self._resolved(text, given, number)
+            fault, arguments = await self._resolve_fault(text, given, number)
         except Skipped as e:
             raise UsageError(f"cannot inject the fault {text!r} now: {e}") from e
-        self._add(fault)
+        self._register_fault_kind(fault)
         at_s = self._run.now() / 1e9
         self._planned.append(
             PlannedFault(
                 at_s=at_s, fault=fault.name, arguments=arguments, until_s=at_s + MIN_FAULT_S
             )
         )
-        done = await self._do(FaultBegan(fault=fault.name, number=number, arguments=arguments))
+        done = await self._invoke_nemesis(
+            FaultBegan(fault=fault.name, number=number, arguments=arguments)
+        )
         if was_skipped(done):
             raise UsageError(f"cannot inject the fault {text!r} now: {done.value['skipped']}")
         active = ActiveFault(number=number, fault=fault.name, did=done.value["did"], for_s=for_s)
         self._active[number] = active
         return active
 
-    def _add(self, fault: Fault) -> None:
+    def _register_fault_kind(self, fault: Fault) -> None:
         """Register a kind of fault with the run."""
         run = self._run
         if fault.name not in [each.name for each in run.faults]:
             run.faults = [*run.faults, fault]
             run.nemesis.add(fault)
 
-    async def _resolved(
+    async def _resolve_fault(
         self, text: str, given: Mapping[str, Any], number: int
     ) -> tuple[Fault, Arguments]:
         """Return a fault and its arguments. If it needs a primary, wait for the next one."""
@@ -217,14 +219,14 @@ class Controller:
 
     async def _heal(self, number: int | None) -> list[HealedFault]:
         healed, failed = [], []
-        for ended in self._run.nemesis.healing():
+        for ended in self._run.nemesis.faults_to_heal():
             if number in (None, ended.number):
                 try:
-                    done = await self._do(ended)
+                    done = await self._invoke_nemesis(ended)
                 except EnvironmentFailed as e:  # still heal the other faults
                     failed.append(str(e))
                     continue
-                self._ended(ended.number, self._run.now() / 1e9)
+                self._record_end_time(ended.number, self._run.now() / 1e9)
                 del self._active[ended.number]
                 if ended.number in self._timers:
                     self._timers.pop(ended.number).cancel()
@@ -233,7 +235,7 @@ class Controller:
             raise EnvironmentFailed("; ".join(failed))
         return healed
 
-    def _ended(self, number: int, at_s: float) -> None:
+    def _record_end_time(self, number: int, at_s: float) -> None:
         planned = self._planned[number - 1]
         self._planned[number - 1] = msgspec.structs.replace(planned, until_s=at_s)
 
@@ -244,21 +246,21 @@ class Controller:
         except HarnessError as e:  # it stays active, and the next `heal` reports the error
             echo(f"fault {number} could not be healed: {e}", err=True)
 
-    def record(self) -> None:
+    def save_fault_plan(self) -> None:
         """Write the requested faults to test.json, as if they had been planned."""
         run, now_s = self._run, self._run.now() / 1e9
         for active in self._active.values():
-            self._ended(active.number, now_s)
+            self._record_end_time(active.number, now_s)
         plan = Plan(faults=tuple(self._planned))
         spec = msgspec.structs.replace(run.spec, nemesis=",".join(plan.kinds) or NONE)
         run.spec, run.parts = spec, replace(run.parts, spec=spec, plan=plan)
         before = run.folder.read_record()
         known = {name: getattr(before, name) for name in ("started", "found", "clients_began")}
-        run.folder.write_record(msgspec.structs.replace(record_of(run), **known))
+        run.folder.write_record(msgspec.structs.replace(build_run_record(run), **known))
 
-    async def _do(self, what: FaultBegan | FaultEnded) -> Op:
+    async def _invoke_nemesis(self, what: FaultBegan | FaultEnded) -> Op:
         """Invoke the nemesis, and record the operation if the run has a history."""
-        run, (f, value) = self._run, invoked(what)
+        run, (f, value) = self._run, encode_invocation(what)
         if run.records:
             done = await run.perform(f, value)
         else:

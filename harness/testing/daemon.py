@@ -1,7 +1,7 @@
 """The process in which a database runs for `harness up` or for the pytest fixture.
 
-It reads a `Launch` from its parent, and reports the startup in lines of JSON. After that, it is
-controlled only through `http_api`.
+It reads a `LaunchRequest` from its parent, and reports the startup in lines of JSON. After that, it
+is controlled only through `http_api`.
 
     {"progress": "starting 3 nodes"}     {"error": ["UsageError", "…"]}     {"ready": …}
 
@@ -32,24 +32,24 @@ from harness import errors, pipeline
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.record import Plan
-from harness.inputs.code import place, said
+from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.results import Run, plan_run
 from harness.running.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
-from harness.testing.controller import Controller
+from harness.testing.controller import FaultController
 from harness.testing.http_api import application
-from harness.testing.launcher import Launch
+from harness.testing.launcher import LaunchRequest
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, clean_up_killed
 
 LOOPBACK = "127.0.0.1"
-READY_S = STOP_S = 60.0
+READY_TIMEOUT_S = STOP_TIMEOUT_S = 60.0
 GRACE_S = 10  # for requests that are in flight at shutdown
 POLL_S = 0.25  # between two checks of the auxiliary processes
 
 
-class Parent:
+class ParentPipe:
     """The pipe to the process that waits for the startup."""
 
     def __init__(self) -> None:
@@ -70,22 +70,22 @@ class Parent:
             self._output.close()
 
     def fail(self, error: Exception) -> None:
-        self.finish(error=_encoded(error))
+        self.finish(error=_serialize_error(error))
 
 
-def _encoded(error: Exception) -> tuple[str, str]:
+def _serialize_error(error: Exception) -> tuple[str, str]:
     """Return the name of a class in `harness.errors` and a message. Log an unexpected error."""
     if isinstance(error, HarnessError):
         known = next(kind for kind in type(error).__mro__ if hasattr(errors, kind.__name__))
         return known.__name__, str(error)
     traceback.print_exception(error)
-    return HarnessError.__name__, place(error) or said(error)
+    return HarnessError.__name__, locate_user_error(error) or describe_exception(error)
 
 
 class ApiServer(uvicorn.Server):
     """Serves `http_api` on a free port, until `stop` is called or requested."""
 
-    def __init__(self, controller: Controller) -> None:
+    def __init__(self, controller: FaultController) -> None:
         self.token = secrets.token_urlsafe()
         config = uvicorn.Config(
             application(controller, self.token, self.stop), log_level="warning", lifespan="off",
@@ -106,11 +106,11 @@ class ApiServer(uvicorn.Server):
 # --- harness up
 
 
-class Background:
+class BackgroundDatabase:
     """A database that outlives `harness up`: a run whose recording phase lasts until it is stopped.
     `file`: its state file, already locked."""
 
-    def __init__(self, launch: Launch, file: StateFile, parent: Parent) -> None:
+    def __init__(self, launch: LaunchRequest, file: StateFile, parent: ParentPipe) -> None:
         self._launch, self._file, self._parent = launch, file, parent
         self._folder = plan_run(Path(launch.folder), launch.spec.directory_name)
         self._state = DatabaseState(run=str(self._folder.path), boot=boot_id())
@@ -127,7 +127,7 @@ class Background:
         except Exception as e:
             if not self._state.url:
                 raise
-            self._update(ended=True, error=_encoded(e))
+            self._update(ended=True, error=_serialize_error(e))
         else:
             self._update(ended=True)
 
@@ -137,7 +137,7 @@ class Background:
 
     async def _record(self, run: RunContext) -> None:
         run.begin("attend", "waiting for the database to accept writes")
-        _, error = await await_recovery(run, run.env.now(), READY_S)
+        _, error = await await_recovery(run, run.env.now(), READY_TIMEOUT_S)
         if error is not None:
             raise Unreachable(error)
         with (run.folder.path / "logs" / "harness.log").open("ab") as log:
@@ -146,25 +146,25 @@ class Background:
             signal.signal(number, signal.SIG_IGN)
         assert isinstance(run.workload, RecordingWorkload)
         async with run.workload.recording(run):
-            await self._serve(run, Controller(run))
+            await self._serve(run, FaultController(run))
 
-    async def _serve(self, run: RunContext, controller: Controller) -> None:
+    async def _serve(self, run: RunContext, controller: FaultController) -> None:
         """Serve requests until one of them, or a signal, stops the database."""
         await controller.status()  # if this fails, the startup fails
         server = ApiServer(controller)
         self._update(url=server.url, token=server.token)
         self._parent.finish(ready=True)
-        watchdog = asyncio.create_task(_watch_helpers(run, server.stop))
+        watchdog = asyncio.create_task(_watch_auxiliary_processes(run, server.stop))
         await server.serve_requests()
         self._update(ending=True)
         await controller.close()
-        controller.record()
+        controller.save_fault_plan()
         if watchdog.done():
             await watchdog
         watchdog.cancel()
 
 
-async def _watch_helpers(run: RunContext, stop: Callable[[], None]) -> None:
+async def _watch_auxiliary_processes(run: RunContext, stop: Callable[[], None]) -> None:
     """Stop the database and raise `EnvironmentFailed` when a process exits that is needed to inject
     or heal faults."""
     lost: list[str] = []
@@ -177,7 +177,7 @@ async def _watch_helpers(run: RunContext, stop: Callable[[], None]) -> None:
     )
 
 
-def _run_background(name: str, launch: Launch, parent: Parent) -> None:
+def _run_background(name: str, launch: LaunchRequest, parent: ParentPipe) -> None:
     def interrupt_if_abandoned() -> None:
         sys.stdin.read()
         if parent.waiting:
@@ -195,7 +195,7 @@ def _run_background(name: str, launch: Launch, parent: Parent) -> None:
     if previous is not None and not previous.ended:
         parent.send(progress=f"{clean_up_killed(file, previous)}\n")
     try:
-        Background(launch, file, parent).run()
+        BackgroundDatabase(launch, file, parent).run()
     except BaseException:
         file.remove()
         raise
@@ -209,7 +209,7 @@ class _FixtureServer(ApiServer):
         """Ignore signals: see `_run_fixture`."""
 
 
-def _run_fixture(launch: Launch, parent: Parent) -> None:
+def _run_fixture(launch: LaunchRequest, parent: ParentPipe) -> None:
     # Only the end of the input stops this database. That also happens if pytest is killed.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)
@@ -226,20 +226,22 @@ def _run_fixture(launch: Launch, parent: Parent) -> None:
         asyncio.run(_run_until_eof(RunContext(parts, Run(Path(launch.folder))), parent))
 
 
-async def _run_until_eof(run: RunContext, parent: Parent) -> None:
-    controller = Controller(run, always_settle=True)
+async def _run_until_eof(run: RunContext, parent: ParentPipe) -> None:
+    controller = FaultController(run, always_settle=True)
     serving = asyncio.create_task(_start_and_serve(run, controller, parent))
     await asyncio.to_thread(sys.stdin.read)
     serving.cancel()
     run.undo.callback(shutil.rmtree, run.folder.path / "data", ignore_errors=True)
     run.undo.push_async_callback(run.env.close)
     run.undo.push_async_callback(run.target.close)
-    async with asyncio.timeout(STOP_S), run.undo:
+    async with asyncio.timeout(STOP_TIMEOUT_S), run.undo:
         await asyncio.wait([serving])
         await controller.close(cancel=True)
 
 
-async def _start_and_serve(run: RunContext, controller: Controller, parent: Parent) -> None:
+async def _start_and_serve(
+    run: RunContext, controller: FaultController, parent: ParentPipe
+) -> None:
     try:
         run.folder.path.mkdir(parents=True, exist_ok=True)
         await run.env.open()
@@ -254,8 +256,8 @@ async def _start_and_serve(run: RunContext, controller: Controller, parent: Pare
 
 def main() -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    launch = msgspec.convert(json.loads(sys.stdin.readline()), Launch)
-    parent = Parent()
+    launch = msgspec.convert(json.loads(sys.stdin.readline()), LaunchRequest)
+    parent = ParentPipe()
     try:
         if launch.name is None:
             _run_fixture(launch, parent)

@@ -20,7 +20,7 @@ from typing import Any
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
 from harness.spec import Spec
-from harness.testing.launcher import Daemon, Launch, request
+from harness.testing.launcher import Daemon, LaunchRequest, request
 
 _EXITED = "the process that manages the database has exited"
 
@@ -40,7 +40,7 @@ class Database:
         self._nodes: Sequence[str] = ()
         self._api: tuple[str, str] | None = None  # URL and token, while the database runs
         self._daemon = Daemon(
-            Launch(name=None, spec=spec, folder=str(folder.absolute()), password=password)
+            LaunchRequest(name=None, spec=spec, folder=str(folder.absolute()), password=password)
         )
         self._await_step()  # the daemon validates the spec
 

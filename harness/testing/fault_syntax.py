@@ -52,16 +52,16 @@ def parse_fault(
             f"the fault {name} is not available for this target and environment: {reason}"
         )
     if victim and name == "partition":
-        arguments |= _cut_off(_role(victim, system), system)
+        arguments |= _isolation_arguments(_normalize_victim(victim, system), system)
     elif victim:
-        arguments[_acted_on(fault)] = _role(victim, system)
+        arguments[_victim_parameter(fault)] = _normalize_victim(victim, system)
     for argument, hint in get_type_hints(fault.takes).items():
         if argument in arguments:
-            arguments[argument] = _typed(arguments[argument], hint)
+            arguments[argument] = _parse_argument(arguments[argument], hint)
     return fault, complete_arguments(name, fault, arguments, rng, system)
 
 
-def _acted_on(fault: Fault) -> str:
+def _victim_parameter(fault: Fault) -> str:
     """Return the argument that names a process. Raises `UsageError` if there is none."""
     for argument, hint in get_type_hints(fault.takes, include_extras=True).items():
         if hint == victims.Name:
@@ -70,7 +70,7 @@ def _acted_on(fault: Fault) -> str:
     raise UsageError(f"the fault {fault.name} cannot be aimed at one process; it takes {takes}")
 
 
-def _role(text: str, system: System[Any, Any]) -> str:
+def _normalize_victim(text: str, system: System[Any, Any]) -> str:
     """Normalize a victim's name for the faults.
 
     Raises `UsageError` for an unknown name, and `NoPrimary` for a primary that is down.
@@ -82,7 +82,7 @@ def _role(text: str, system: System[Any, Any]) -> str:
     return victim
 
 
-def _typed(value: Any, hint: Any) -> Any:
+def _parse_argument(value: Any, hint: Any) -> Any:
     """Return the value of an argument, which may have been typed as text."""
     if isinstance(value, str) and hint is not str:
         with contextlib.suppress(msgspec.DecodeError):
@@ -90,8 +90,8 @@ def _typed(value: Any, hint: Any) -> Any:
     return value
 
 
-def _cut_off(victim: str, system: System[Any, Any]) -> Arguments:
+def _isolation_arguments(victim: str, system: System[Any, Any]) -> Arguments:
     """Return the arguments of a partition that cuts off the host of a process from all others."""
     host = system.env.processes[victims.resolve(victim, system)]
-    grudge = grudges.as_json(grudges.one_host(system.hosts, host))
+    grudge = grudges.as_json(grudges.isolate_host(system.hosts, host))
     return {"kind": "one", "grudge": grudge}

@@ -26,9 +26,9 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from harness.errors import HarnessError, UsageError
-from harness.inputs.code import place, said
-from harness.inputs.typed import seconds
-from harness.testing.controller import Controller
+from harness.inputs.quantities import parse_duration_s
+from harness.inputs.user_errors import describe_exception, locate_user_error
+from harness.testing.controller import FaultController
 
 MAX_BODY_BYTES = 1 << 16
 HOSTS = ["127.0.0.1", "localhost"]
@@ -38,7 +38,7 @@ Handler = Callable[[Request], Awaitable[Any]]
 class _Handlers:
     """The request handlers. `end`: stops the database."""
 
-    def __init__(self, database: Controller, token: str, end: Callable[[], None]) -> None:
+    def __init__(self, database: FaultController, token: str, end: Callable[[], None]) -> None:
         self._database, self._token, self._end = database, token, end
 
     async def describe(self, request: Request) -> Any:
@@ -57,7 +57,7 @@ class _Handlers:
         if for_s is not None:
             if isinstance(for_s, bool) or not isinstance(for_s, str | int | float):
                 raise UsageError('the field "for" must be a duration such as 5s')
-            for_s = seconds(for_s, "for")
+            for_s = parse_duration_s(for_s, "for")
             if not 0 < for_s < math.inf:
                 raise UsageError(
                     f'the field "for" must be a positive duration such as 5s, not {for_s:g}'
@@ -93,7 +93,7 @@ class _Handlers:
             except (HarnessError, OSError, TimeoutError) as e:
                 return _json({"error": str(e) or type(e).__name__}, 503)
             except Exception as e:
-                return _json({"error": place(e) or said(e)}, 500)
+                return _json({"error": locate_user_error(e) or describe_exception(e)}, 500)
 
         return respond
 
@@ -115,7 +115,7 @@ def _json(document: Any, status: int = 200) -> Response:
     return Response(msgspec.json.encode(document), status, media_type="application/json")
 
 
-def application(database: Controller, token: str, end: Callable[[], None]) -> Starlette:
+def application(database: FaultController, token: str, end: Callable[[], None]) -> Starlette:
     """Return the ASGI application for a running database."""
     handlers = _Handlers(database, token, end)
     routes = [

@@ -22,7 +22,7 @@ from harness.testing.state_file import DatabaseState, StateFile, clean_up_killed
 REQUEST_TIMEOUT_S = 300.0  # the longest that injecting or healing a fault may take
 
 
-class Launch(msgspec.Struct, kw_only=True):
+class LaunchRequest(msgspec.Struct, kw_only=True):
     """The first line of a daemon's input.
 
     Attributes:
@@ -40,7 +40,7 @@ class Launch(msgspec.Struct, kw_only=True):
 class Daemon:
     """A daemon process, as its parent sees it. `log`: receives its standard error."""
 
-    def __init__(self, launch: Launch, log: IO[bytes] | None = None) -> None:
+    def __init__(self, launch: LaunchRequest, log: IO[bytes] | None = None) -> None:
         self._process = subprocess.Popen(
             python_command("harness.testing.daemon"), stdin=subprocess.PIPE,
             stdout=subprocess.PIPE, stderr=log, text=True, encoding="utf-8",
@@ -62,7 +62,7 @@ class Daemon:
             message = json.loads(line)
             if "error" in message:
                 self.close()
-                raise _error(*message["error"])
+                raise _deserialize_error(*message["error"])
             if "ready" in message:
                 return message["ready"]
             say(message["progress"])
@@ -98,7 +98,7 @@ def request(
     return document
 
 
-def _error(kind: str, message: str) -> Exception:
+def _deserialize_error(kind: str, message: str) -> Exception:
     error: Exception = getattr(errors, kind)(message)
     return error
 
@@ -111,7 +111,9 @@ def start(
 ) -> None:
     """Start a background database, and return when it accepts writes. `say`: receives progress
     messages. Raises `HarnessError`."""
-    launch = Launch(name=file.name, spec=spec, folder=str(results.absolute()), password=password)
+    launch = LaunchRequest(
+        name=file.name, spec=spec, folder=str(results.absolute()), password=password
+    )
     with file.log.open("ab") as log:
         daemon = Daemon(launch, log)
     if daemon.receive(say) is None:
@@ -123,14 +125,16 @@ def start(
 
 def describe(file: StateFile) -> dict[str, Any]:
     """Return a database's status, with the variables that tests need to send it requests."""
-    status: dict[str, Any] = ask(file, "GET", "/")
+    status: dict[str, Any] = send_control_request(file, "GET", "/")
     state = file.read()
     assert state is not None
     status["variables"] |= {"HARNESS_URL": state.url, "HARNESS_TOKEN": state.token}
     return status
 
 
-def ask(file: StateFile, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
+def send_control_request(
+    file: StateFile, method: str, path: str, body: Mapping[str, Any] | None = None
+) -> Any:
     """Send a request to a background database and return the response. Raises `HarnessError`."""
     state = file.read()
     if not file.is_running:
@@ -145,12 +149,12 @@ def ask(file: StateFile, method: str, path: str, body: Mapping[str, Any] | None 
         raise Unreachable(f"database {file.name!r} is not responding: {e}") from e
 
 
-def end(file: StateFile) -> DatabaseState:
+def stop_background_database(file: StateFile) -> DatabaseState:
     """Stop a background database, wait for its daemon to exit, and return its final state. Raises
     `HarnessError` if it did not shut down cleanly."""
     state = file.read()
     if file.is_running and not (state is not None and state.ending):
-        ask(file, "DELETE", "/")
+        send_control_request(file, "DELETE", "/")
     file.claim(wait=True)
     state = file.read()
     file.remove()
@@ -159,5 +163,5 @@ def end(file: StateFile) -> DatabaseState:
     if not state.ended:
         raise Unreachable(clean_up_killed(file, state))
     if state.error is not None:
-        raise _error(*state.error)
+        raise _deserialize_error(*state.error)
     return state

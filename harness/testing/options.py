@@ -13,15 +13,20 @@ from typing import Any
 import msgspec
 
 from harness.errors import UsageError
-from harness.inputs.addresses import read
-from harness.inputs.credentials import login_of
+from harness.inputs.addresses import parse_server_addresses
+from harness.inputs.credentials import merge_credentials
 from harness.inputs.env_options import Option
-from harness.inputs.placement import DECLARED
-from harness.inputs.typed import number, seconds, size, whole
-from harness.registry import meant
-from harness.spec import FLAGS, Spec, parse_concurrency, parse_options, usual_port
+from harness.inputs.placement import DECLARED_OPTIONS
+from harness.inputs.quantities import (
+    parse_byte_size,
+    parse_duration_s,
+    parse_quantity,
+    parse_whole_number,
+)
+from harness.registry import did_you_mean
+from harness.spec import FLAGS, Spec, default_server_port, parse_concurrency, parse_options
 
-PLACE: Mapping[str, Option] = {option.name: option for option in DECLARED}
+PLACE: Mapping[str, Option] = {option.name: option for option in DECLARED_OPTIONS}
 NAMES: Mapping[str, str] = {
     **{name: name for name in (*Spec.__struct_fields__, *PLACE, "password")},
     **{flag.replace("-", "_"): field for field, flag in FLAGS.items()},
@@ -30,18 +35,18 @@ NAMES: Mapping[str, str] = {
 }  # fmt: skip
 
 
-def spec_of(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
+def spec_from_options(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
     """Return the spec and, separately, the password. Raises `UsageError`."""
     fields: dict[str, Any] = {}
     for name, value in options.items():
         if name not in NAMES:
-            raise UsageError(f"unknown argument {name}{meant(name, NAMES)}")
+            raise UsageError(f"unknown argument {name}{did_you_mean(name, NAMES)}")
         if NAMES[name] in fields:
             raise UsageError(
                 f"the option {name} is set twice, under two different names; remove one of them"
             )
-        fields[NAMES[name]] = _value(NAMES[name], value, name)
-    password = _take_login(fields)
+        fields[NAMES[name]] = _convert_option(NAMES[name], value, name)
+    password = _extract_password(fields)
     place = {name: fields.pop(name) for name in PLACE if name in fields}
     if place:
         fields["place"] = place
@@ -58,17 +63,17 @@ def spec_of(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
     return spec, password
 
 
-def _value(field: str, value: Any, name: str) -> Any:
+def _convert_option(field: str, value: Any, name: str) -> Any:
     """Convert an option's value to the type of its field."""
     several = isinstance(value, list | tuple)
     if isinstance(value, str) and field.endswith("_s"):
-        return seconds(value, name)
+        return parse_duration_s(value, name)
     if isinstance(value, str) and field == "rate":
-        return number(value, name)
+        return parse_quantity(value, name)
     if isinstance(value, str) and field == "value_size":
-        return size(value, name)
+        return parse_byte_size(value, name)
     if isinstance(value, str) and field == "keys":
-        return whole(value, name)
+        return parse_whole_number(value, name)
     if field in ("options", "env_options") and (several or isinstance(value, str)):
         return parse_options(tuple(value) if several else (value,), name)
     if field in PLACE and PLACE[field].several and isinstance(value, str):
@@ -79,14 +84,18 @@ def _value(field: str, value: Any, name: str) -> Any:
     return value
 
 
-def _take_login(fields: dict[str, Any]) -> str | None:
+def _extract_password(fields: dict[str, Any]) -> str | None:
     """Remove the password from the fields and their addresses, and return it."""
     password: str | None = fields.pop("password", None)
     for name in ("nodes", "addresses"):
         text = fields.get(name)
         if isinstance(text, str) and not text.strip().isdecimal():
-            found = read(text, name, port=usual_port(fields.get("target", "redis")))
-            login = login_of(found, fields.get("username"), password, tls=fields.get("tls", False))
+            found = parse_server_addresses(
+                text, name, port=default_server_port(fields.get("target", "redis"))
+            )
+            login = merge_credentials(
+                found, fields.get("username"), password, tls=fields.get("tls", False)
+            )
             fields |= {name: found.text, "username": login.username, "tls": login.tls}
             password = login.password
     return password

@@ -60,7 +60,7 @@ def folder() -> Path:
     try:
         base = Path(given) if given.startswith("/") else Path.home() / ".local" / "state"
         # Other machines that share the home folder have databases of their own.
-        found = base / "harness" / "databases" / _as_file(socket.gethostname())
+        found = base / "harness" / "databases" / _escape_file_name(socket.gethostname())
         found.mkdir(mode=0o700, parents=True, exist_ok=True)
     except (OSError, RuntimeError) as e:
         why = e.strerror if isinstance(e, OSError) else e
@@ -71,7 +71,7 @@ def folder() -> Path:
     return found
 
 
-def _as_file(name: str) -> str:
+def _escape_file_name(name: str) -> str:
     return name.replace("%", "%25").replace("/", "%2F")
 
 
@@ -79,12 +79,12 @@ class StateFile:
     """The state file of one database. `name`: any text, since it defaults to a folder's name."""
 
     def __init__(self, name: str) -> None:
-        if not 0 < len(os.fsencode(_as_file(name))) <= MAX_NAME_BYTES:
+        if not 0 < len(os.fsencode(_escape_file_name(name))) <= MAX_NAME_BYTES:
             raise UsageError(f"--name must have 1 to {MAX_NAME_BYTES} characters, not {len(name)}")
         self.name = name
-        self.path = folder() / f"{_as_file(name)}.json"
+        self.path = folder() / f"{_escape_file_name(name)}.json"
         self.log = self.path.with_suffix(".log")
-        self._held: int | None = None
+        self._locked_fd: int | None = None
 
     def claim(self, *, wait: bool = False) -> bool:
         """Create the file if needed and lock it; return whether that succeeded. `wait`: block until
@@ -96,12 +96,12 @@ class StateFile:
                 if os.path.exists(self.path) and os.path.samestat(
                     os.fstat(held), os.stat(self.path)
                 ):
-                    self._held = held
+                    self._locked_fd = held
                     return True
             except BlockingIOError:
                 time.sleep(RETRY_S)
             finally:
-                if self._held != held:
+                if self._locked_fd != held:
                     os.close(held)
         return False
 
@@ -126,7 +126,7 @@ class StateFile:
             return msgspec.convert(json.loads(self.path.read_text()), DatabaseState)
         return None
 
-    def is_near(self) -> bool:
+    def belongs_to_current_folder(self) -> bool:
         """Return whether the database was started in a folder above or below the current one.
         Other databases may belong to unrelated work, and are never chosen implicitly."""
         state = self.read()
@@ -137,22 +137,22 @@ class StateFile:
 
     def write(self, state: DatabaseState) -> None:
         """Write the state to the locked file."""
-        assert self._held is not None
+        assert self._locked_fd is not None
         text = json.dumps(msgspec.to_builtins(state))  # msgspec rejects paths that are not UTF-8
         # The fixed size overwrites all of the previous state.
-        os.pwrite(self._held, text.encode().ljust(FILE_BYTES), 0)
-        os.fsync(self._held)
+        os.pwrite(self._locked_fd, text.encode().ljust(FILE_BYTES), 0)
+        os.fsync(self._locked_fd)
 
     def remove(self) -> None:
         """Remove the locked file, which frees the name."""
-        assert self._held is not None
+        assert self._locked_fd is not None
         self.log.unlink(missing_ok=True)
         self.path.unlink(missing_ok=True)
-        os.close(self._held)
-        self._held = None
+        os.close(self._locked_fd)
+        self._locked_fd = None
 
 
-def usual_name() -> str:
+def default_database_name() -> str:
     """Return the default name of a database: the name of the current folder."""
     return Path.cwd().name or "root"
 
@@ -171,8 +171,8 @@ def find_database(name: str | None) -> StateFile:
     if name is not None:
         chosen = [file for file in known if file.name == name]
     else:
-        chosen = [file for file in running if file.name == usual_name()]
-        chosen = chosen or [file for file in running if file.is_near()]
+        chosen = [file for file in running if file.name == default_database_name()]
+        chosen = chosen or [file for file in running if file.belongs_to_current_folder()]
     if len(chosen) == 1:
         return chosen[0]
     names = command_line(file.name for file in running)

@@ -81,7 +81,7 @@ def type_of(kind: str, id: str = "") -> ViolationType:
     return known or ViolationType(id or slug(kind) or kind, kind)
 
 
-def counted(count: int, kind: str) -> str:
+def format_violation_count(count: int, kind: str) -> str:
     """Format a number of violations, given the released text of their kind."""
     return type_of(kind).counted(count)
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from harness.history.names import client_name
 from harness.history.operations import Pair
-from harness.history.sentences import counted, lasting, listed
+from harness.history.sentences import format_count, format_duration_ms, join_with_and
 
 if TYPE_CHECKING:
     import jinja2
@@ -20,7 +20,7 @@ MAX_LISTED_VALUES: Final = 3  # longer lists are only counted
 
 def render(template: str, fields: Mapping[str, Any]) -> str:
     """Return a template of the table with its fields filled in. Raises if a field is missing."""
-    return _compiled(template).render(fields)
+    return _compile_template(template).render(fields)
 
 
 def seconds(nanos: int) -> str:
@@ -59,10 +59,10 @@ def brief(value: Any, max_chars: int = MAX_VALUE_CHARS) -> str:
     if isinstance(value, list | tuple):
         nested = any(isinstance(each, list | tuple | dict) for each in value)
         if len(value) > MAX_LISTED_VALUES or nested:
-            return counted(len(value), "value")
+            return format_count(len(value), "value")
         return " and ".join(brief(each, max_chars) for each in value)
     if isinstance(value, dict):
-        return counted(len(value), "field")
+        return format_count(len(value), "field")
     text = " ".join(str(value).split())
     return text if len(text) <= max_chars else f"{text[: max_chars - 1]}…"
 
@@ -73,8 +73,8 @@ def subject(noun: str, keys: Sequence[Any]) -> str:
     if not names:
         return "the database"
     if len(keys) > MAX_LISTED_VALUES:
-        return counted(len(keys), noun)
-    return f"{noun}{'s' if names[1:] else ''} {listed(names)}"
+        return format_count(len(keys), noun)
+    return f"{noun}{'s' if names[1:] else ''} {join_with_and(names)}"
 
 
 # Extra attributes that templates can read on an operation, as in `{{ first.node }}`.
@@ -92,7 +92,7 @@ _PHRASES: Final[Mapping[str, Callable[[Pair], Any]]] = {
 
 
 @cache
-def _compiled(template: str) -> jinja2.Template:
+def _compile_template(template: str) -> jinja2.Template:
     return _environment().from_string(template)
 
 
@@ -110,8 +110,8 @@ def _environment() -> jinja2.Environment:
     environment = Environment(undefined=jinja2.StrictUndefined, autoescape=False)
     environment.filters |= {
         "time": seconds,
-        "duration": lasting,
-        "count": counted,
+        "duration": format_duration_ms,
+        "count": format_count,
         "brief": brief,
         "name": lambda value: brief(value, MAX_NAME_CHARS),
     }

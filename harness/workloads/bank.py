@@ -14,7 +14,7 @@ from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
-from harness.workloads.base import in_groups
+from harness.workloads.base import in_worker_groups
 from harness.workloads.keyed import KeyedWorkload, Results
 
 ACCOUNTS = 3
@@ -79,11 +79,11 @@ class Bank(KeyedWorkload):
 
     def generator(self) -> Generator:
         reads = self.options.reads_or(READS_PERCENT)
-        return in_groups(
+        return in_worker_groups(
             self.options.concurrency,
             WORKERS_PER_BANK,
             lambda bank: TransfersAndReads(bank, reads, self.other_transfer),
-            self.options.values.at_most(OPERATIONS_PER_BANK),
+            self.options.values.cap_collection_size(OPERATIONS_PER_BANK),
         )
 
     def claims(self) -> dict[str, Checker]:

@@ -177,7 +177,7 @@ class Workload:
 
 
 @runtime_checkable
-class Prepared(Protocol):
+class PreparesOnServer(Protocol):
     """A workload with `apply` that queries the server before the run."""
 
     async def prepare(self, connection: Any, /) -> None:
@@ -273,7 +273,7 @@ class IndependentKeys(msgspec.Struct, frozen=True):
         return IndependentKeys(self.make, self.key, self.stride, current)
 
 
-def in_groups(
+def in_worker_groups(
     concurrency: int, size: int, make: Callable[[int], Generator], operations: int
 ) -> Generator:
     """Split the workers into groups of about `size` that use disjoint keys.

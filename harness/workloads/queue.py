@@ -21,7 +21,7 @@ from harness.models.list_queue import ListQueue
 from harness.workloads.base import final_reads
 from harness.workloads.keyed import KeyedWorkload, Results, element_of
 
-ELEMENTS_A_KEY = 50  # in a longer queue, a wrong order of pushes would be noticed very late
+ELEMENTS_PER_QUEUE = 50  # in a longer queue, a wrong order of pushes would be noticed very late
 POPS_PERCENT = 50
 FINAL_PUSHES = 5  # after the faults
 MAX_SEARCH_BYTES = 1 << 28
@@ -42,7 +42,7 @@ class PushesAndPops(msgspec.Struct, frozen=True):
     pops_percent: int
     count: int = 0
     ways: tuple[str | None, ...] = (None,)
-    elements: int = ELEMENTS_A_KEY
+    elements: int = ELEMENTS_PER_QUEUE
     pushes: tuple[str | None, ...] = (None,)
     first: str | None = None
     looks_percent: int = 0
@@ -81,11 +81,11 @@ class Queue(KeyedWorkload):
     append_action = "append"
 
     @property
-    def _elements(self) -> int:
-        return self.options.values.at_most(ELEMENTS_A_KEY)
+    def _elements_per_queue(self) -> int:
+        return self.options.values.cap_collection_size(ELEMENTS_PER_QUEUE)
 
     def generator(self) -> Generator:
-        return PushesAndPops(self.options.reads_or(POPS_PERCENT), elements=self._elements)
+        return PushesAndPops(self.options.reads_or(POPS_PERCENT), elements=self._elements_per_queue)
 
     def final(self) -> Generator | None:
         """Push some more elements, so that the nodes have data to compare, and read all queues."""
@@ -97,25 +97,25 @@ class Queue(KeyedWorkload):
     def claims(self) -> dict[str, Checker]:
         return {"queue": QueueAccounting(), "linearizable": linearizable()}
 
-    def _name(self, key: int) -> str:
+    def _queue_key(self, key: int) -> str:
         return f"{self.options.prefix}{{q{key}}}"
 
     def keys_of(self, op: Op) -> list[str]:
-        return [self._name(op.value[0])]
+        return [self._queue_key(op.value[0])]
 
     def wrote(self, op: Op) -> bool:
         return op.f == "push" or (op.f == "pop" and op.value[1] is not None)
 
     def effects(self, op: Op) -> list[Effect]:
-        return self._pushed(op, [element_of(op)]) if op.f == "push" else []
+        return self._push_effects(op, [element_of(op)]) if op.f == "push" else []
 
     def shown(self, op: Op) -> list[Effect]:
         value = op.value[1]
         popped = [value] if op.f == "pop" and value is not None else []
-        return self._pushed(op, value if op.f == "read" else popped)
+        return self._push_effects(op, value if op.f == "read" else popped)
 
-    def _pushed(self, op: Op, elements: list[int]) -> list[Effect]:
-        name = self._name(op.value[0])
+    def _push_effects(self, op: Op, elements: list[int]) -> list[Effect]:
+        name = self._queue_key(op.value[0])
         return [(self.append_action, name, str(element)) for element in elements]
 
 

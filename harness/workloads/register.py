@@ -16,7 +16,7 @@ from harness.models.register import CasRegister
 from harness.workloads.base import (
     Workload,
     final_reads,
-    in_groups,
+    in_worker_groups,
     is_list,
     is_number,
     is_read_only,
@@ -110,7 +110,7 @@ class Register(Workload):
     def generator(self) -> Generator:
         options = self.options
         reads = options.reads_or(READS_PERCENT)
-        return in_groups(
+        return in_worker_groups(
             options.concurrency,
             WORKERS_PER_KEY,
             lambda key: RegisterOps(key, reads, self.other_cas, options.leaderless),

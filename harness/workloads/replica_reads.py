@@ -96,7 +96,7 @@ class UntilConverged(msgspec.Struct, frozen=True):
             return op, replace(self, todo=self.todo[1:], pending=self.pending + 1)
         if self.pending:
             return PENDING, self
-        if (self.started and self.agreed()) or self.rounds == 0 or not self.keys:
+        if (self.started and self.has_converged()) or self.rounds == 0 or not self.keys:
             return None
         todo = tuple((n, k) for k in self.keys for n in self.nodes)
         begins = ctx.time + ROUND_PAUSE_NS if self.started else 0
@@ -106,7 +106,7 @@ class UntilConverged(msgspec.Struct, frozen=True):
         )  # fmt: skip
         return after.next(ctx)
 
-    def agreed(self) -> bool:
+    def has_converged(self) -> bool:
         """Return whether all reads of this round succeeded and returned the same values."""
         return self.answered == len(self.nodes) * len(self.keys) and not self.differing
 
@@ -136,7 +136,7 @@ class ReplicaReads(ListWorkload):
         return AppendsAndReads(
             self.options.nodes,
             self.options.reads_or(READS_PERCENT),
-            elements=self.options.values.at_most(APPENDS_PER_KEY),
+            elements=self.options.values.cap_collection_size(APPENDS_PER_KEY),
         )
 
     def final(self) -> Generator | None:

@@ -92,7 +92,7 @@ class Sessions(ListWorkload):
         return AppendsAndReads(
             self.options.nodes,
             self.options.reads_or(READS_PERCENT),
-            elements=self.options.values.at_most(APPENDS_PER_KEY),
+            elements=self.options.values.cap_collection_size(APPENDS_PER_KEY),
             variants=self.variants(),
         )
 

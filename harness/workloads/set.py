@@ -65,7 +65,7 @@ class Set(KeyedWorkload):
     add_action = "add"
 
     def generator(self) -> Generator:
-        elements = self.options.values.at_most(ELEMENTS_PER_KEY)
+        elements = self.options.values.cap_collection_size(ELEMENTS_PER_KEY)
         return SetOps(self.options.reads_or(READS_PERCENT), elements=elements)
 
     def claims(self) -> dict[str, Checker]:
@@ -86,11 +86,11 @@ class Set(KeyedWorkload):
             super().on_send(op)
 
     def effects(self, op: Op) -> list[Effect]:
-        return self._added(op, [element_of(op)]) if op.f == "add" else []
+        return self._add_effects(op, [element_of(op)]) if op.f == "add" else []
 
     def shown(self, op: Op) -> list[Effect]:
-        return self._added(op, op.value[1]) if op.f == "read" else []
+        return self._add_effects(op, op.value[1]) if op.f == "read" else []
 
-    def _added(self, op: Op, elements: list[int]) -> list[Effect]:
+    def _add_effects(self, op: Op, elements: list[int]) -> list[Effect]:
         (name,) = self.keys_of(op)
         return [(self.add_action, name, str(element)) for element in elements]

@@ -18,7 +18,7 @@ from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.models.transactions import Transactions
-from harness.workloads.base import Workload, final_reads, in_groups, is_list, is_number
+from harness.workloads.base import Workload, final_reads, in_worker_groups, is_list, is_number
 
 KEYS_PER_GROUP = 3
 WORKERS_PER_GROUP = 5
@@ -78,10 +78,12 @@ class TransactionWorkload(Workload):
     independent_keys = True
 
     def generator(self) -> Generator:
-        operations = self.options.values.at_most(OPERATIONS_PER_GROUP)
-        return in_groups(self.options.concurrency, WORKERS_PER_GROUP, self._on_group, operations)
+        operations = self.options.values.cap_collection_size(OPERATIONS_PER_GROUP)
+        return in_worker_groups(
+            self.options.concurrency, WORKERS_PER_GROUP, self._group_generator, operations
+        )
 
-    def _on_group(self, group: int) -> Generator:
+    def _group_generator(self, group: int) -> Generator:
         return ReadsAndWrites(group, self.options.reads_or(READS_PERCENT), self.writes)
 
     def final(self) -> Generator | None:
@@ -93,12 +95,12 @@ class TransactionWorkload(Workload):
             "isolation": StrongestLevel(),
         }
 
-    def _name(self, group: int, k: int) -> str:
+    def _key_name(self, group: int, k: int) -> str:
         return f"{self.options.prefix}{self.writes[0]}{{{group}}}{k}"
 
     def keys_of(self, op: Op) -> list[str]:
         group, steps = op.value
-        return [self._name(group, k) for _, k, _ in steps]
+        return [self._key_name(group, k) for _, k, _ in steps]
 
     def on_send(self, op: Op) -> None:
         self.used.setdefault(op.value[0])
@@ -119,7 +121,7 @@ class TransactionWorkload(Workload):
         ]
 
     def _effect(self, group: int, k: int, value: int) -> Effect:
-        return self.writes, self._name(group, k), str(value)
+        return self.writes, self._key_name(group, k), str(value)
 
     def malformed(self, op: Op, value: Any) -> str | None:
         group, steps = op.value

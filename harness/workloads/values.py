@@ -42,7 +42,7 @@ class _Payload(NamedTuple):
     Attributes:
         kind: An index into `_KINDS`.
         length: The size in bytes.
-        offset: The start of the slice in the `_Source` of that kind.
+        offset: The start of the slice in the `_PayloadBuffer` of that kind.
         whole: Whether `length` includes the digits of the number.
     """
 
@@ -63,7 +63,7 @@ class Values:
         self._seed = seed
         self.size = size
 
-    def at_most(self, count: int) -> int:
+    def cap_collection_size(self, count: int) -> int:
         """Return `count`, reduced so that a collection of large values can be read in full."""
         return min(count, max(4, COLLECTION_BYTES // self.size)) if self.size else count
 
@@ -100,11 +100,14 @@ class Values:
             raise WrongReply(command, reply, "an array without nil")
         return decoded  # type: ignore[return-value]
 
-    def in_history(self, log: Iterable[LogEntry]) -> list[LogEntry]:
+    def shorten_log_entries(self, log: Iterable[LogEntry]) -> list[LogEntry]:
         """Shorten log entries for the history: values become numbers, long arguments digests."""
-        return [(n, [[self._shortened(w) for w in command] for command in each]) for n, each in log]
+        return [
+            (n, [[self._shorten_argument(w) for w in command] for command in each])
+            for n, each in log
+        ]
 
-    def _shortened(self, argument: str) -> str:
+    def _shorten_argument(self, argument: str) -> str:
         head = _LEADING_NUMBER.match(argument)
         if (
             head is not None
@@ -136,7 +139,7 @@ class Values:
         """The payload of each number below `PERIOD`, or None for a bare number."""
         rng = stream(self._seed, "values")
         if self.size is not None:
-            return [self._of_size(rng, n) for n in range(PERIOD)]
+            return [self._fixed_size_payload(rng, n) for n in range(PERIOD)]
         payloads: list[_Payload | None] = [None] * PERIOD
         for block in range(PERIOD // BLOCK):
             lengths = [
@@ -146,22 +149,24 @@ class Values:
             positions = rng.sample(range(block * BLOCK, (block + 1) * BLOCK), len(lengths))
             for i, (position, bounds) in enumerate(zip(positions, lengths, strict=True)):
                 kind = (block + block // len(_KINDS) + i) % len(_KINDS)
-                payloads[position] = _Payload(kind, _random_length(rng, *bounds), _offset(rng))
+                payloads[position] = _Payload(
+                    kind, _random_length(rng, *bounds), _random_offset(rng)
+                )
         return payloads
 
-    def _of_size(self, rng: random.Random, number: int) -> _Payload | None:
+    def _fixed_size_payload(self, rng: random.Random, number: int) -> _Payload | None:
         if not self.size:
             return None
-        return _Payload(number % len(_KINDS), self.size, _offset(rng), whole=True)
+        return _Payload(number % len(_KINDS), self.size, _random_offset(rng), whole=True)
 
     @cached_property
-    def _sources(self) -> Sequence[_Source]:
+    def _sources(self) -> Sequence[_PayloadBuffer]:
         longest = max((p.length for p in self._payloads if p is not None), default=0)
         rng = stream(self._seed, "payloads")
         return [make(rng, longest + _SOURCE_BYTES) for make in _KINDS]
 
 
-class _Source(NamedTuple):
+class _PayloadBuffer(NamedTuple):
     """A buffer from which the payloads of one kind are sliced.
 
     Attributes:
@@ -179,37 +184,41 @@ class _Source(NamedTuple):
         return payload + "." * (length - len(payload))
 
 
-def _binary(rng: random.Random, length: int) -> _Source:
-    return _Source("\x80", _repeated(rng.randbytes(_SOURCE_BYTES), length))
+def _binary_buffer(rng: random.Random, length: int) -> _PayloadBuffer:
+    return _PayloadBuffer("\x80", _repeat_to_length(rng.randbytes(_SOURCE_BYTES), length))
 
 
-def _with_nul(rng: random.Random, length: int) -> _Source:
-    return _Source("\0", _repeated(_of_alphabet(rng, b"\0\0\0abcdefghijklm"), length))
+def _nul_byte_buffer(rng: random.Random, length: int) -> _PayloadBuffer:
+    return _PayloadBuffer(
+        "\0", _repeat_to_length(_random_bytes_from(rng, b"\0\0\0abcdefghijklm"), length)
+    )
 
 
-def _lines(rng: random.Random, length: int) -> _Source:
+def _resp_like_buffer(rng: random.Random, length: int) -> _PayloadBuffer:
     """Return a source of lines, some of which resemble RESP replies."""
-    return _Source("\r\n", _repeated(_of_alphabet(rng, b"\r\n\r\n$*+-:10 \tabc"), length))
+    return _PayloadBuffer(
+        "\r\n", _repeat_to_length(_random_bytes_from(rng, b"\r\n\r\n$*+-:10 \tabc"), length)
+    )
 
 
-def _utf8(rng: random.Random, length: int) -> _Source:
+def _utf8_buffer(rng: random.Random, length: int) -> _PayloadBuffer:
     text = "".join(rng.choices(_UTF8_UNITS, k=_SOURCE_BYTES // 12)).encode()
-    return _Source("é".encode().decode("latin-1"), _repeated(text, length), unit=12)
+    return _PayloadBuffer("é".encode().decode("latin-1"), _repeat_to_length(text, length), unit=12)
 
 
-_KINDS: Final = (_binary, _with_nul, _lines, _utf8)
+_KINDS: Final = (_binary_buffer, _nul_byte_buffer, _resp_like_buffer, _utf8_buffer)
 
 
-def _of_alphabet(rng: random.Random, letters: bytes) -> bytes:
+def _random_bytes_from(rng: random.Random, letters: bytes) -> bytes:
     """Return random bytes from an alphabet of 16."""
     return rng.randbytes(_SOURCE_BYTES).translate(letters * 16)
 
 
-def _repeated(block: bytes, length: int) -> str:
+def _repeat_to_length(block: bytes, length: int) -> str:
     return (block * (length // len(block) + 1)).decode("latin-1")
 
 
-def _offset(rng: random.Random) -> int:
+def _random_offset(rng: random.Random) -> int:
     return rng.randrange(_SOURCE_BYTES // 12) * 12
 
 

@@ -22,16 +22,16 @@ from pathlib import Path
 from typing import Any
 
 from harness.host import Host, RealHost, run_real
-from targets.bugs import Logged, plant
-from targets.memorydb_py.arguments import is_loopback, parsed
+from targets.bugs import BugHitLogger, plant
+from targets.memorydb_py.arguments import is_loopback, parse_arguments
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.node.context import NodeContext, Usage
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.snapshots.objects import (
     Directory,
-    ObjectsOf,
     ObjectStore,
     RemoteStore,
+    ShardObjectStore,
     serve_objects,
 )
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
@@ -41,7 +41,7 @@ YOUNG_OBJECTS = 20_000  # GC threshold; high, so that a batch's objects are free
 BACKLOG = 511  # Redis's default tcp-backlog
 
 
-def usage() -> Usage:
+def resource_usage() -> Usage:
     """Return the resource usage of this process."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     peak = used.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
@@ -67,7 +67,7 @@ class ThisMachine(RealHost):
             raise SystemExit(f"--listen {host}:{port}: {reason}") from e
 
 
-def use(option: str, folder: Path, *, writes: bool) -> None:
+def ensure_directory(option: str, folder: Path, *, writes: bool) -> None:
     """Create a directory if it is missing; exit with a one-line message if it is unusable."""
     try:
         folder.mkdir(parents=True, exist_ok=True)
@@ -86,16 +86,16 @@ def use(option: str, folder: Path, *, writes: bool) -> None:
 
 def main(parts: Parts | None = None) -> None:
     """Run a process, with components created by `parts`."""
-    given = parsed()
+    given = parse_arguments()
     parts = parts or Parts()
     parts.secret = given.secret.encode(errors="surrogateescape")
-    use("--dir", given.dir, writes=given.role == "az")  # only an AZ writes there
+    ensure_directory("--dir", given.dir, writes=given.role == "az")  # only an AZ writes there
     if given.snapshots is not None:
-        use("--snapshots", given.snapshots, writes=given.role != "node")
+        ensure_directory("--snapshots", given.snapshots, writes=given.role != "node")
     host = ThisMachine(given.name, given.listen, given.azs, given.dir)
     host.tls = given.tls
     if given.bug is not None:
-        plant(BUGS[given.bug], Logged(given.bug, host.log))
+        plant(BUGS[given.bug], BugHitLogger(given.bug, host.log))
     gc.freeze()  # exclude imported objects from garbage collection
     gc.set_threshold(YOUNG_OBJECTS)
     run(process(given, parts, host), given.dial_from)
@@ -126,11 +126,11 @@ async def node(
 ) -> None:
     shard = given.shard[0]
     context = NodeContext(
-        nodes=given.nodes, shard=shard, slots=given.slots, usage=usage,
+        nodes=given.nodes, shard=shard, slots=given.slots, usage=resource_usage,
         users=given.users, has_sockets=given.tls is None,
         read_users=None if given.acl_file is None else given.acl_file.read_bytes,
         is_exposed=not is_loopback(given.listen[0]),
-        objects=None if objects is None else ObjectsOf(objects, shard),
+        objects=None if objects is None else ShardObjectStore(objects, shard),
     )  # fmt: skip
     node = parts.node(host, list(given.azs), given.settings, context)
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, node.shut_down)

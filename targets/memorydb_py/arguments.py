@@ -12,7 +12,7 @@ from pathlib import Path
 from harness.host import Address
 from targets.engine.server_commands import served_by
 from targets.memorydb_py.bugs import BUGS
-from targets.memorydb_py.log.interface import FIRST
+from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.commands import own_commands
 from targets.memorydb_py.node.settings import Settings
@@ -35,7 +35,7 @@ def address(text: str) -> Address:
     return host, int(port)
 
 
-def ports(text: str) -> tuple[int, int]:
+def parse_port_range(text: str) -> tuple[int, int]:
     low, _, high = text.partition("-")
     if not low.isdecimal() or not high.isdecimal() or int(low) > int(high):
         raise argparse.ArgumentTypeError(
@@ -54,18 +54,18 @@ def is_loopback(host: str) -> bool:
         return False
 
 
-def secret_of(given: Path | None, variable: str) -> str:
+def read_secret(given: Path | None, variable: str) -> str:
     """Return a secret from a file, else from an environment variable, else an empty one."""
     if given is None:
         return os.environ.get(variable, "")
     return given.read_text(encoding="utf-8", errors="surrogateescape").rstrip("\n")
 
 
-def named(texts: list[str]) -> dict[str, Address]:
+def parse_named_addresses(texts: list[str]) -> dict[str, Address]:
     return {name: address(at) for name, _, at in (text.partition("=") for text in texts)}
 
 
-def parsed(argv: Sequence[str] | None = None) -> argparse.Namespace:
+def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     """Return the arguments, with what `check` adds."""
     parser = argparse.ArgumentParser(prog="python -m targets.memorydb_py", description=ABOUT)
     add = parser.add_argument
@@ -79,7 +79,7 @@ def parsed(argv: Sequence[str] | None = None) -> argparse.Namespace:
         help="address at which clients reach a node; repeat for every node of the shard")
     add("--shard", action="append", default=[], metavar="NAME",
         help="shard that this node belongs to; for a log replica or a snapshotter, repeat for "
-        f"every shard [{FIRST}]")
+        f"every shard [{FIRST_SHARD}]")
     add("--slots", default=to_text(EVERY_SLOT), metavar="FIRST-LAST ...",
         help="hash slots that a new shard initially owns [%(default)s]")
     add("--option", action="append", default=[], metavar="NAME=VALUE",
@@ -107,7 +107,7 @@ def parsed(argv: Sequence[str] | None = None) -> argparse.Namespace:
     add("--create", action="store_true", help="create a new, empty transaction log")
     add("--bug", choices=sorted(BUGS), metavar="NAME",
         help="enable a deliberate bug; `harness list` shows the names")
-    add("--dial-from", type=ports, metavar="LOW-HIGH",
+    add("--dial-from", type=parse_port_range, metavar="LOW-HIGH",
         help="source port range for outgoing connections")
     # fmt: on
     given = parser.parse_args(argv)
@@ -118,7 +118,7 @@ def parsed(argv: Sequence[str] | None = None) -> argparse.Namespace:
     return given
 
 
-def tls_of(given: argparse.Namespace) -> ssl.SSLContext | None:
+def create_tls_context(given: argparse.Namespace) -> ssl.SSLContext | None:
     """Return the TLS context for a node's clients, or None. Raises ValueError or OSError."""
     files = {"--tls-cert": given.tls_cert, "--tls-key": given.tls_key, "--tls-ca": given.tls_ca}
     named = [f"{option} {file}" for option, file in files.items() if file is not None]
@@ -173,17 +173,17 @@ def check(given: argparse.Namespace) -> None:
     Adds the derived attributes `azs`, `nodes`, `secret`, `password`, `users`, `tls` and `settings`.
     """
     try:
-        given.azs, given.nodes = named(given.az), named(given.node)
-        given.secret = secret_of(given.secret_file, SECRET)
-        given.password = secret_of(given.password_file, PASSWORD) if given.role == "node" else ""
+        given.azs, given.nodes = parse_named_addresses(given.az), parse_named_addresses(given.node)
+        given.secret = read_secret(given.secret_file, SECRET)
+        given.password = read_secret(given.password_file, PASSWORD) if given.role == "node" else ""
         given.users = b"" if given.acl_file is None else given.acl_file.read_bytes()
-        given.tls = tls_of(given)
+        given.tls = create_tls_context(given)
     except argparse.ArgumentTypeError as e:
         raise ValueError(str(e)) from e
     except OSError as e:
         raise ValueError(f"{e.filename}: {e.strerror}") from e
     given.settings = _settings(given)
-    closed = given.role == "node" and not _users(given).are_open
+    closed = given.role == "node" and not _users(given).allow_anonymous
     needs = {"node": ("--password-file", closed), "az": ("--secret-file", given.secret),
              "objects": ("--secret-file", given.secret)}  # fmt: skip
     option, has = needs.get(given.role, ("", "none needed"))
@@ -192,7 +192,7 @@ def check(given: argparse.Namespace) -> None:
             f"--listen {given.listen[0]}: other machines can reach this address, so {option} is "
             "required"
         )
-    given.shard = given.shard or [FIRST]
+    given.shard = given.shard or [FIRST_SHARD]
     try:
         given.slots = from_text(given.slots)
     except ValueError as e:

@@ -9,13 +9,13 @@ from harness.db import TargetOptions
 from harness.errors import UsageError
 from harness.inputs.suggestions import Suggestion
 from targets.memorydb_py.node.settings import MARGIN_MS, Settings
-from targets.servers.options import described
+from targets.servers.options import describe_options
 
 SNAPSHOTS = 1000  # entries from one snapshot to the next
 SHORT_LEASE_MS = 100  # shorter leases cannot be halved, because the minimum is 50 ms
 
 DESCRIBED: Mapping[str, str] = {
-    **{name: text for name, text in described(Settings).items() if name != "requirepass"},
+    **{name: text for name, text in describe_options(Settings).items() if name != "requirepass"},
     "snapshots": "number of transaction log entries between snapshots; 0 disables snapshots "
     f"[{SNAPSHOTS}]",
     "shards": "number of shards, each with its own transaction log; nodes are assigned to them "
@@ -39,7 +39,9 @@ class Configuration(NamedTuple):
     given: Mapping[str, str]
 
 
-def configured(options: TargetOptions, *, nodes: int, snapshots: int = SNAPSHOTS) -> Configuration:
+def parse_configuration(
+    options: TargetOptions, *, nodes: int, snapshots: int = SNAPSHOTS
+) -> Configuration:
     """Parse the options; `snapshots` is the default interval. Raises `UsageError`."""
     given = dict(options.options)
     if "requirepass" in given:
@@ -57,7 +59,7 @@ def configured(options: TargetOptions, *, nodes: int, snapshots: int = SNAPSHOTS
         raise UsageError(f"--option {e}") from e
 
 
-def sooner(settings: Settings) -> str:
+def suggest_faster_failover(settings: Settings) -> str:
     """Suggest options that halve the failover time; "" if the lease is already too short."""
     if settings.lease_ms < SHORT_LEASE_MS:
         return ""

@@ -21,7 +21,7 @@ from harness.environments.protocol import (
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address, Host
 from harness.inputs.search_path import python_command
-from targets.control import ControlPath, fields
+from targets.control import ControlPath, parse_info_fields
 from targets.memorydb_py.configuration import Configuration
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
@@ -29,10 +29,10 @@ from targets.memorydb_py.processes import PASSWORD, SECRET, Parts
 from targets.memorydb_py.slots.ownership import to_text
 from targets.memorydb_py.snapshots.objects import (
     Directory,
-    ObjectsOf,
+    DiskObjectStore,
     ObjectStore,
-    OnDisk,
     RemoteStore,
+    ShardObjectStore,
     serve_objects,
 )
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
@@ -45,7 +45,7 @@ SNAPSHOTTER = "snapshotter"
 OBJECTS = "objects"
 
 
-class Specs:
+class ProcessSpecs:
     """Builds the `ProcessSpec` of each process from the current configuration.
 
     Attributes:
@@ -84,7 +84,7 @@ class Specs:
             return self._snapshotter()
         if process == OBJECTS:
             return self._object_store()
-        return self._az(process) if process in self._azs else self._node(process)
+        return self._az_spec(process) if process in self._azs else self._node_spec(process)
 
     def addresses(self) -> Mapping[str, Address]:
         """Return the addresses of the nodes as clients and other nodes know them."""
@@ -102,14 +102,14 @@ class Specs:
 
     def _snapshotter(self) -> ProcessSpec:
         node, objects = self._env.processes[SNAPSHOTTER], self._objects(SNAPSHOTTER)
-        near, version = self._near(node), self.settings.engine_version
+        near, version = self._azs_nearest_first(node), self.settings.engine_version
         settings = SnapshotSettings(every=self._every, version=version)
 
         async def main(host: Host) -> None:
             assert objects is not None
             await self._parts.snapshotter(host, near, list(self._logs), objects, settings)
 
-        argv = self._argv("snapshotter", SNAPSHOTTER, near) + self._log_words()
+        argv = self._argv("snapshotter", SNAPSHOTTER, near) + self._log_args()
         argv += ["--every", str(self._every), "--option", f"engine-version={version}"]
         return ProcessSpec(name=SNAPSHOTTER, node=node, argv=argv, main=main, env=self._secret())
 
@@ -117,13 +117,13 @@ class Specs:
         node = self._env.processes[OBJECTS]
 
         async def main(host: Host) -> None:
-            await serve_objects(host, OnDisk(host.disk), self._parts.secret)
+            await serve_objects(host, DiskObjectStore(host.disk), self._parts.secret)
 
         argv = self._argv("objects", OBJECTS, [])
         argv += ["--snapshots", str(self.folder)]
         return ProcessSpec(name=OBJECTS, node=node, argv=argv, main=main, env=self._secret())
 
-    def _az(self, name: str) -> ProcessSpec:
+    def _az_spec(self, name: str) -> ProcessSpec:
         """Describe an AZ. Only its first start passes `--create`.
 
         A wiped AZ that restarted as an original member would vote without the entries that it had
@@ -136,20 +136,20 @@ class Specs:
             await self._parts.az(host, self._azs, logs, create=create)
 
         argv = self._argv("az", name, [name, *(az for az in self._azs if az != name)])
-        argv += self._log_words()
+        argv += self._log_args()
         if create:
             argv.append("--create")
         node = self._env.processes[name]
         return ProcessSpec(name=name, node=node, argv=argv, main=main, env=self._secret())
 
-    def _node(self, name: str) -> ProcessSpec:
-        near, settings, objects = self._near(name), self.settings, self._objects(name)
+    def _node_spec(self, name: str) -> ProcessSpec:
+        near, settings, objects = self._azs_nearest_first(name), self.settings, self._objects(name)
         shard = self._shards.of(name).seen()
         nodes = {n: at for n, at in self.addresses().items() if n in shard.nodes}
         slots = [(first, last, 0) for first, last in shard.slots]
         context = NodeContext(
             nodes=nodes, shard=shard.name, slots=slots,
-            objects=None if objects is None else ObjectsOf(objects, shard.name),
+            objects=None if objects is None else ShardObjectStore(objects, shard.name),
             # The harness must find deliberate bugs from outside, so the server's own check is off.
             checks_replies=self._env.simulated and not self._command[1],
         )  # fmt: skip
@@ -172,7 +172,7 @@ class Specs:
 
     # --- what they share
 
-    def _near(self, host: str) -> list[str]:
+    def _azs_nearest_first(self, host: str) -> list[str]:
         """Return the AZs, the one on this host first."""
         return sorted(self._azs, key=lambda az: (self._env.processes[az] != host, az))
 
@@ -187,7 +187,7 @@ class Specs:
         """Return the secret as an environment variable: all users can see a command line."""
         return {SECRET: self._parts.secret.decode()}
 
-    def _log_words(self) -> list[str]:
+    def _log_args(self) -> list[str]:
         return [word for shard in self._logs for word in ("--shard", shard)]
 
     def _argv(self, role: str, name: str, azs: Sequence[str]) -> list[str]:
@@ -209,7 +209,7 @@ class Specs:
         return argv
 
 
-def declare(env: CanStart, azs: Sequence[str], *, snapshots: bool) -> None:
+def declare_auxiliary_processes(env: CanStart, azs: Sequence[str], *, snapshots: bool) -> None:
     """Declare the auxiliary processes. The AZs run on the nodes' hosts.
 
     The object store is a process only if the machines share no directory.
@@ -222,9 +222,9 @@ def declare(env: CanStart, azs: Sequence[str], *, snapshots: bool) -> None:
             env.declare(OBJECTS, OBJECTS if env.simulated else "n1")
 
 
-async def entries_of(control: ControlPath, node: str) -> int | None:
+async def query_log_position(control: ControlPath, node: str) -> int | None:
     try:
-        said = fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
+        said = parse_info_fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
         return int(said["master_repl_offset"])
     except (EnvironmentFailed, KeyError, ValueError):
         return None
@@ -242,7 +242,7 @@ class Deployment:
         self,
         env: CanStart,
         control: ControlPath,
-        specs: Specs,
+        specs: ProcessSpecs,
         azs: Sequence[str],
         secret: bytes,
         spec_of: Callable[[str], ProcessSpec] | None = None,
@@ -280,7 +280,7 @@ class Deployment:
     async def entries(self, node: str) -> int | None:
         """Return a node's log position, or None if it is unavailable."""
         if not self._env.simulated:
-            return await entries_of(self._control, node)
+            return await query_log_position(self._control, node)
         # Read it directly: a request would change the simulated run of this seed.
         found = self._specs.simulated.get(node)
         dead = await self._env.state(node) == "dead"
@@ -338,7 +338,7 @@ class Attachment:
         raise EnvironmentFailed(f"{other} does not list {node} in CLUSTER NODES")
 
     async def entries(self, node: str) -> int | None:
-        return await entries_of(self._control, node)
+        return await query_log_position(self._control, node)
 
     def upgrade(self) -> str:
         raise EnvironmentFailed("the harness can upgrade only processes that it has started")

@@ -133,7 +133,7 @@ _command = msgspec.msgpack.Decoder(list[bytes])
 _part = msgspec.msgpack.Decoder(tuple[bool, list[list[bytes]]])
 
 
-class Undecodable(Exception):
+class UndecodableBatch(Exception):
     """A payload that is not a list of entries of this or an earlier version."""
 
 
@@ -173,24 +173,24 @@ def decode_parts(encoded: Sequence[bytes]) -> Sequence[Part]:
 
 
 def decode(payload: bytes) -> list[Entry]:
-    """Return the entries of a batch; raises `Undecodable`."""
+    """Return the entries of a batch; raises `UndecodableBatch`."""
     try:
         found: list[Any] = _decoder.decode(payload)
-        return [_entry(each) for each in found]
+        return [_decode_entry(each) for each in found]
     except (msgspec.MsgspecError, ValueError, TypeError, IndexError) as e:
-        raise Undecodable(f"cannot decode a log entry: {e}") from e
+        raise UndecodableBatch(f"cannot decode a log entry: {e}") from e
 
 
-def _entry(fields: list[Any]) -> Entry:
+def _decode_entry(fields: list[Any]) -> Entry:
     if not fields or type(fields[0]) is list:
         for command in fields:
             if type(command) is not list or not command:
                 raise ValueError(f"invalid command {command!r}")
         return fields
-    return _control(fields)
+    return _decode_control(fields)
 
 
-def _control(fields: list[Any]) -> Control:
+def _decode_control(fields: list[Any]) -> Control:
     kind, *values = fields
     if not isinstance(kind, int) or not 0 <= kind < len(_TYPES):
         raise ValueError(f"unknown entry type {kind!r}")
@@ -204,14 +204,15 @@ def _control(fields: list[Any]) -> Control:
 # the primary appends its own, which covers all earlier batches in order.
 
 
-class Inapplicable(Exception):
+class InapplicableEntry(Exception):
     """An entry of the log that can't be applied to the data."""
 
 
 def check(outcome: Outcome) -> Outcome:
-    """Return the outcome of applying an entry; raises `Inapplicable` if its reply is an error."""
+    """Return the outcome of applying an entry; raises `InapplicableEntry` if its reply is an
+    error."""
     if isinstance(outcome.reply, Error):
-        raise Inapplicable(f"an effect can't be applied: {outcome.reply}")
+        raise InapplicableEntry(f"an effect can't be applied: {outcome.reply}")
     return outcome
 
 

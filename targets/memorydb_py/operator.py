@@ -17,10 +17,10 @@ from harness.redis.database import RedisDatabase
 from targets.control import ControlPath
 from targets.memorydb_py.audit.auditor import Auditor
 from targets.memorydb_py.deployment import SNAPSHOTTER, Attachment, Deployment
-from targets.memorydb_py.log.inspect import NewLogs
+from targets.memorydb_py.log.inspect import LogCreator
 from targets.memorydb_py.log.interface import Unreachable
 from targets.memorydb_py.node.commands.cluster import node_id
-from targets.memorydb_py.node.moving.jobs import ENDED
+from targets.memorydb_py.node.moving.jobs import FINAL_STATES
 from targets.memorydb_py.topology import ASK_TIMEOUT_S, Roles, Shards
 
 HAND_OVER_NS = 3 * 10**9
@@ -35,12 +35,12 @@ class OperatorCommands(RedisDatabase):
     shards: Shards
     deployment: Deployment | Attachment
     auditor: Auditor
-    new_logs: NewLogs
+    new_logs: LogCreator
 
     async def restart(self, process: str) -> None:
         await self.deployment.start(process)
         if process in self.env.nodes:
-            await self.control.wait(process, self.control.answers, "is not ready", 10.0)
+            await self.control.wait(process, self.control.is_responsive, "is not ready", 10.0)
 
     @property
     def upgradable(self) -> Sequence[str]:
@@ -117,7 +117,7 @@ class OperatorCommands(RedisDatabase):
                 continue
             for job in jobs:
                 its = dict(zip(job[::2], job[1::2], strict=True)) if isinstance(job, list) else job
-                if its["state"] not in ENDED:
+                if its["state"] not in FINAL_STATES:
                     under_way.append(f"{its['slot_ranges']} of {shard}")
         return under_way
 

@@ -26,17 +26,28 @@ from harness.history.record import Promise, TargetInfo
 from harness.host import RealHost
 from harness.redis.client import RedisConnection
 from harness.topology import Topology, split_slots
-from targets.bugs import Planted
+from targets.bugs import ActiveBug
 from targets.control import ControlPath
 from targets.engine.protocol import Engine
 from targets.memorydb_py.audit.auditor import Auditor
 from targets.memorydb_py.audit.differences import NodeData
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.bugs.hunting import HUNTING
-from targets.memorydb_py.configuration import DESCRIBED, Configuration, configured, sooner
-from targets.memorydb_py.deployment import SNAPSHOTTER, Attachment, Deployment, Specs, declare
+from targets.memorydb_py.configuration import (
+    DESCRIBED,
+    Configuration,
+    parse_configuration,
+    suggest_faster_failover,
+)
+from targets.memorydb_py.deployment import (
+    SNAPSHOTTER,
+    Attachment,
+    Deployment,
+    ProcessSpecs,
+    declare_auxiliary_processes,
+)
 from targets.memorydb_py.invariants import BROKEN
-from targets.memorydb_py.log.inspect import AzCopies, NewLogs
+from targets.memorydb_py.log.inspect import AzCopies, LogCreator
 from targets.memorydb_py.log.interface import LogCopies
 from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
@@ -78,7 +89,7 @@ class MemoryDB(OperatorCommands):
     lag_unit = "entries"
 
     settings = DESCRIBED
-    bugs = BUGS.described()
+    bugs = BUGS.descriptions()
     hunting = HUNTING
     parts = Parts()
     module = "targets.memorydb_py"
@@ -92,19 +103,21 @@ class MemoryDB(OperatorCommands):
         super().__init__(env, options)
         self.starter = env if isinstance(env, CanStart) else None  # None: the processes already run
         self.parts = copy.copy(self.parts)  # a copy per run, because it holds the run's secret
-        self._planted = Planted(BUGS, options.bug, simulated=env.simulated)
+        self._planted = ActiveBug(BUGS, options.bug, simulated=env.simulated)
         self.control = ControlPath(env, options.credentials, keep=True)
         if isinstance(env, CanStart):
-            configuration = configured(options, nodes=len(env.nodes))
+            configuration = parse_configuration(options, nodes=len(env.nodes))
             if not env.simulated:
                 self.parts.secret = secrets.token_hex(16).encode()
-            declare(env, self.azs, snapshots=configuration.snapshots > 0)
+            declare_auxiliary_processes(env, self.azs, snapshots=configuration.snapshots > 0)
         else:
-            configuration = _of_running(options, env)
+            configuration = _attached_configuration(options, env)
             self.parts.secret = os.environ.get(SECRET, "").encode(errors="surrogateescape")
         self.lease_ms = configuration.settings.lease_ms
         self.takeover_ms = configuration.settings.backoff_ms
-        self.sooner = sooner(configuration.settings) if isinstance(env, CanStart) else ""
+        self.sooner = (
+            suggest_faster_failover(configuration.settings) if isinstance(env, CanStart) else ""
+        )
         # Assign nodes to shards round-robin, so that each shard spans several machines.
         count = configuration.shards
         self.shards = Shards(env, self.control, [
@@ -112,16 +125,16 @@ class MemoryDB(OperatorCommands):
             for i, slots in enumerate(split_slots(count))
         ])  # fmt: skip
         self.auditor = Auditor(self.shards.by_name, self.copies, self._engine)
-        self.new_logs = NewLogs(self.azs, env.control_address, self.parts.secret)
-        self.deployment = self._deployed(configuration)
+        self.new_logs = LogCreator(self.azs, env.control_address, self.parts.secret)
+        self.deployment = self._create_deployment(configuration)
         self.store = self.deployment.store
 
-    def _deployed(self, configuration: Configuration) -> Deployment | Attachment:
+    def _create_deployment(self, configuration: Configuration) -> Deployment | Attachment:
         env, secret = self.env, self.parts.secret
         if not isinstance(env, CanStart):
             assert isinstance(env, CanAdopt)
             return Attachment(env, self.control, self.azs, secret)
-        self._specs = specs = Specs(
+        self._specs = specs = ProcessSpecs(
             env, self.parts, self.module, configuration, azs=self.azs, shards=self.shards,
             logs=self.auditor.logs, bug=self._planted.argv,
         )  # fmt: skip
@@ -184,7 +197,7 @@ class MemoryDB(OperatorCommands):
                     )
                 await asyncio.sleep(0.02)
         for node in self.env.nodes:
-            await self.control.wait(node, self.control.answers, "is not ready", timeout_s)
+            await self.control.wait(node, self.control.is_responsive, "is not ready", timeout_s)
         while not await self._settled():
             for process in self.env.processes:
                 if await self.env.state(process) == "dead":
@@ -273,7 +286,7 @@ def _with_password(options: TargetOptions, env: Environment) -> TargetOptions:
     return replace(options, credentials=credentials)
 
 
-def _of_running(options: TargetOptions, env: Environment) -> Configuration:
+def _attached_configuration(options: TargetOptions, env: Environment) -> Configuration:
     """Return the configuration of processes that run already. Raises `UsageError`."""
     if not isinstance(env, CanAdopt):
         raise UsageError(
@@ -283,4 +296,4 @@ def _of_running(options: TargetOptions, env: Environment) -> Configuration:
     for given, option in ((options.options, "--option"), (options.bug, "--bug")):
         if given:
             raise UsageError(f"{option} applies only to nodes that the harness starts")
-    return configured(options, nodes=len(env.nodes), snapshots=0)
+    return parse_configuration(options, nodes=len(env.nodes), snapshots=0)

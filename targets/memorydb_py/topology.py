@@ -17,7 +17,7 @@ from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.redis.client.replies import role as role_name
 from harness.topology import Shard, Topology
-from targets.control import ControlPath, Refreshed
+from targets.control import ControlPath, PolledValue
 
 ASK_EVERY_NS = 50_000_000
 ASK_TIMEOUT_S = 0.3
@@ -40,7 +40,7 @@ class Roles:
         self._claims: list[str] = []  # nodes that claim to be the primary, in order of their claims
         self._seen = Shard(name=shard, slots=slots, nodes=list(nodes), primary=None)
 
-    def take(self, roles: Mapping[str, list[Any] | None]) -> None:
+    def update_from_replies(self, roles: Mapping[str, list[Any] | None]) -> None:
         """Update from the running nodes' replies to ROLE, where None means no reply.
 
         If no node claims the role there is no primary, unless the last primary is running but did
@@ -74,7 +74,7 @@ class Roles:
             self.primary = None
         self._seen = replace(self._seen, nodes=list(self.nodes))
 
-    def own(self, slots: Sequence[tuple[int, int]]) -> None:
+    def set_slots(self, slots: Sequence[tuple[int, int]]) -> None:
         """Note which slots the shard owns."""
         if slots != self._seen.slots:
             self._seen = replace(self._seen, slots=slots)
@@ -109,7 +109,7 @@ class Owners:
     def of(self, slot: int) -> Roles:
         return self._owners[slot]
 
-    def take(self, said: Mapping[str, Sequence[tuple[int, int]]]) -> None:
+    def update_from_reports(self, said: Mapping[str, Sequence[tuple[int, int]]]) -> None:
         """Update from the slots that each primary reports.
 
         Unclaimed slots are being transferred. They stay with the last owner, where clients wait.
@@ -127,7 +127,7 @@ class Owners:
             slots[id(roles)].append((first, first + count - 1))
             first += count
         for roles in self._shards:
-            roles.own(slots[id(roles)])
+            roles.set_slots(slots[id(roles)])
 
 
 class Shards:
@@ -140,7 +140,7 @@ class Shards:
         self._named = len(shards)
         self._owners = Owners(shards)
         self._seen = Topology(tuple(roles.seen() for roles in shards))
-        self._answers = Refreshed(env, self._ask_all, ASK_EVERY_NS)
+        self._answers = PolledValue(env, self._ask_all, ASK_EVERY_NS)
 
     def now(self) -> Topology:
         """Return the shards, as far as they are known; the same object until something changes."""
@@ -179,7 +179,7 @@ class Shards:
     def promoted(self, node: str) -> None:
         """Note that a node has become the primary of its shard."""
         self.of(node).primary = node
-        self._answers.outdate()
+        self._answers.invalidate()
 
     async def ask(self) -> None:
         """Poll all nodes now."""
@@ -211,8 +211,10 @@ class Shards:
 
         def keep() -> None:
             for roles in self.by_name.values():
-                roles.take({node: answers[node] for node in roles.nodes if node in answers})
-            self._owners.take(owned)
+                roles.update_from_replies(
+                    {node: answers[node] for node in roles.nodes if node in answers}
+                )
+            self._owners.update_from_reports(owned)
 
         return keep
 

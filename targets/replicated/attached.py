@@ -13,12 +13,12 @@ from functools import partial
 
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
-from harness.inputs.addresses import shown
+from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
 from harness.redis.client import diagnose_tls
 from harness.topology import Shard, Topology
-from targets.control import POLL_S, ControlPath, Refreshed, fields
-from targets.replicated.discovery import mode_of, unlooked
+from targets.control import POLL_S, ControlPath, PolledValue, parse_info_fields
+from targets.replicated.discovery import find_unchecked_replicas, mode_of
 from targets.replicated.replication_state import Claim, KnownTopology, Lineage, replication_info
 
 POLL_INTERVAL_NS = 10**9
@@ -42,7 +42,7 @@ class AttachedServers:
         topology: Callable[[], Topology],
     ) -> None:
         """`topology`: returns `known.current`, and starts a refresh if that is old."""
-        self.claims = Refreshed(env, self._query_claims, POLL_INTERVAL_NS)
+        self.claims = PolledValue(env, self._query_claims, POLL_INTERVAL_NS)
         self.first_primaries: dict[str, str] = {}
         self._env = env
         self._control = control
@@ -60,7 +60,7 @@ class AttachedServers:
         error: EnvironmentFailed | None = None
         for node in self._env.nodes:
             try:
-                info = fields(await self._control.ask(node, "INFO", "server"))
+                info = parse_info_fields(await self._control.ask(node, "INFO", "server"))
             except EnvironmentFailed as e:
                 error = e
                 continue
@@ -88,7 +88,7 @@ class AttachedServers:
                 *(replication_info(self._control, n) for n in self._env.nodes)
             )
             followed = dict.fromkeys(
-                shown((info["master_host"], int(info["master_port"])))
+                format_server_address((info["master_host"], int(info["master_port"])))
                 for info in replies
                 if "master_host" in info
             )
@@ -158,7 +158,7 @@ class AttachedServers:
     def record_promotion(self, shard: Shard, node: str) -> None:
         """Record that the harness has promoted a node, and discard the queries in flight."""
         self._lineages[shard.name].promoted(node)
-        self.claims.outdate()
+        self.claims.invalidate()
 
     async def problems(self) -> list[str]:
         """Return the reasons why the run cannot be valid: split brain, a node that never replied,
@@ -175,13 +175,16 @@ class AttachedServers:
         primary lists a new replica before the replica reports the link."""
         for _ in range(REPLICA_LIST_POLLS):
             info = {node: await replication_info(self._control, node) for node in self._env.nodes}
-            left = unlooked(info, {node: self._env.control_address(node) for node in info})
+            left = find_unchecked_replicas(
+                info, {node: self._env.control_address(node) for node in info}
+            )
             if not left:
                 return
             await asyncio.sleep(REPLICA_LIST_POLL_S)
         for address, node in left.items():
             what = (
-                f"{shown(address)}, a replica of {node}, was not checked; add an address for it "
+                f"{format_server_address(address)}, a replica of {node}, was not checked; "
+                "add an address for it "
                 "to --nodes that is reachable from this machine"
             )
             self._problems.setdefault(what)
@@ -196,7 +199,7 @@ class AttachedServers:
                 )
 
     async def _query_claims(self) -> Callable[[], Sequence[Sequence[Claim]]]:
-        """Query which nodes claim to be primaries; see `Refreshed`."""
+        """Query which nodes claim to be primaries; see `PolledValue`."""
         replies = await asyncio.gather(*map(self._claim, self._env.nodes))
         return partial(self._follow, {each.node: each for each in replies if each is not None})
 

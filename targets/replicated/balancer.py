@@ -23,8 +23,8 @@ from harness.redis.resp import encode, pack
 
 PROCESS: Final = "balancer"
 KINDS: Final = ("role", "sentinels")
-CHECK: Final = "check inter 200ms fall 2 rise 2"
-ASK_S: Final = 1.0
+HEALTH_CHECK_OPTIONS: Final = "check inter 200ms fall 2 rise 2"
+QUERY_TIMEOUT_S: Final = 1.0
 
 
 class Balancer:
@@ -58,7 +58,10 @@ class Balancer:
         if self._kind == "role":
             probe = _exchange(("INFO", "replication"), "string role:master")
             lines += ["option tcp-check", *login, *probe]
-            lines += [f"server {node} {_shown(at[node])} {CHECK}" for node in env.nodes]
+            lines += [
+                f"server {node} {_format_address(at[node])} {HEALTH_CHECK_OPTIONS}"
+                for node in env.nodes
+            ]
         else:
             lines += self._by_sentinels(at, sentinels, name, login)
         path = f"{env.data_dir(PROCESS)}/haproxy.cfg"
@@ -77,17 +80,23 @@ class Balancer:
         ]
         lines += [f"use-server {node} if {{ nbsrv(named-{node}) ge {quorum} }}" for node in nodes]
         closes = "on-marked-down shutdown-sessions"
-        lines += [f"server {n} {_shown(at[n])} weight 0 {CHECK} {closes}" for n in nodes]
+        lines += [
+            f"server {n} {_format_address(at[n])} weight 0 {HEALTH_CHECK_OPTIONS} {closes}"
+            for n in nodes
+        ]
         for node in nodes:
             host, port = self._env.address(node, seen_from=node)
             reply = (encode(host.encode()) + encode(b"%d" % port)).hex()
             probe = _exchange(("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name), f"binary {reply}")
             lines += [f"backend named-{node}", "option tcp-check", *login, *probe]
-            lines += [f"server {each} {_shown(at[each])} {CHECK}" for each in sentinels]
+            lines += [
+                f"server {each} {_format_address(at[each])} {HEALTH_CHECK_OPTIONS}"
+                for each in sentinels
+            ]
         return lines
 
 
-def _shown(address: Address) -> str:
+def _format_address(address: Address) -> str:
     return "{}:{}".format(*address)
 
 
@@ -113,7 +122,7 @@ class BalancedGuide:
             self._opened = self._connect()
             await self._opened.open()
             try:
-                async with asyncio.timeout(ASK_S):
+                async with asyncio.timeout(QUERY_TIMEOUT_S):
                     _, folder = await self._opened.call("CONFIG", "GET", "dir")
             except (rx.RedisError, OSError, TimeoutError) as e:
                 raise ConnectFailed(

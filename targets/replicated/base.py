@@ -15,7 +15,7 @@ from harness.history.events import NodeRole
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.topology import Shard, Topology
-from targets.control import ControlPath, fields
+from targets.control import ControlPath, parse_info_fields
 from targets.replicated.attached import AttachedServers
 from targets.replicated.replication_state import KnownTopology, lag_bytes, replication_info
 
@@ -84,7 +84,7 @@ class ReplicatedDatabase(RedisDatabase):
         try:
             await self.joined(self.env.nodes)
             await self.settle(START_TIMEOUT_S)
-            info = fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
+            info = parse_info_fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
             self._note_version(info)
         except EnvironmentFailed as e:
             for node in self.env.nodes:
@@ -98,7 +98,7 @@ class ReplicatedDatabase(RedisDatabase):
         else:
             assert isinstance(self.env, CanRevive), "what can be killed can be started again"
             await self.env.revive(node)
-        await self.control.wait(node, self.control.answers, "is not ready", 10.0)
+        await self.control.wait(node, self.control.is_responsive, "is not ready", 10.0)
         if self.starter is not None:
             await self.joined([node])
 

@@ -24,12 +24,14 @@ class Binaries:
     def __init__(self, given: str | None, later: str, nodes: Sequence[str], find: Find) -> None:
         by_node = _by_node(given, nodes) if given is not None and "=" in given else {}
         default = find(None if by_node else given) if len(by_node) < len(nodes) else None
-        self._of = {node: find(by_node[node]) if node in by_node else default for node in nodes}
-        self._later = [find(path) for path in later.split(",") if path]
+        self._binary_by_node = {
+            node: find(by_node[node]) if node in by_node else default for node in nodes
+        }
+        self._upgrades = [find(path) for path in later.split(",") if path]
 
     def of(self, node: str) -> PurePath:
         """Return a node's binary. Auxiliary processes use the first node's."""
-        binary = self._of.get(node) or next(iter(self._of.values()))
+        binary = self._binary_by_node.get(node) or next(iter(self._binary_by_node.values()))
         assert binary is not None
         return binary
 
@@ -39,12 +41,12 @@ class Binaries:
 
     @property
     def can_upgrade(self) -> bool:
-        return bool(self._later)
+        return bool(self._upgrades)
 
     def upgrade(self) -> PurePath:
         """Give all nodes the next binary, and return it."""
-        binary = self._later.pop(0)
-        self._of = dict.fromkeys(self._of, binary)
+        binary = self._upgrades.pop(0)
+        self._binary_by_node = dict.fromkeys(self._binary_by_node, binary)
         return binary
 
 

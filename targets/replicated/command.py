@@ -19,14 +19,14 @@ from harness.db import TargetOptions
 from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
 from harness.history.record import TargetInfo
-from harness.inputs.addresses import shown
+from harness.inputs.addresses import format_server_address
 from targets.replicated.base import START_TIMEOUT_S
 from targets.replicated.operator import OperatorFailover
-from targets.replicated.promises import ask_settings, weakness_of_nodes
+from targets.replicated.promises import data_loss_reason_of_nodes, query_persistence_settings
 
 PASSWORD = "HARNESS_PASSWORD"
-OF_ALL = ("host", "port", "dir", "node")
-OF_REPLICAS = ("primary", "primary_host", "primary_port")
+COMMON_PLACEHOLDERS = ("host", "port", "dir", "node")
+REPLICA_PLACEHOLDERS = ("primary", "primary_host", "primary_port")
 # Matches only brackets around whole arguments. Others are literal, as in [{host}]:{port}.
 _FOR_REPLICAS = re.compile(r"(?<!\S)\[((?:[^\[\]]|\[[^\[\]]*\])*)\](?!\S)")
 _NAME = re.compile(r"\{(\w*)\}")
@@ -37,20 +37,22 @@ class Template:
 
     def __init__(self, text: str) -> None:
         self.replicates = _FOR_REPLICAS.search(text) is not None
-        self._primary = _words(_FOR_REPLICAS.sub("", text))
-        self._replica = _words(_FOR_REPLICAS.sub(r"\1", text))
+        self._primary = _split_command(_FOR_REPLICAS.sub("", text))
+        self._replica = _split_command(_FOR_REPLICAS.sub(r"\1", text))
         if not self._primary:
             raise UsageError(
                 "--command must start with a program, as in 'mydb --listen {host}:{port}'"
             )
         for name in _NAME.findall(text):
-            if name not in (*OF_ALL, *OF_REPLICAS):
-                known = " ".join(f"{{{each}}}" for each in (*OF_ALL, *OF_REPLICAS))
+            if name not in (*COMMON_PLACEHOLDERS, *REPLICA_PLACEHOLDERS):
+                known = " ".join(
+                    f"{{{each}}}" for each in (*COMMON_PLACEHOLDERS, *REPLICA_PLACEHOLDERS)
+                )
                 raise UsageError(
                     f"--command: unknown placeholder {{{name}}}; available placeholders: {known}"
                 )
         for name in _NAME.findall(" ".join(self._primary)):
-            if name in OF_REPLICAS:
+            if name in REPLICA_PLACEHOLDERS:
                 raise UsageError(
                     f"--command: {{{name}}} applies only to replicas; put the argument in square "
                     f"brackets, as in [--follow {{primary}}]"
@@ -70,7 +72,7 @@ class Template:
         return [_NAME.sub(lambda found: values[found[1]], word) for word in words]
 
 
-def _words(text: str) -> list[str]:
+def _split_command(text: str) -> list[str]:
     """Split a command and make file paths absolute, as each node runs in its own directory."""
     try:
         words = shlex.split(text)
@@ -86,7 +88,7 @@ def _program(word: str) -> str:
     return str(Path(found).absolute())
 
 
-class Commanded(OperatorFailover):
+class CustomCommandTarget(OperatorFailover):
     """A server that a command of the user's starts."""
 
     settings: Mapping[str, str] = {}
@@ -115,11 +117,11 @@ class Commanded(OperatorFailover):
 
     async def start(self) -> None:
         await super().start()
-        self.found_settings = await ask_settings(self.control, self.env.nodes)
+        self.found_settings = await query_persistence_settings(self.control, self.env.nodes)
 
     @property
     def volatile(self) -> str | None:
-        return weakness_of_nodes(self.found_settings)
+        return data_loss_reason_of_nodes(self.found_settings)
 
     def spec(self, node: str) -> ProcessSpec:
         assert self.starter is not None
@@ -129,7 +131,7 @@ class Commanded(OperatorFailover):
         if followed is not None and followed != node:
             host, port = self.env.address(followed, seen_from=node)
             values |= {
-                "primary": shown((host, port)),
+                "primary": format_server_address((host, port)),
                 "primary_host": host,
                 "primary_port": str(port),
             }
@@ -143,7 +145,9 @@ class Commanded(OperatorFailover):
 
     async def joined(self, nodes: Sequence[str]) -> None:
         for node in nodes:
-            await self.control.wait(node, self.control.answers, "is not ready", START_TIMEOUT_S)
+            await self.control.wait(
+                node, self.control.is_responsive, "is not ready", START_TIMEOUT_S
+            )
             if not self._template.replicates:
                 await self.repoint([node])
 

@@ -15,14 +15,14 @@ from redis.retry import Retry
 
 from harness.errors import LoginRefused, Unreachable, UsageError
 from harness.host import Address
-from harness.inputs.addresses import is_socket, shown
+from harness.inputs.addresses import format_server_address, is_socket
 from harness.inputs.credentials import Credentials
 from harness.printing import echo
 from harness.redis.client import SYNC_PARSER, diagnose_tls, tls_arguments
-from targets.control import fields
+from targets.control import parse_info_fields
 
-ASK_S = 2.0
-AWAY = frozenset({"noaddr", "handshake", "fail"})  # flags of unreachable members
+DISCOVERY_TIMEOUT_S = 2.0
+UNREACHABLE_FLAGS = frozenset({"noaddr", "handshake", "fail"})  # flags of unreachable members
 Ask = Callable[..., Any]
 
 
@@ -63,7 +63,7 @@ def members(reply: str, *, by_name: bool = False) -> Iterator[Member]:
         )  # fmt: skip
 
 
-class Watched(NamedTuple):
+class MonitoredPrimary(NamedTuple):
     """The primary that Sentinels monitor.
 
     Attributes:
@@ -86,42 +86,46 @@ def cluster_nodes(given: Sequence[Address], credentials: Credentials) -> list[Ad
     """
     if any(map(is_socket, given)):
         raise UsageError("--nodes: cluster nodes must be given as host:port, not as Unix sockets")
-    address, _, ask = _answering(given, credentials)
+    address, _, ask = _first_responsive_seed(given, credentials)
     if "cluster_enabled:1" not in ask("INFO", "cluster"):
-        raise UsageError(f"--nodes: {shown(address)} is not running in cluster mode")
+        raise UsageError(
+            f"--nodes: {format_server_address(address)} is not running in cluster mode"
+        )
     found = {
         member.id: (member.address[0] or address[0], member.address[1])
         for member in members(ask("CLUSTER", "NODES"), by_name=credentials.tls)
-        if not AWAY & set(member.flags)
+        if not UNREACHABLE_FLAGS & set(member.flags)
     }
     for other in given:
         if other != address and other not in found.values():
-            _refuse_stranger(other, address, found, credentials)
+            _require_same_cluster(other, address, found, credentials)
     return sorted(found.values())
 
 
-def _refuse_stranger(
+def _require_same_cluster(
     other: Address, address: Address, found: Container[str], credentials: Credentials
 ) -> None:
     """Raise `UsageError` unless `other` is among `found`, the live node ids of a cluster."""
     try:
-        id = asker(other, credentials)("CLUSTER", "MYID")
+        id = make_query_function(other, credentials)("CLUSTER", "MYID")
     except Unreachable as e:
         raise UsageError(
-            f"{e}, and {shown(address)} lists no running cluster node at that address"
+            f"{e}, and {format_server_address(address)} lists no running cluster node "
+            "at that address"
         ) from e
     if id not in found:
         raise UsageError(
-            f"--nodes: {shown(other)} is not in the same cluster as {shown(address)}; pass nodes "
+            f"--nodes: {format_server_address(other)} is not in the same cluster as "
+            f"{format_server_address(address)}; pass nodes "
             "of a single cluster"
         )
 
 
-def watched(given: Sequence[Address], credentials: Credentials) -> Watched:
+def find_monitored_primary(given: Sequence[Address], credentials: Credentials) -> MonitoredPrimary:
     """Return the one primary that Sentinels monitor. Raises `UsageError` or `Unreachable`."""
-    address, login, ask = _answering(given, credentials)
-    if mode_of(fields(ask("INFO", "server"))) != "sentinel":
-        raise UsageError(f"--nodes: {shown(address)} is not a Sentinel")
+    address, login, ask = _first_responsive_seed(given, credentials)
+    if mode_of(parse_info_fields(ask("INFO", "server"))) != "sentinel":
+        raise UsageError(f"--nodes: {format_server_address(address)} is not a Sentinel")
     primaries = [fields_of(each) for each in ask("SENTINEL", "MASTERS")]
     names = [each["name"] for each in primaries]
     if len(names) != 1:
@@ -132,19 +136,23 @@ def watched(given: Sequence[Address], credentials: Credentials) -> Watched:
     for other in given:
         if other != address:
             _refuse_another_primary(other, address, primaries[0], login)
-    return Watched(names[0], login, int(primaries[0]["down-after-milliseconds"]), ask)
+    return MonitoredPrimary(names[0], login, int(primaries[0]["down-after-milliseconds"]), ask)
 
 
 def watched_nodes(given: Sequence[Address], credentials: Credentials) -> list[Address]:
     """Return the addresses of the primary that Sentinels watch and of its replicas, without those
-    that are down. Raises as `watched` does."""
-    name, _, _, ask = watched(given, credentials)
+    that are down. Raises as `find_monitored_primary` does."""
+    name, _, _, ask = find_monitored_primary(given, credentials)
     host, port = ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
     others = []
     for each in map(fields_of, ask("SENTINEL", "REPLICAS", name)):
         at = each["ip"], int(each["port"])
         if "s_down" in each["flags"].split(","):  # Sentinel never forgets a removed replica
-            echo(f"skipping the replica {shown(at)}, which the Sentinels report as down", err=True)
+            echo(
+                f"skipping the replica {format_server_address(at)}, which the "
+                "Sentinels report as down",
+                err=True,
+            )
         else:
             others.append(at)
     return [(host, int(port)), *sorted(others)]
@@ -158,7 +166,7 @@ def _refuse_another_primary(
     After a failover, two Sentinels may briefly disagree on its address.
     """
     try:
-        primaries = list(map(fields_of, asker(other, login)("SENTINEL", "MASTERS")))
+        primaries = list(map(fields_of, make_query_function(other, login)("SENTINEL", "MASTERS")))
     except Unreachable:
         return  # a Sentinel that is down is waited for
     for each in primaries:
@@ -166,7 +174,8 @@ def _refuse_another_primary(
         if each["name"] == its["name"] and any(same):
             return
     raise UsageError(
-        f"--nodes: the Sentinels {shown(other)} and {shown(address)} do not monitor the same "
+        f"--nodes: the Sentinels {format_server_address(other)} and "
+        f"{format_server_address(address)} do not monitor the same "
         "primary; pass the Sentinels of a single primary"
     )
 
@@ -181,7 +190,7 @@ def fields_of(reply: Sequence[str]) -> dict[str, str]:
     return dict(zip(reply[::2], reply[1::2], strict=True))
 
 
-def _answering(
+def _first_responsive_seed(
     given: Sequence[Address], credentials: Credentials
 ) -> tuple[Address, Credentials, Ask]:
     """Return (address, credentials, query function) for the first seed that replies.
@@ -193,7 +202,7 @@ def _answering(
         for each in dict.fromkeys(
             (credentials, replace(credentials, username=None, password=None))
         ):
-            ask = asker(address, each)
+            ask = make_query_function(address, each)
             try:
                 ask("PING")
             except (UsageError, Unreachable) as e:
@@ -206,7 +215,7 @@ def _answering(
     raise error
 
 
-def asker(address: Address, credentials: Credentials) -> Ask:
+def make_query_function(address: Address, credentials: Credentials) -> Ask:
     """Return a function that sends a command on a connection of its own, and returns the reply."""
     kind: Any = redis.connection.Connection
     where: dict[str, Any] = {"host": address[0], "port": address[1]}
@@ -217,22 +226,33 @@ def asker(address: Address, credentials: Credentials) -> Ask:
         where |= tls_arguments(credentials)
     username, password = credentials.encoded()
     connection = kind(
-        **where, username=username, password=password, decode_responses=True, protocol=2,
-        driver_info=None, socket_timeout=ASK_S, socket_connect_timeout=ASK_S,
-        retry=Retry(NoBackoff(), 0), parser_class=SYNC_PARSER,
+        **where,
+        username=username,
+        password=password,
+        decode_responses=True,
+        protocol=2,
+        driver_info=None,
+        socket_timeout=DISCOVERY_TIMEOUT_S,
+        socket_connect_timeout=DISCOVERY_TIMEOUT_S,
+        retry=Retry(NoBackoff(), 0),
+        parser_class=SYNC_PARSER,
         encoding_errors="replace",
-    )  # fmt: skip
+    )
 
     def ask(*command: Any) -> Any:
         try:
             connection.send_command(*command)
             return connection.read_response()
         except rx.AuthenticationError as e:
-            raise LoginRefused.by(f"--nodes: {shown(address)}", e) from e
+            raise LoginRefused.from_error(f"--nodes: {format_server_address(address)}", e) from e
         except rx.ResponseError as e:
-            raise UsageError(f"--nodes: {shown(address)} rejected {command[0]}: {e}") from e
+            raise UsageError(
+                f"--nodes: {format_server_address(address)} rejected {command[0]}: {e}"
+            ) from e
         except (rx.RedisError, OSError) as e:
-            raise Unreachable(f"--nodes: {shown(address)} is unreachable: {e}") from e
+            raise Unreachable(
+                f"--nodes: {format_server_address(address)} is unreachable: {e}"
+            ) from e
 
     return ask
 
@@ -258,7 +278,11 @@ def with_replicas(given: Sequence[Address], credentials: Credentials) -> list[Ad
             same = info.get("master_replid", "") == found[upstream].get("master_replid")
             if info.get("role") != "slave" or not same or info.get("run_id") in runs:
                 continue  # a duplicate, or an unrelated server at that address
-            echo(f"also testing {shown(address)}, a replica of {shown(upstream)}", err=True)
+            echo(
+                f"also testing {format_server_address(address)}, a replica of "
+                f"{format_server_address(upstream)}",
+                err=True,
+            )
             found[address] = info
             runs.add(info.get("run_id", ""))
             queue.append(address)
@@ -274,7 +298,9 @@ def replicas_of(info: Said) -> Iterator[Address]:
                 yield replica["ip"], int(replica["port"])
 
 
-def unlooked(said: Mapping[str, Said], addresses: Mapping[str, Address]) -> dict[Address, str]:
+def find_unchecked_replicas(
+    said: Mapping[str, Said], addresses: Mapping[str, Address]
+) -> dict[Address, str]:
     """Return the replicas that the run does not check, each with the node that lists it.
 
     Args:
@@ -291,11 +317,11 @@ def unlooked(said: Mapping[str, Said], addresses: Mapping[str, Address]) -> dict
         follows = info.get("master_host", ""), int(info.get("master_port", 0))
         linked = info.get("master_link_status") == "up" and info.get("master_replid") in histories
         if linked and follows not in left and addresses[node] not in listed and left:
-            left.pop(_likeliest(left, addresses[node]))
+            left.pop(_guess_listed_address(left, addresses[node]))
     return left
 
 
-def _likeliest(left: Mapping[Address, str], own: Address) -> Address:
+def _guess_listed_address(left: Mapping[Address, str], own: Address) -> Address:
     """Guess the listed address of a node that is not listed under its own address."""
     return next((address for address in left if address[1] == own[1]), next(iter(left)))
 
@@ -303,6 +329,8 @@ def _likeliest(left: Mapping[Address, str], own: Address) -> Address:
 def _info(address: Address, credentials: Credentials) -> dict[str, str]:
     """Return a server's INFO fields; empty if it does not reply."""
     with contextlib.suppress(Unreachable, UsageError):
-        ask = asker(address, credentials)
-        return fields(ask("INFO", "server")) | fields(ask("INFO", "replication"))
+        ask = make_query_function(address, credentials)
+        return parse_info_fields(ask("INFO", "server")) | parse_info_fields(
+            ask("INFO", "replication")
+        )
     return {}

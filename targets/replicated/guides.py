@@ -18,22 +18,22 @@ from harness.host import Address
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.topology import SLOTS, slot_of
 
-ASK_S = 0.5  # how long a client waits for a Sentinel before it asks the next one
+SENTINEL_TIMEOUT_S = 0.5  # how long a client waits for a Sentinel before it asks the next one
 NodeAt = Callable[[Address], str | None]
 
 
-class Questions:
+class QueryCoalescer:
     """Coalesces the concurrent discovery queries of one host's clients."""
 
     def __init__(self) -> None:
-        self._asked: dict[str, asyncio.Task[Any]] = {}  # by server
+        self._in_flight: dict[str, asyncio.Task[Any]] = {}  # by server
 
     async def ask(self, server: str, question: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
         """Query a server, or join the query to it that is already in flight."""
-        task = self._asked.get(server)
+        task = self._in_flight.get(server)
         if task is None:
-            task = self._asked[server] = asyncio.get_running_loop().create_task(question())
-            task.add_done_callback(lambda _: self._asked.pop(server))
+            task = self._in_flight[server] = asyncio.get_running_loop().create_task(question())
+            task.add_done_callback(lambda _: self._in_flight.pop(server))
         return await asyncio.shield(task)  # a cancelled caller must not cancel the others
 
 
@@ -49,10 +49,10 @@ class SentinelGuide:
         sentinels: Sequence[str],
         open_to: Callable[[str], RedisConnection],
         node_at: NodeAt,
-        questions: Questions | None = None,
+        questions: QueryCoalescer | None = None,
     ) -> None:
         """`name` is the primary's name in the Sentinels; `questions` is shared per host."""
-        self._questions = questions or Questions()
+        self._questions = questions or QueryCoalescer()
         self._name = name
         self._sentinels = list(sentinels)
         self._open_to = open_to
@@ -83,7 +83,7 @@ class SentinelGuide:
     async def _ask(self, sentinel: str) -> str | None:
         connection = self._open_to(sentinel)
         try:
-            async with asyncio.timeout(ASK_S):
+            async with asyncio.timeout(SENTINEL_TIMEOUT_S):
                 await connection.open()
                 found = await connection.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", self._name)
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
@@ -102,16 +102,18 @@ class ClusterGuide:
         open_to: Callable[[str], RedisConnection],
         ids: Mapping[str, str],
         node_at: NodeAt,
-        questions: Questions | None = None,
+        questions: QueryCoalescer | None = None,
     ) -> None:
         """`ids` maps cluster ids to nodes; `questions` is shared per host."""
-        self._questions = questions or Questions()
+        self._questions = questions or QueryCoalescer()
         self._nodes = list(nodes)
         self._open_to = open_to
         self._ids = ids
         self._node_at = node_at
         self._owners: list[str | None] = []  # by slot
-        self._at: dict[Address, str] = {}  # nodes by the addresses that the cluster names
+        self._nodes_by_address: dict[
+            Address, str
+        ] = {}  # nodes by the addresses that the cluster names
         self._stale = True
 
     async def primary_for(self, keys: Sequence[str]) -> str:
@@ -125,17 +127,17 @@ class ClusterGuide:
 
     def failed(self, node: str) -> None:
         self._stale = True
-        self._ask_last(node)  # a partitioned node still believes that it owns the slot
+        self._deprioritize_node(node)  # a partitioned node still believes that it owns the slot
 
     def redirected(self, error: rx.AskError) -> str | None:
         address = error.host, error.port  # may belong to a replica that was not listed
-        node = self._at.get(address) or self._node_at(address)
+        node = self._nodes_by_address.get(address) or self._node_at(address)
         if node is not None and isinstance(error, rx.MovedError) and self._owners:
             self._owners[error.slot_id] = node
             self._stale = False
         return node
 
-    def _ask_last(self, node: str) -> None:
+    def _deprioritize_node(self, node: str) -> None:
         self._nodes.remove(node)
         self._nodes.append(node)
 
@@ -143,17 +145,17 @@ class ClusterGuide:
         """Reload the slot map from the first node that returns a usable CLUSTER SLOTS reply."""
         for node in list(self._nodes):
             reply = await self._questions.ask(node, partial(self._ask, node))
-            slots = None if reply is None else self._read(reply)
+            slots = None if reply is None else self._parse_slot_map(reply)
             if slots is not None:
                 self._owners, self._stale = slots, False
                 return
-            self._ask_last(node)
+            self._deprioritize_node(node)
 
     async def _ask(self, node: str) -> Any:
         """Return the reply of a node to CLUSTER SLOTS; None if there is none in time."""
         connection = self._open_to(node)
         try:
-            async with asyncio.timeout(ASK_S):
+            async with asyncio.timeout(SENTINEL_TIMEOUT_S):
                 await connection.open()
                 return await connection.call("CLUSTER", "SLOTS")
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError):
@@ -161,12 +163,12 @@ class ClusterGuide:
         finally:
             await connection.close()
 
-    def _read(self, reply: Sequence[Any]) -> list[str | None] | None:
+    def _parse_slot_map(self, reply: Sequence[Any]) -> list[str | None] | None:
         """Parse CLUSTER SLOTS into the owner of each slot; None if no slot has a known owner."""
         owners: list[str | None] = [None] * SLOTS
         for first, last, *servers in reply:
             for host, port, id, *_ in servers:
                 if str(id) in self._ids:
-                    self._at[str(host), int(port)] = self._ids[str(id)]
+                    self._nodes_by_address[str(host), int(port)] = self._ids[str(id)]
             owners[first : last + 1] = [self._ids.get(str(servers[0][2]))] * (last + 1 - first)
         return owners if any(owners) else None  # a node outside any cluster lists no owners

@@ -14,7 +14,7 @@ from typing import Any
 
 from harness.db import TargetOptions
 from harness.environments.protocol import Environment
-from harness.errors import EnvironmentFailed, Unfinished
+from harness.errors import EnvironmentFailed, StepIncomplete
 from harness.inputs.suggestions import Suggestion
 from harness.printing import echo
 from harness.topology import Shard
@@ -140,11 +140,11 @@ class OperatorFailover(ReplicatedDatabase):
         try:
             await super().settle(timeout_s)
         except EnvironmentFailed as e:
-            silent = [node for node in self.env.nodes if not await self.control.answers(node)]
+            silent = [node for node in self.env.nodes if not await self.control.is_responsive(node)]
             if silent or not self._unconfirmed:
                 raise
             left = ", ".join(self._unconfirmed)
-            raise Unfinished(f"{left} did not reply to a role change command: {e}") from e
+            raise StepIncomplete(f"{left} did not reply to a role change command: {e}") from e
 
     async def _has_expected_role(self, node: str) -> bool:
         if node in self._unconfirmed:

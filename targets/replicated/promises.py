@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from harness.db import Disturbance
 from harness.errors import EnvironmentFailed
 from harness.history.record import Promise
-from harness.hunting import Hunting, Trial, Weakness
+from harness.hunting import Hunting, HuntScenario, Weakness
 from targets.control import ControlPath
 
 _SYNCED: Final = Promise(
@@ -79,8 +79,10 @@ def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise | No
 
 
 # The properties that hold even if acknowledged writes are lost.
-KEPT: Final = frozenset({"copies", "replies", "converged", "recovers", "damage", "slots"})
-ENDS: Final = frozenset({
+GUARANTEED_CHECKS: Final = frozenset(
+    {"copies", "replies", "converged", "recovers", "damage", "slots"}
+)
+TERMINATING_FAULTS: Final = frozenset({
     "kill", "restart", "cut-and-kill", "pause-and-kill", "move-and-kill", "power", "power-all",
     "full-disk", "failing-sync", "unreadable-disk", "upgrade", "membership",
 })  # fmt: skip
@@ -88,11 +90,11 @@ DURABLE: Final = {"appendonly": "yes", "appendfsync": "always"}
 HUNTING: Final = Hunting(
     workloads=("commands", "stream", "list-append", "queue", "ttl"),
     trials=(
-        Trial(nemesis="rewrite,power-all"),
-        Trial(nemesis="slow-disk,power"),
-        Trial(nemesis="resync,restart"),
-        Trial(nemesis="resync,pause"),
-        Trial(nemesis="rewrite,full-disk"),
+        HuntScenario(nemesis="rewrite,power-all"),
+        HuntScenario(nemesis="slow-disk,power"),
+        HuntScenario(nemesis="resync,restart"),
+        HuntScenario(nemesis="resync,pause"),
+        HuntScenario(nemesis="rewrite,full-disk"),
     ),
     first=0,
     options=DURABLE,
@@ -107,34 +109,34 @@ HUNTING: Final = Hunting(
         "save": ("1 1",),
     },
     weaknesses=(
-        Weakness(faults=frozenset({"failover", "takeover"}), keeps=KEPT),
-        Weakness(faults=ENDS, keeps=KEPT, unless=DURABLE),
+        Weakness(faults=frozenset({"failover", "takeover"}), keeps=GUARANTEED_CHECKS),
+        Weakness(faults=TERMINATING_FAULTS, keeps=GUARANTEED_CHECKS, unless=DURABLE),
         # This fault may make a node delay its fsyncs.
-        Weakness(faults=frozenset({"config-set"}), keeps=KEPT),
+        Weakness(faults=frozenset({"config-set"}), keeps=GUARANTEED_CHECKS),
     ),
 )
-OF_CLUSTER: Final = replace(
+CLUSTER_HUNTING: Final = replace(
     HUNTING,
     trials=(
         *HUNTING.trials,
-        Trial(nemesis="rewrite,move-slots"),
-        Trial(nemesis="move-slots,restart"),
-        Trial(nemesis="move-replica,pause"),
+        HuntScenario(nemesis="rewrite,move-slots"),
+        HuntScenario(nemesis="move-slots,restart"),
+        HuntScenario(nemesis="move-replica,pause"),
     ),
     settings={"nodes": (3, 9)},
 )
-OF_VALKEY: Final = replace(
+VALKEY_HUNTING: Final = replace(
     HUNTING, domains={**HUNTING.domains, "dual-channel-replication-enabled": ("yes",)}
 )
 
 
-ASKED = ("appendonly", "appendfsync", "save")
+PERSISTENCE_SETTINGS = ("appendonly", "appendfsync", "save")
 
 
-def weakness(settings: Mapping[str, str]) -> str | None:
+def data_loss_reason(settings: Mapping[str, str]) -> str | None:
     """Return why a killed server may lose acknowledged writes, or None if it cannot.
 
-    `settings` has the values of `ASKED`, as CONFIG GET returns them.
+    `settings` has the values of `PERSISTENCE_SETTINGS`, as CONFIG GET returns them.
     """
     if settings["appendonly"] != "yes":
         if settings["save"]:
@@ -154,7 +156,9 @@ def weakness(settings: Mapping[str, str]) -> str | None:
     return None
 
 
-async def ask_settings(control: ControlPath, nodes: Iterable[str]) -> dict[str, dict[str, str]]:
+async def query_persistence_settings(
+    control: ControlPath, nodes: Iterable[str]
+) -> dict[str, dict[str, str]]:
     """Query the persistence settings of servers that the harness did not configure.
 
     Servers without a valid reply are omitted: managed services and compatible servers may not
@@ -163,19 +167,21 @@ async def ask_settings(control: ControlPath, nodes: Iterable[str]) -> dict[str, 
     found = {}
     for node in nodes:
         with contextlib.suppress(EnvironmentFailed, TypeError, ValueError):
-            pairs = await control.ask_all(node, *(("CONFIG", "GET", name) for name in ASKED))
+            pairs = await control.ask_all(
+                node, *(("CONFIG", "GET", name) for name in PERSISTENCE_SETTINGS)
+            )
             settings = {str(name): str(value) for name, value in pairs}
-            if settings.keys() >= set(ASKED):
+            if settings.keys() >= set(PERSISTENCE_SETTINGS):
                 found[node] = settings
     return found
 
 
-def weakness_of_nodes(found: Mapping[str, Mapping[str, str]]) -> str | None:
+def data_loss_reason_of_nodes(found: Mapping[str, Mapping[str, str]]) -> str | None:
     """Return why killed servers may lose acknowledged writes and how to fix it, or None.
 
-    `found` is the result of `ask_settings`.
+    `found` is the result of `query_persistence_settings`.
     """
-    weak = {node: why for node, its in found.items() if (why := weakness(its))}
+    weak = {node: why for node, its in found.items() if (why := data_loss_reason(its))}
     if not weak:
         return None
     why = next(iter(weak.values()))

@@ -8,7 +8,7 @@ from typing import Final
 
 from harness.errors import EnvironmentFailed
 from harness.topology import Shard, Topology
-from targets.control import ControlPath, fields
+from targets.control import ControlPath, parse_info_fields
 
 
 @dataclass
@@ -27,7 +27,7 @@ class KnownTopology:
 async def replication_info(control: ControlPath, node: str) -> dict[str, str]:
     """Return a node's INFO REPLICATION, or no fields if it does not reply."""
     try:
-        return fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
+        return parse_info_fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
     except EnvironmentFailed:
         return {}
 
@@ -53,7 +53,7 @@ def lag_bytes(primary: Mapping[str, str], replica: Mapping[str, str]) -> int | N
 # second id. This fails for a replica that never received its primary's history, such as one that
 # awaits its first full sync; the code that promotes such a replica reports the promotion.
 
-PATIENCE: Final = 5  # polls before clients return to a primary that they abandoned
+POLLS_BEFORE_FAILBACK: Final = 5  # polls before clients return to a primary that they abandoned
 
 
 @dataclass(frozen=True)
@@ -70,41 +70,41 @@ class Lineage:
     """The replication histories that clients have followed.
 
     Clients never return to a history that a promotion has superseded. They return to another
-    abandoned history only after `PATIENCE` polls without any other primary.
+    abandoned history only after `POLLS_BEFORE_FAILBACK` polls without any other primary.
     """
 
     def __init__(self) -> None:
         self._id: str | None = None
         self._node: str | None = None  # the node with that replication id
-        self._continued: dict[str, None] = {}  # ids that a promotion has replaced
-        self._left: dict[str, None] = {}  # ids abandoned without a promotion
-        self._waited = 0
+        self._superseded_ids: dict[str, None] = {}  # ids that a promotion has replaced
+        self._abandoned_ids: dict[str, None] = {}  # ids abandoned without a promotion
+        self._polls_waited = 0
 
     def promoted(self, node: str) -> None:
         """Note that an operator has promoted a node, whatever history it has."""
         if self._id and node != self._node:
-            self._continued.setdefault(self._id)
+            self._superseded_ids.setdefault(self._id)
 
     def newest(self, claims: Sequence[Claim]) -> str | None:
         """Return the primary to follow, or None if all claimants are older than the last one."""
         for claim in claims:
             if any(claim.id and claim.id == other.second_id for other in claims):
-                self._continued.setdefault(claim.id)
-        eligible = [claim for claim in claims if claim.id not in self._continued]
-        fresh = [claim for claim in eligible if claim.id not in self._left]
+                self._superseded_ids.setdefault(claim.id)
+        eligible = [claim for claim in claims if claim.id not in self._superseded_ids]
+        fresh = [claim for claim in eligible if claim.id not in self._abandoned_ids]
         if eligible and not fresh:
-            self._waited += 1
-            if self._waited < PATIENCE:
+            self._polls_waited += 1
+            if self._polls_waited < POLLS_BEFORE_FAILBACK:
                 return None
             fresh = eligible
-        self._waited = 0
+        self._polls_waited = 0
         if not fresh:
             return None
         same = [claim for claim in fresh if claim.id and claim.id == self._id]
         newest = same[0] if same else max(fresh, key=lambda claim: claim.offset)
         if self._id and newest.id != self._id:
-            known = self._continued if newest.second_id == self._id else self._left
+            known = self._superseded_ids if newest.second_id == self._id else self._abandoned_ids
             known.setdefault(self._id)
-        self._left.pop(newest.id, None)
+        self._abandoned_ids.pop(newest.id, None)
         self._id, self._node = newest.id or self._id, newest.node
         return newest.node

@@ -29,27 +29,27 @@ from harness.environments.protocol import (
     ProcessSpec,
     ReachesOthers,
 )
-from harness.errors import EnvironmentFailed, NotDone, UsageError
+from harness.errors import EnvironmentFailed, NotExecuted, UsageError
 from harness.history.events import NodeRole
 from harness.host import Address
+from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion
-from harness.inputs.typed import seconds
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.topology import Topology
-from targets.control import Refreshed, suppress_unless_refused
+from targets.control import PolledValue, suppress_unless_refused
 from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, BalancedGuide, Balancer
-from targets.replicated.discovery import fields_of, watched, watched_nodes
-from targets.replicated.guides import Questions, SentinelGuide
+from targets.replicated.discovery import fields_of, find_monitored_primary, watched_nodes
+from targets.replicated.guides import QueryCoalescer, SentinelGuide
 from targets.replicated.replication_state import Claim
 from targets.replicated.vanilla import Vanilla
 
 NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
-ASK_EVERY_NS = 200_000_000
-READY_S = 30.0  # a Sentinel that missed a replica at first looks for more after 10 s
-FAILOVER_S = 15.0
-ASK_S = 0.5
-OWN: Mapping[str, str] = {
+POLL_INTERVAL_NS = 200_000_000
+READY_TIMEOUT_S = 30.0  # a Sentinel that missed a replica at first looks for more after 10 s
+FAILOVER_TIMEOUT_S = 15.0
+QUERY_TIMEOUT_S = 0.5
+SENTINEL_TARGET_OPTIONS: Mapping[str, str] = {
     "sentinels": "number of Sentinels; they are assigned to the nodes' hosts round-robin [3]",
     "quorum": "number of Sentinels that must agree that the primary is down [2]",
     "down-after-milliseconds": "time without a reply, in ms, after which a Sentinel considers a "
@@ -57,7 +57,7 @@ OWN: Mapping[str, str] = {
     "failover-timeout": "time limit of a failover in ms; a retry waits twice as long [6000]",
 }
 
-TIMES = ("down-after-milliseconds", "failover-timeout")
+TIMEOUT_OPTIONS = ("down-after-milliseconds", "failover-timeout")
 
 
 class _MonitoredServers(AttachedServers):
@@ -94,7 +94,7 @@ class Sentinel(Vanilla):
     announce = True
     elects = True
     settings = {
-        **OWN,
+        **SENTINEL_TARGET_OPTIONS,
         "failover": "mode of SENTINEL FAILOVER: forced, or coordinated with the current primary "
         "(Valkey 9.0 and later) [forced]",
         "balancer": "connect clients through HAProxy, which finds the primary by querying each "
@@ -104,21 +104,23 @@ class Sentinel(Vanilla):
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         given = dict(options.options)
-        self._own = {name: _number(name, given.pop(name, _default(name))) for name in OWN}
+        self._sentinel_options = {
+            name: _number(name, given.pop(name, _default(name))) for name in SENTINEL_TARGET_OPTIONS
+        }
         how, balancer = given.pop("failover", "forced"), given.pop("balancer", None)
         if how not in ("forced", "coordinated"):
             raise UsageError(f"--option failover={how}: expected forced or coordinated")
-        self._how = ["COORDINATED"] if how == "coordinated" else []
+        self._failover_args = ["COORDINATED"] if how == "coordinated" else []
         self._balancer: Balancer | None = None
         super().__init__(env, replace(options, options=given))
         self._name, self._running = NAME, dict[str, Address]()
         self._login = self.options.credentials  # credentials for the Sentinels
         self._watching = False  # whether the Sentinels run
-        self._questions: dict[str, Questions] = {}  # clients' discovery queries, by host
+        self._questions: dict[str, QueryCoalescer] = {}  # clients' discovery queries, by host
         self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
         self._configured: set[str] = set()  # processes whose configuration file exists
-        self._asked = Refreshed(env, self._ask_sentinels, ASK_EVERY_NS)
+        self._sentinel_poll = PolledValue(env, self._ask_sentinels, POLL_INTERVAL_NS)
         if self.starter is None:
             self._attached = _MonitoredServers(
                 self._ask_sentinels, env, self.control, options.credentials, self._known,
@@ -128,14 +130,14 @@ class Sentinel(Vanilla):
             return
         if not isinstance(env, CanAnnounce):
             raise UsageError(f"target {self.name}: --env {env.name} cannot start Sentinels")
-        self.sentinels = [f"sentinel{i + 1}" for i in range(self._own["sentinels"])]
-        if self._own["quorum"] > len(self.sentinels):
+        self.sentinels = [f"sentinel{i + 1}" for i in range(self._sentinel_options["sentinels"])]
+        if self._sentinel_options["quorum"] > len(self.sentinels):
             raise UsageError(
                 f"--option quorum cannot exceed the number of Sentinels ({len(self.sentinels)})"
             )
         for i, sentinel in enumerate(self.sentinels):
             env.declare(sentinel, env.nodes[i % len(env.nodes)])
-        if self._how and self.version.startswith(("Redis", "Valkey 7", "Valkey 8")):
+        if self._failover_args and self.version.startswith(("Redis", "Valkey 7", "Valkey 8")):
             raise UsageError(
                 "--option failover=coordinated requires Valkey 9 or later, but found "
                 f"{self.version}"
@@ -174,9 +176,9 @@ class Sentinel(Vanilla):
                 f"target {self.name}: to attach to running Sentinels, pass their addresses with "
                 "--nodes"
             )
-        found = watched(given, options.credentials)
+        found = find_monitored_primary(given, options.credentials)
         self._name, self._login = found.name, found.login
-        self._own["down-after-milliseconds"] = found.down_after_ms
+        self._sentinel_options["down-after-milliseconds"] = found.down_after_ms
 
     @property
     def watched_as(self) -> str:
@@ -185,11 +187,11 @@ class Sentinel(Vanilla):
     @property
     def failover_ms(self) -> int:
         """The expected failover time: failure detection, plus about 2 s to vote and promote."""
-        return self._own["down-after-milliseconds"] + 2000
+        return self._sentinel_options["down-after-milliseconds"] + 2000
 
     @property
     def sooner(self) -> str:
-        after = self._own["down-after-milliseconds"]
+        after = self._sentinel_options["down-after-milliseconds"]
         if self.starter is None or after < 2:
             return ""
         return Suggestion(
@@ -229,7 +231,7 @@ class Sentinel(Vanilla):
             self.env.control_address(sentinel), self._announced(sentinel)
         )  # fmt: skip
         primary = " ".join(map(str, self._announced(self.env.nodes[0])))
-        own = self._own
+        own = self._sentinel_options
         lines = [
             f"bind {host}", f"port {port}", f"dir {self.starter.data_dir(sentinel)}",
             "protected-mode no",
@@ -252,11 +254,11 @@ class Sentinel(Vanilla):
             for sentinel in self.sentinels:
                 await self.starter.start(self.spec(sentinel))
         self._watching = True
-        await self.settle(READY_S)
+        await self.settle(READY_TIMEOUT_S)
         if self._balancer is not None:
             await self.restart(PROCESS)
             await self.control.wait(
-                PROCESS, self._leads_to_primary, "does not route to a primary", READY_S
+                PROCESS, self._leads_to_primary, "does not route to a primary", READY_TIMEOUT_S
             )
 
     async def restart(self, node: str) -> None:
@@ -271,7 +273,7 @@ class Sentinel(Vanilla):
         else:
             assert isinstance(self.env, CanRevive), "what can be killed can be started again"
             await self.env.revive(node)
-        await self.control.wait(node, self._watches, "is not monitoring the primary", 10.0)
+        await self.control.wait(node, self._is_monitoring, "is not monitoring the primary", 10.0)
 
     async def settle(self, timeout_s: float) -> None:
         for sentinel in self.sentinels if self._watching else ():
@@ -287,13 +289,13 @@ class Sentinel(Vanilla):
         """Return whether every probe reaches a primary: HAProxy starts with all nodes up."""
         return all([await self.control.is_primary(balancer) for _ in self.env.nodes])
 
-    async def _watches(self, sentinel: str) -> bool:
-        return await self._seen_by(sentinel) is not None
+    async def _is_monitoring(self, sentinel: str) -> bool:
+        return await self._query_sentinel_master(sentinel) is not None
 
     async def _is_ready(self, sentinel: str) -> bool:
         """Return whether a Sentinel knows all others and all replicas, and finds the primary up."""
-        await self._asked.now()
-        seen = await self._seen_by(sentinel) or {}
+        await self._sentinel_poll.now()
+        seen = await self._query_sentinel_master(sentinel) or {}
         return (
             seen.get("flags") == "master"
             and int(seen["num-slaves"]) >= len(self.env.nodes) - 1
@@ -302,7 +304,7 @@ class Sentinel(Vanilla):
 
     async def _has_expected_role(self, node: str) -> bool:
         if self._watching:
-            await self._asked.now()
+            await self._sentinel_poll.now()
         return await super()._has_expected_role(node)
 
     async def roles(self) -> list[NodeRole]:
@@ -315,11 +317,11 @@ class Sentinel(Vanilla):
     # --- the topology reported by the Sentinels
 
     def topology(self) -> Topology:
-        self._asked.refresh()
+        self._sentinel_poll.refresh()
         return self._known.current
 
     async def close(self) -> None:
-        await self._asked.close()
+        await self._sentinel_poll.close()
         await super().close()
 
     def _node_at(self, address: Address) -> str | None:
@@ -332,7 +334,7 @@ class Sentinel(Vanilla):
                 return node
         return None
 
-    async def _seen_by(self, sentinel: str) -> dict[str, str] | None:
+    async def _query_sentinel_master(self, sentinel: str) -> dict[str, str] | None:
         """Return a Sentinel's reply to SENTINEL MASTER; None if it does not reply."""
         try:
             return fields_of(await self._ask(sentinel, "SENTINEL", "MASTER", self._name))
@@ -343,12 +345,12 @@ class Sentinel(Vanilla):
         """Return the reply of a Sentinel. Raises `EnvironmentFailed`."""
         connection = self._open_to_sentinel(sentinel, None)
         try:
-            async with asyncio.timeout(ASK_S):
+            async with asyncio.timeout(QUERY_TIMEOUT_S):
                 await connection.open()
                 return await connection.call(*command)
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
             had_no_effect = isinstance(e, ConnectFailed | rx.ResponseError)
-            kind = NotDone if had_no_effect else EnvironmentFailed
+            kind = NotExecuted if had_no_effect else EnvironmentFailed
             raise kind(f"{command[0]} failed on {sentinel}: {e}") from e
         finally:
             await connection.close()
@@ -361,7 +363,7 @@ class Sentinel(Vanilla):
             address = self.env.control_address(sentinel)
         else:
             address = self.env.address(sentinel, seen_from=client_host)
-        return RedisConnection(address, self._login, ASK_S)
+        return RedisConnection(address, self._login, QUERY_TIMEOUT_S)
 
     async def _ask_sentinels(self) -> Callable[[], None]:
         """Query the Sentinels for the primary; the report with the newest epoch counts.
@@ -370,7 +372,7 @@ class Sentinel(Vanilla):
         back a former primary. The epoch decreases only if the Sentinels that reported it have lost
         their configuration.
         """
-        replies = await asyncio.gather(*map(self._seen_by, self.sentinels))
+        replies = await asyncio.gather(*map(self._query_sentinel_master, self.sentinels))
 
         def apply_reports() -> None:
             for sentinel, reply in zip(self.sentinels, replies, strict=True):
@@ -406,7 +408,7 @@ class Sentinel(Vanilla):
         def open_to(sentinel: str) -> RedisConnection:
             return self._open_to_sentinel(sentinel, client_host)
 
-        queries = self._questions.setdefault(client_host, Questions())
+        queries = self._questions.setdefault(client_host, QueryCoalescer())
         return SentinelGuide(self._name, self.sentinels, open_to, self._node_at, queries)
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
@@ -416,27 +418,29 @@ class Sentinel(Vanilla):
 
     async def promote(self, node: str) -> dict[str, Any]:
         """Run SENTINEL FAILOVER. The Sentinel chooses the replica itself."""
-        await self._asked.now()
+        await self._sentinel_poll.now()
         old = self.primary_of(node)
         error: EnvironmentFailed | None = None
         for sentinel in self.sentinels:
             try:
                 with suppress_unless_refused():
-                    await self._ask(sentinel, "SENTINEL", "FAILOVER", self._name, *self._how)
+                    await self._ask(
+                        sentinel, "SENTINEL", "FAILOVER", self._name, *self._failover_args
+                    )
                 break
-            except NotDone as e:
+            except NotExecuted as e:
                 error = e
         else:
             raise EnvironmentFailed(f"no Sentinel started a failover: {error}")
-        deadline = self.env.now() + int(FAILOVER_S * 1e9)
+        deadline = self.env.now() + int(FAILOVER_TIMEOUT_S * 1e9)
         while self.primary_of(node) == old:
             if self.env.now() > deadline:
                 raise EnvironmentFailed(
                     f"the failover did not finish: {old} is still the primary after "
-                    f"{FAILOVER_S:.0f} s"
+                    f"{FAILOVER_TIMEOUT_S:.0f} s"
                 )
             await asyncio.sleep(0.05)
-            await self._asked.now()
+            await self._sentinel_poll.now()
         return {"old": old, "new": self.primary_of(node), "new_offset": None, "old_offset": None}
 
     async def hand_over(self, node: str) -> dict[str, Any]:
@@ -458,12 +462,12 @@ class Sentinel(Vanilla):
 
 def _default(name: str) -> str:
     """Return the default of an option, which its description ends with."""
-    return OWN[name].rpartition("[")[2].rstrip("]")
+    return SENTINEL_TARGET_OPTIONS[name].rpartition("[")[2].rstrip("]")
 
 
 def _number(name: str, text: str) -> int:
-    if name in TIMES and not text.isdecimal():
-        text = str(round(seconds(text, f"--option {name}", bare="ms") * 1000))
+    if name in TIMEOUT_OPTIONS and not text.isdecimal():
+        text = str(round(parse_duration_s(text, f"--option {name}", bare="ms") * 1000))
     if not text.isdecimal() or not 1 <= int(text) <= 600_000:
         raise UsageError(f"--option {name}={text}: expected a whole number from 1 to 600000")
     return int(text)

@@ -26,13 +26,18 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.suggestions import Suggestion
 from harness.redis.binaries import find_server, version_of
-from targets.control import POLL_S, ControlPath, fields, suppress_unless_refused
+from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
 from targets.replicated import promises
 from targets.replicated.binaries import Binaries, refuses_debug
-from targets.replicated.command import Commanded
+from targets.replicated.command import CustomCommandTarget
 from targets.replicated.discovery import with_replicas
 from targets.replicated.operator import SYNCED, OperatorFailover
-from targets.replicated.promises import DURABLE, ask_settings, weakness, weakness_of_nodes
+from targets.replicated.promises import (
+    DURABLE,
+    data_loss_reason,
+    data_loss_reason_of_nodes,
+    query_persistence_settings,
+)
 from targets.replicated.replication_state import replication_info
 
 # Evictions: keys that servers drop under their `maxmemory-policy`.
@@ -69,7 +74,7 @@ class Evictions:
     async def _info(self, node: str, section: str) -> dict[str, str]:
         """Return a section of INFO; empty if the server does not reply."""
         try:
-            return fields(await self._control.ask(node, "INFO", section, timeout_s=1.0))
+            return parse_info_fields(await self._control.ask(node, "INFO", section, timeout_s=1.0))
         except EnvironmentFailed:
             return {}
 
@@ -86,9 +91,9 @@ SHORT_RUNS = {
     "repl-backlog-size": "16mb",
     "min-replicas-max-lag": "2",
 }
-HAND_OVER_S = 5.0  # time allowed for the replica to catch up in a planned failover
+PLANNED_FAILOVER_TIMEOUT_S = 5.0  # time allowed for the replica to catch up in a planned failover
 HOSTS_CLOCK_ERROR_MS = 1000  # assumed for attached servers, whose clocks are unchecked
-OURS = frozenset(
+RESERVED_OPTIONS = frozenset(
     {
         "port",
         "bind",
@@ -148,7 +153,7 @@ class Vanilla(OperatorFailover):
             )
         given = dict(options.options)
         later = given.pop("upgrade-to", "")
-        taken = sorted(OURS & set(given))
+        taken = sorted(RESERVED_OPTIONS & set(given))
         if taken:
             raise UsageError(f"--option {taken[0]} cannot be changed, because the harness sets it")
         self._given: dict[str, list[str]] = {}
@@ -286,15 +291,15 @@ class Vanilla(OperatorFailover):
         """Record the initial eviction counts, and the persistence settings of attached servers."""
         await self._evictions.begin()
         if self.starter is None:
-            self.found_settings = await ask_settings(self.control, self.env.nodes)
+            self.found_settings = await query_persistence_settings(self.control, self.env.nodes)
 
     @property
     def volatile(self) -> str | None:
         """Why a killed server may lose acknowledged writes and how to fix it, or None."""
         if self.starter is None:
-            return weakness_of_nodes(self.found_settings)
+            return data_loss_reason_of_nodes(self.found_settings)
         given = {name: " ".join(words) for name, words in self._given.items()}
-        why = weakness({"appendfsync": "everysec", **SHORT_RUNS, **given})
+        why = data_loss_reason({"appendfsync": "everysec", **SHORT_RUNS, **given})
         if why is None:
             return None
         text = f"the harness starts the servers {why}; pass {{options}} to test durability"
@@ -316,7 +321,7 @@ class Redis(Vanilla):
     """A Redis primary with replicas (`redis-server` or a compatible server). With `--command`, any
     RESP server that supports INFO, ROLE and REPLICAOF, and echoes the argument of PING."""
 
-    by_command = Commanded
+    by_command = CustomCommandTarget
     by_sentinels = "sentinel"
     settings = {
         "chained": "yes: use chained replication, in which each replica after the first "
@@ -350,9 +355,15 @@ class Redis(Vanilla):
         self._unconfirmed.setdefault(old)
         with suppress_unless_refused():
             await self.control.ask(
-                old, "FAILOVER", "TO", host, port, "TIMEOUT", round(HAND_OVER_S * 1000)
+                old,
+                "FAILOVER",
+                "TO",
+                host,
+                port,
+                "TIMEOUT",
+                round(PLANNED_FAILOVER_TIMEOUT_S * 1000),
             )
-        deadline = self.env.now() + int(2 * HAND_OVER_S * 1e9)
+        deadline = self.env.now() + int(2 * PLANNED_FAILOVER_TIMEOUT_S * 1e9)
         while not await self.control.is_primary(node):
             state = (await replication_info(self.control, old)).get("master_failover_state")
             if state == "no-failover" and await self.control.is_primary(old):
@@ -376,4 +387,4 @@ class Valkey(Redis):
 
     name = "valkey"
     kind = "valkey"
-    hunting = promises.OF_VALKEY
+    hunting = promises.VALKEY_HUNTING

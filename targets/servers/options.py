@@ -11,15 +11,17 @@ def option(default: Any, text: str) -> Any:
     return field(default=default, metadata={"text": text})
 
 
-def described(settings: type[Any]) -> dict[str, str]:
+def describe_options(settings: type[Any]) -> dict[str, str]:
     """Return the options by name, each with its description and default."""
     found = {}
     for each in fields(settings):
-        found[each.name.replace("_", "-")] = f"{each.metadata['text']} [{_shown(each.default)}]"
+        found[each.name.replace("_", "-")] = (
+            f"{each.metadata['text']} [{_format_default(each.default)}]"
+        )
     return found
 
 
-def _shown(default: Any) -> str:
+def _format_default(default: Any) -> str:
     if isinstance(default, bool):
         return "yes" if default else "no"
     return f"{default:g}" if isinstance(default, float) else str(default) or "none"

@@ -62,7 +62,7 @@ def output_limits(text: str, others: str = DEFAULT) -> Mapping[str, OutputLimit]
     return limits
 
 
-def shown(limits: Mapping[str, OutputLimit]) -> str:
+def format_output_limits(limits: Mapping[str, OutputLimit]) -> str:
     """Return the limits as one text, as CONFIG GET does."""
     return " ".join(f"{name} {' '.join(map(str, limits[name]))}" for name in CLASSES)
 

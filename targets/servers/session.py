@@ -29,11 +29,11 @@ from targets.servers.statistics import Statistics
 SLICE_NS = 10_000_000
 SHARE_NS = 1_000_000  # a session's time quantum while others are waiting
 
-# Works until `Turns.over`, and returns whether there is more to do.
+# Works until `SessionScheduler.over`, and returns whether there is more to do.
 Work = Callable[[], bool]
 
 
-class Turns:
+class SessionScheduler:
     """A round-robin scheduler for sessions. `spent_ns` is a real or simulated CPU clock."""
 
     def __init__(self, spent_ns: Callable[[], int]) -> None:
@@ -47,7 +47,7 @@ class Turns:
         now = self._spent_ns()
         return now >= self._end_ns or (now >= self._share_end_ns and bool(self._waiting))
 
-    def take(self, work: Work) -> None:
+    def run_or_enqueue(self, work: Work) -> None:
         """Call `work` now, or in the next turn if the slice is over or others wait already."""
         now = self._spent_ns()
         if self._timer is None and now < self._end_ns:
@@ -99,7 +99,7 @@ class Server(Protocol[S_contra]):
     committed: int
     parked: int
     statistics: Statistics
-    turns: Turns
+    turns: SessionScheduler
 
     def over_limit(self, session: S_contra, size: int) -> bool:
         """Return whether a client's `size` bytes of unsent replies exceed its limit."""
@@ -123,7 +123,7 @@ class Server(Protocol[S_contra]):
         ...
 
 
-class Native(Protocol):
+class NativeTransport(Protocol):
     """A transport of the native fast path; see `front`."""
 
     def rest(self, protocol: int) -> None: ...
@@ -163,7 +163,7 @@ class Session(asyncio.Protocol):
         """`trusted`: clients need no password."""
         self.number = number
         self.transport: asyncio.Transport
-        self.front: Native | None = None
+        self.front: NativeTransport | None = None
         self.socket = -1  # the file descriptor in the native fast path
         self.protocol = 2
         self.written = 0
@@ -214,7 +214,7 @@ class Session(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._unread = False
-        self.go_on()
+        self.schedule_execution()
 
     def data_received(self, data: bytes) -> None:
         if self.closing:
@@ -224,7 +224,7 @@ class Session(asyncio.Protocol):
         self._behind += len(data)
         if not self._waits:
             self._waits = True
-            self._server.turns.take(self._run)
+            self._server.turns.run_or_enqueue(self._run)
         if self._behind > BEHIND_BYTES_MAX:
             self._control_reading()
 
@@ -233,18 +233,20 @@ class Session(asyncio.Protocol):
         if not self.closing:
             self.largest = max(self.largest, most_bytes)
             self._todo += commands
-            self.go_on()
+            self.schedule_execution()
 
     @property
-    def usual(self) -> bool:
+    def can_use_fast_path(self) -> bool:
         """Whether the connection is in no special mode, so that it can use the fast paths."""
         return self.queued is None and self._requests.trusted
 
-    def check_rest(self) -> None:
+    def update_idle_state(self) -> None:
         """Update whether the session is idle, so that the fast path may serve its next request."""
         if self.front is not None:
             busy = self._todo or self._input or self._parked or self.blocked or self.closing
-            self.front.rest(0 if busy or self._requests.begun or not self.usual else self.protocol)
+            self.front.rest(
+                0 if busy or self._requests.begun or not self.can_use_fast_path else self.protocol
+            )
 
     def _control_reading(self) -> None:
         """Pause reading while too much input is queued, with two exceptions.
@@ -276,11 +278,11 @@ class Session(asyncio.Protocol):
             self._unread or self.out_bytes >= WRITE_BYTES or self._parked_bytes > UNSENT_BYTES_MAX
         )
 
-    def go_on(self) -> None:
+    def schedule_execution(self) -> None:
         """Schedule the execution of pending input."""
         if not self._waits and (self._todo or self._input):
             self._waits = True
-            self._server.turns.take(self._run)
+            self._server.turns.run_or_enqueue(self._run)
 
     def _run(self) -> bool:
         """Execute commands until this turn is over; return whether there are more."""
@@ -296,7 +298,7 @@ class Session(asyncio.Protocol):
                 if todo or self._parse():
                     server.handle(self, todo)
                     if self.out:
-                        self._ship()
+                        self._flush_output()
                 if not (todo or self._input):
                     break
                 if server.turns.over():
@@ -307,7 +309,7 @@ class Session(asyncio.Protocol):
         if not self._reading:
             self._control_reading()
         if self.front is not None:
-            self.check_rest()
+            self.update_idle_state()
         return more
 
     def _parse(self) -> bool:
@@ -331,7 +333,7 @@ class Session(asyncio.Protocol):
         self._todo += commands
         return bool(commands)
 
-    def _ship(self) -> None:
+    def _flush_output(self) -> None:
         """Send what is in `out`."""
         if not self.out:
             return
@@ -362,7 +364,7 @@ class Session(asyncio.Protocol):
         else:
             self.send(encode(reply, self.protocol), position)
 
-    def divert(self, run: Callable[..., None], server: object, command: Command) -> Any:
+    def capture_reply(self, run: Callable[..., None], server: object, command: Command) -> Any:
         """Run one of the server's own commands within EXEC, and return its reply."""
         replies: list[Any] = []
         self.diverted = replies
@@ -379,7 +381,7 @@ class Session(asyncio.Protocol):
             self.out.append(data)
             self.out_bytes += len(data)
             if not self._busy:
-                self._ship()
+                self._flush_output()
             return
         if parked:
             parked.append((max(position, parked[-1][0]), data))
@@ -402,14 +404,14 @@ class Session(asyncio.Protocol):
         self._parked_bytes -= size
         self._server.parked -= count
         if not self._busy:
-            self._ship()
-            self.go_on()
+            self._flush_output()
+            self.schedule_execution()
         if parked:
             self._server.wait_for(parked[0][0], self._committed_to)
         elif self.closing:
             self.transport.close()
         elif self.front is not None and not self._busy:
-            self.check_rest()
+            self.update_idle_state()
 
     @property
     def parked(self) -> int:
@@ -440,7 +442,7 @@ class Session(asyncio.Protocol):
         """Continue with the commands that have arrived meanwhile. They run from the event loop, not
         within the caller, as sessions may unblock each other in long chains."""
         self.blocked = self._postponed = False
-        asyncio.get_running_loop().call_soon(self.go_on)
+        asyncio.get_running_loop().call_soon(self.schedule_execution)
 
     def close(self) -> None:
         """Execute no more commands, and close the connection after the pending replies."""
@@ -448,7 +450,7 @@ class Session(asyncio.Protocol):
         self._todo.clear()
         if not self._parked:
             self._busy = False
-            self._ship()
+            self._flush_output()
             self.transport.close()
 
     def abort(self) -> None:

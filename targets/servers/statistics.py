@@ -31,7 +31,7 @@ class Calls:
         self.ns += ns
         self.by_bits[(ns // count).bit_length()] += count
 
-    def below(self) -> list[tuple[int, int]]:
+    def cumulative_histogram(self) -> list[tuple[int, int]]:
         """Return the cumulative histogram as (upper bound in ns, count), without empty buckets."""
         sums = enumerate(accumulate(self.by_bits))
         return [(1 << bits, count) for bits, count in sums if self.by_bits[bits]]

@@ -18,7 +18,7 @@ NO_MULTI: Final = Error("ERR EXEC without MULTI")
 ABORTED: Final = Error("EXECABORT Transaction discarded because of previous errors.")
 
 
-def discarded(error: Error) -> Error:
+def exec_abort_error(error: Error) -> Error:
     """Return EXEC's reply to a transaction that is refused as a whole."""
     return Error(f"EXECABORT Transaction discarded because of: {error}")
 

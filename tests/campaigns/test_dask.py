@@ -46,7 +46,7 @@ class Cluster:
             self._start("worker", self.address, "--no-nanny", "--nthreads", "1", "--name", name,
                         "--local-directory", self._folder / name)  # fmt: skip
         for worker in self.daemons[1:]:
-            worker.until(lambda worker=worker: "Registered to" in worker.all_said(), "no worker")
+            worker.until(lambda worker=worker: "Registered to" in worker.full_output(), "no worker")
 
     def _start(self, what: str, *options: str | Path) -> None:
         self.daemons.append(Daemon([sys.executable, "-m", "dask", what, *options, *HERE]))
@@ -88,7 +88,7 @@ def test_a_hunt_on_dask_finds_the_same_although_a_worker_is_killed(
     )  # fmt: skip
     there.until(lambda: ended(tmp_path / "there"), "no run has ended", 120)
     cluster.daemons[1].process.kill()
-    assert there.process.wait(240) == 1, there.all_said()
+    assert there.process.wait(240) == 1, there.full_output()
     there.stop()
     assert ended(tmp_path / "there") == ended(tmp_path / "here")
     assert len(ended(tmp_path / "there")) == 6
@@ -108,7 +108,9 @@ def test_hunt_reports_a_dead_scheduler_and_can_be_resumed(
     there.until(lambda: ended(tmp_path), "no run has ended", 120)
     cluster.daemons[0].process.kill()
     assert there.process.wait(60) == 253
-    assert "lost the connection to the Dask scheduler; continue with --resume" in there.said()
+    assert (
+        "lost the connection to the Dask scheduler; continue with --resume" in there.recent_output()
+    )
     there.stop()
     before = ended(tmp_path)
     assert run_command(["hunt", "--resume", "--runs", "3", "--results", str(tmp_path)]) == 1

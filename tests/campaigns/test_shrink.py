@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from harness import pipeline
 from harness.campaigns.shrinking.steps import ddmin, initial_operations, minimize
-from harness.campaigns.shrinking.trials import Candidate, Ranking, unexpected_violations
+from harness.campaigns.shrinking.trials import Candidate, OperationRanking, unexpected_violations
 from harness.cli.commands import run_command
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.judging.violations import violations
 from harness.results import Run, plan_run
-from harness.spec import Spec, World
+from harness.spec import SimulatorConfig, Spec
 from harness.topology import Shard
 from tests.support.exploration import seeds
 from tests.support.fault_plans import plan_file
@@ -38,7 +38,7 @@ def test_shrunk_result_still_fails_and_is_minimal(needed: str, left: str) -> Non
     assert len(tried) < 80
 
 
-class Scripted:
+class ScriptedTrials:
     """Trials that fail when `needs` says so, without a run."""
 
     def __init__(self, needs: Callable[[Candidate], bool]) -> None:
@@ -48,17 +48,17 @@ class Scripted:
         self.count += 1
         return self.needs(part)
 
-    def rank(self, part: Candidate) -> Ranking | None:
+    def rank(self, part: Candidate) -> OperationRanking | None:
         if not self.fails(part):
             return None
-        return Ranking(operations=part.operations or (), min_count=4, end_s=None)
+        return OperationRanking(operations=part.operations or (), min_count=4, end_s=None)
 
 
 LARGE = Candidate(
     spec=Spec(
         target="memorydb", environment="simulated", nodes=6, concurrency=12, time_limit_s=10,
         options={"lease-ms": "500", "shards": "3", "snapshots": "60"}, timeout_s=2.0,
-        world=World(service_ns=5_000, drawn=("nodes",)), nemesis="all",
+        world=SimulatorConfig(service_ns=5_000, drawn=("nodes",)), nemesis="all",
     ),
     faults=tuple(
         PlannedFault(at_s=at, fault=fault, until_s=at + 1, arguments={"victim": victim})
@@ -74,8 +74,8 @@ SHARDS = [
 
 
 def shrunk(needs: Callable[[Candidate], bool]) -> tuple[Candidate, int]:
-    trials = Scripted(needs)
-    found = Ranking(operations=LARGE.operations or (), min_count=4, end_s=None)
+    trials = ScriptedTrials(needs)
+    found = OperationRanking(operations=LARGE.operations or (), min_count=4, end_s=None)
     first = initial_operations(trials, LARGE, found)
     assert first is not None
     return minimize(trials, first, SHARDS), trials.count
@@ -150,7 +150,7 @@ def test_a_run_whose_operations_can_not_be_repeated_gets_smaller_too() -> None:
         pauses = any(fault.fault == "pause" for fault in part.faults)
         return part.operations is None and pauses and part.spec.concurrency > 4
 
-    part = minimize(Scripted(needs), replace(LARGE, operations=None), SHARDS)
+    part = minimize(ScriptedTrials(needs), replace(LARGE, operations=None), SHARDS)
     assert [fault.fault for fault in part.faults] == ["pause"]
     assert part.spec.concurrency == 5
     assert part.spec.time_limit_s < 2

@@ -12,7 +12,7 @@ from types import FrameType
 import pytest
 
 from harness.checkers import budget
-from harness.checkers.budget import BudgetExceeded, limited
+from harness.checkers.budget import BudgetExceeded, enforce_limits
 from harness.checkers.isolation.checker import ExcerptChecker
 from harness.checkers.isolation.observed import observe
 from harness.history import History, Op
@@ -30,7 +30,7 @@ class SlowToEnd:
 
 def use_up(seconds: float) -> None:
     until = time.monotonic() + 20
-    with limited(seconds, None):
+    with enforce_limits(seconds, None):
         while time.monotonic() < until:
             SlowToEnd()
             time.sleep(0.03)
@@ -53,7 +53,7 @@ def looked_at(step: int, work: Callable[[], object]) -> bool:
         steps += event in ("call", "c_return")
         if event in ("call", "c_return") and steps == step:
             handler = signal.getsignal(signal.SIGALRM)
-            if isinstance(getattr(handler, "__self__", None), limited):
+            if isinstance(getattr(handler, "__self__", None), enforce_limits):
                 handler(signal.SIGALRM, frame)
 
     before = sys.getprofile()
@@ -79,8 +79,8 @@ def test_a_limit_ends_with_its_context_wherever_it_interrupts() -> None:
     """One that stood for ever would end later checks, which have limits of their own or none."""
 
     def work() -> None:
-        with limited(0, None):
-            with limited(0, None):
+        with enforce_limits(0, None):
+            with enforce_limits(0, None):
                 sorted(range(3), key=lambda i: -i)
             sorted(range(3), key=lambda i: -i)
 
@@ -111,7 +111,7 @@ def test_an_interrupted_checker_gives_the_same_verdict_when_run_again() -> None:
     expected, step, going = ask(ExcerptChecker(observed, True)), 1, True
     while going:
         judge = ExcerptChecker(observed, True)
-        with limited(0, None):
+        with enforce_limits(0, None):
             going = looked_at(step, partial(ask, judge))
         assert ask(judge) == expected, step
         step += 7

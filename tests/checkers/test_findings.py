@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.checkers.findings import TableBuilder, counted
+from harness.checkers.findings import TableBuilder, format_violation_count
 from harness.history import History, Op
 from harness.history.events import NodeRole, RolesSeen, operations
 from harness.history.recorded import Recorded
@@ -24,7 +24,7 @@ from harness.history.recorded import Recorded
     ],
 )  # fmt: skip
 def test_a_single_violation_is_reported_in_the_singular(count: int, kind: str, told: str) -> None:
-    assert counted(count, kind) == told
+    assert format_violation_count(count, kind) == told
 
 
 def test_the_primary_is_named_only_in_rows_of_a_replaced_node() -> None:

@@ -12,25 +12,25 @@ from harness.checkers.scope import scope_of, untested
 from harness.checkers.verdict import UNKNOWN
 from harness.history import History, Op
 from harness.history.events import (
-    Compared,
     Ended,
+    EventPayload,
     FaultBegan,
     FaultEnded,
     NodeRole,
     Primaries,
+    ReplicasCompared,
     RolesSeen,
-    What,
     operations,
 )
-from harness.history.record import Acted, Asked, Change, Looked, Scope
+from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, ResolvedSpec, Scope
 from harness.history.recorded import Recorded
-from harness.history.wording import named
+from harness.history.wording import label_faults
 from harness.report.scope import lines
-from tests.support.claims import MS, Row, one_by_one, overlapping, record
-from tests.support.judged import judge
+from tests.support.check_history import judge
+from tests.support.claims import MS, Row, overlapping, record, sequential_history
 
 NODES = ("n1", "n2", "n3")
-OF_A_SET = one_by_one(("add", "ok", [1, 7], [1, [7, True]]), final=[(1, [7])])
+OF_A_SET = sequential_history(("add", "ok", [1, 7], [1, [7, True]]), final=[(1, [7])])
 
 
 class Keyed:
@@ -58,7 +58,7 @@ def read(key: str, call: int) -> Row:
     return Row("read", "ok", [key, None], [key, 1], call, call + 1)
 
 
-def noted(recorded: Recorded, *events: What) -> Recorded:
+def noted(recorded: Recorded, *events: EventPayload) -> Recorded:
     """Return a history with more events at its end."""
     ops = list(recorded.history)
     for what in events:
@@ -66,7 +66,7 @@ def noted(recorded: Recorded, *events: What) -> Recorded:
     return Recorded(History(ops), recorded.record)
 
 
-def cut(fault: str, links: Sequence[str], number: int = 0, **did: Any) -> list[What]:
+def cut(fault: str, links: Sequence[str], number: int = 0, **did: Any) -> list[EventPayload]:
     effect = {"bytes_held": 10 * len(links), "by_link": dict.fromkeys(links, 10)}
     return [
         FaultBegan(fault=fault, number=number, did=did),
@@ -86,31 +86,31 @@ def failovers(*rows: Row, changes: Sequence[tuple[int, str | None]]) -> list[int
 
 def test_a_node_is_classified_by_the_strongest_test_of_it() -> None:
     roles = RolesSeen(changes=[NodeRole(since=0, node=n, role="replica") for n in ("n2", "n3")])
-    run = one_by_one(("write", "ok", ["k", 1], ["k", 1]))
-    assert found(run).nodes == Looked(answered=["n1"], unseen=["n2", "n3"])
-    assert found(noted(run, roles)).nodes == Looked(answered=["n1"], asked=["n2", "n3"])
-    compared = Compared(keys=1, held=1, primary="n1", replicas=["n2"])
+    run = sequential_history(("write", "ok", ["k", 1], ["k", 1]))
+    assert found(run).nodes == NodeCoverage(answered=["n1"], unseen=["n2", "n3"])
+    assert found(noted(run, roles)).nodes == NodeCoverage(answered=["n1"], asked=["n2", "n3"])
+    compared = ReplicasCompared(keys=1, held=1, primary="n1", replicas=["n2"])
     nodes = found(noted(run, roles, compared)).nodes
-    assert nodes == Looked(answered=["n1"], compared=["n2"], asked=["n3"])
+    assert nodes == NodeCoverage(answered=["n1"], compared=["n2"], asked=["n3"])
     for without in (replace(compared, keys=0), replace(compared, error="n2 does not answer")):
         assert "n2" in found(noted(run, roles, without)).nodes.asked
 
 
 def test_links_that_blocked_traffic_count_once_by_kind() -> None:
     run = noted(
-        one_by_one(("write", "ok", ["k", 1], ["k", 1])),
+        sequential_history(("write", "ok", ["k", 1], ["k", 1])),
         *cut("partition", ["n1>n2", "n2>n1", "c1>n1"]),
         *cut("partition-bus", ["n1/bus>n2/bus"], 1),
         *cut("partition", ["n1>n2"], 2),
     )
     assert found(run).links == {"bus": 1, "clients": 1, "nodes": 1}
-    assert found(run).faults["partition"] == Acted(
+    assert found(run).faults["partition"] == FaultCoverage(
         injected=2, effective=2, effect={"bytes_held": 40}
     )
 
 
 def test_figures_that_an_old_history_lacks_are_absent_and_not_zero() -> None:
-    run = one_by_one(("write", "ok", ["k", 1], ["k", 1]))
+    run = sequential_history(("write", "ok", ["k", 1], ["k", 1]))
     assert found(run).failovers is None
     assert found(run).effects is None
     assert found(run).links == {}
@@ -133,15 +133,17 @@ def test_figures_that_an_old_history_lacks_are_absent_and_not_zero() -> None:
     ],
 )  # fmt: skip
 def test_a_fault_that_affected_only_clients_is_reported_as_such(
-    fault: str, events: list[What], told: str
+    fault: str, events: list[EventPayload], told: str
 ) -> None:
-    run = noted(one_by_one(("write", "ok", ["k", 1], ["k", 1])), *events)
-    assert named(f"kill,{fault}", found(run)) == f"kill,{told}"
-    assert named(fault, None) == fault
+    run = noted(sequential_history(("write", "ok", ["k", 1], ["k", 1])), *events)
+    assert label_faults(f"kill,{fault}", found(run)) == f"kill,{told}"
+    assert label_faults(fault, None) == fault
 
 
 def test_the_claim_and_the_verdict_name_a_partition_by_what_it_cut() -> None:
-    given = replace(record(nemesis="partition"), faults=["partition"], asked=Asked(minimum={}))
+    given = replace(
+        record(nemesis="partition"), faults=["partition"], asked=ResolvedSpec(minimum={})
+    )
     results = judge(noted(OF_A_SET, *cut("partition", ["c1>n1"]), Ended()), given)
     assert "1 of 1 partition (clients only) fault had" in results.claims["coverage"].why
     assert results.tested is not None
@@ -194,7 +196,7 @@ def test_an_untested_node_that_the_user_listed_makes_the_run_unknown() -> None:
     given = replace(
         given,
         nodes=list(at),
-        asked=Asked(minimum={}),
+        asked=ResolvedSpec(minimum={}),
         environment=replace(given.environment, addresses=at),
     )
     results = judge(run, given)
@@ -204,21 +206,21 @@ def test_an_untested_node_that_the_user_listed_makes_the_run_unknown() -> None:
     results = judge(noted(run, asked), given)  # as in a cluster, where no key is there
     assert results.valid is True
     assert "n2 (10.0.0.2:6379) is listed in --nodes, but was only queried" in results.warnings[0]
-    compared = Compared(keys=1, held=1, primary="n1", replicas=["n2"])
+    compared = ReplicasCompared(keys=1, held=1, primary="n1", replicas=["n2"])
     assert judge(noted(run, compared), given).valid is True
     named_one = replace(given, spec=record(addresses=at["n1"]).spec)
     assert judge(run, named_one).valid is True  # the other one was found, not named
 
 
 def test_a_workload_without_any_effect_was_not_tested() -> None:
-    run = one_by_one(("write", "ok", ["k", 1], ["k", 1]))
+    run = sequential_history(("write", "ok", ["k", 1], ["k", 1]))
     assert list(untested(found(run, Acts({"GET": 1, "SET": 0})), record())) == []
     (why,) = untested(found(run, Acts({"GET": 0, "SET": 0})), record())
     assert "had an effect: GET, SET" in why
 
 
 def test_a_line_has_the_effects_of_few_commands_and_names_those_of_many_without_one() -> None:
-    run = one_by_one(("write", "ok", ["k", 1], ["k", 1]))
+    run = sequential_history(("write", "ok", ["k", 1], ["k", 1]))
     assert (
         "commands that took effect: 3 KEYS, 0 SCAN;"
         in lines(found(run, Acts({"KEYS": 3, "SCAN": 0})))[0]
@@ -230,8 +232,8 @@ def test_a_line_has_the_effects_of_few_commands_and_names_those_of_many_without_
 
 
 def test_a_bound_of_loss_is_not_tested_by_failovers_without_writes_at_risk() -> None:
-    run = found(one_by_one(("write", "ok", ["k", 1], ["k", 1])))
-    change = Change(shard="s1", old="n1", new="n2", at_s=1.0, at_risk=0)
+    run = found(sequential_history(("write", "ok", ["k", 1], ["k", 1])))
+    change = FailoverRecord(shard="s1", old="n1", new="n2", at_s=1.0, at_risk=0)
     bounded = record(max_loss_s=1.0)
     assert len(list(untested(replace(run, failovers=[change, change]), bounded))) == 1
     at_risk = replace(change, at_risk=1)
@@ -279,6 +281,6 @@ def test_a_rate_that_was_never_reached_is_reported() -> None:
 
 
 def test_the_operations_are_summarized_in_a_line() -> None:
-    some = Scope(operations={"read": 2, "write": 1}, nodes=Looked(), faults={})
+    some = Scope(operations={"read": 2, "write": 1}, nodes=NodeCoverage(), faults={})
     assert lines(some)[0].startswith("successful operations: 2 read, 1 write")
     assert lines(replace(some, operations={}))[0].startswith("no operation succeeded")

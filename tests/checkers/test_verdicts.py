@@ -22,8 +22,8 @@ from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.report.junit import Suite, write_junit
 from harness.verdicts import worst_code
-from tests.support.claims import one_by_one, record
-from tests.support.judged import judge
+from tests.support.check_history import judge
+from tests.support.claims import record, sequential_history
 
 SECOND = 1_000_000_000
 
@@ -241,7 +241,7 @@ def test_the_rate_does_not_count_the_time_of_healing() -> None:
 def test_settings_explain_lost_data_and_nothing_else(lost: bool) -> None:
     """Here they can't explain that a replica never follows again."""
     rows = [("add", "ok", [1, 7], [1, 7])]
-    recorded = one_by_one(*rows, final=[(1, [] if lost else [7])])
+    recorded = sequential_history(*rows, final=[(1, [] if lost else [7])])
     at = len(recorded.history)
     for type, error in (("invoke", None), ("info", "n3 does not follow")):
         waited = {"waited_ms": 70_000}

@@ -18,7 +18,7 @@ from harness.models.base import INCONSISTENT
 from harness.registry import load, names
 from tests.checkers.consistency import replicas
 from tests.checkers.isolation import definitions, rows
-from tests.cli.test_check import checked, jsonl, txn
+from tests.cli.test_check import jsonl, run_check, txn
 from tests.support.exploration import seeds
 from tests.support.model_cases import CASES
 
@@ -166,7 +166,7 @@ def test_the_error_names_the_operation(
 ) -> None:  # fmt: skip
     path = tmp_path / "history.json"
     path.write_text(jsonl(*((0, "ok", *operation) for operation in operations)))
-    code, output = checked(path, capsys, "--model", "all" if use_all else model)
+    code, output = run_check(path, capsys, "--model", "all" if use_all else model)
     assert code == 254
     assert error in output
 
@@ -182,7 +182,7 @@ def test_a_value_nested_as_deeply_as_the_scanner_allows_gets_a_verdict(
     ):
         path.write_text(jsonl(*operations))
         for files in ([], [str(path)]):
-            code, output = checked(path, capsys, *files, "--model", model)
+            code, output = run_check(path, capsys, *files, "--model", model)
             assert code == 1, output
             assert "never written" in output
 
@@ -192,7 +192,7 @@ def test_nil_at_the_end_of_a_list_is_a_violation(
 ) -> None:
     path = tmp_path / "history.json"
     path.write_text(jsonl(txn(0, ["append", "x", 1], ["r", "x", [1, None]])))
-    code, output = checked(path, capsys, "--model", "serializable")
+    code, output = run_check(path, capsys, "--model", "serializable")
     assert code == 1
     assert "with nil directly after its own 1" in output
 
@@ -213,6 +213,6 @@ def test_an_element_that_is_a_list_gets_a_counterexample(
     """Minimizing drops the results of writes, and must not take the element for a pair then."""
     path, value = tmp_path / "history.json", [element, result]
     path.write_text(jsonl((0, "ok", "read", None, []), (0, "ok", f, value, value)))
-    code, output = checked(path, capsys, "--model", model, "--no-independent")
+    code, output = run_check(path, capsys, "--model", model, "--no-independent")
     assert code == 1, output
     assert not any(sign in output for sign in FORBIDDEN), output

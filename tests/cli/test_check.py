@@ -101,7 +101,7 @@ class Broken(Token):
         raise KeyError("oh")
 
 
-def checked(path: Path, capsys: pytest.CaptureFixture[str], *options: str) -> tuple[int, str]:
+def run_check(path: Path, capsys: pytest.CaptureFixture[str], *options: str) -> tuple[int, str]:
     code = run_command(["check", str(path), *options])
     out, err = capsys.readouterr()
     return code, out + err
@@ -114,7 +114,7 @@ def test_check_prints_expected_verdict_and_message(
     model, operations, code, said = CASES[name]
     path = tmp_path / "a.jsonl"
     path.write_text(jsonl(*operations))
-    found, text = checked(path, capsys, "--model", model)
+    found, text = run_check(path, capsys, "--model", model)
     assert found == code, text
     assert said in text
 
@@ -132,7 +132,7 @@ def test_an_initial_value_can_be_given(
 ) -> None:
     path = tmp_path / "a.jsonl"
     path.write_text(jsonl(*operations))
-    code, text = checked(path, capsys, "--model", model, "--initial", "0")
+    code, text = run_check(path, capsys, "--model", model, "--initial", "0")
     assert code == 0, text
     nil = (0, "ok", *(("read", None) if model in ("register", "counter") else
                       ("txn", [["r", "y", None]])))  # fmt: skip
@@ -140,8 +140,8 @@ def test_an_initial_value_can_be_given(
     if model == "register":
         path.write_text(jsonl(nil))
     options = "--model", model, "--initial", "0", "--nil-is-a-value"
-    assert checked(path, capsys, *options)[0] == 1, "nil is another value"
-    code, text = checked(path, capsys, "--model", "set", "--initial", "0")
+    assert run_check(path, capsys, *options)[0] == 1, "nil is another value"
+    code, text = run_check(path, capsys, "--model", "set", "--initial", "0")
     assert (code, "model set does not accept an initial value" in text) == (254, True)
 
 
@@ -150,7 +150,7 @@ def test_model_exception_is_reported_with_the_operation(
 ) -> None:
     path = tmp_path / "a.jsonl"
     path.write_text(jsonl((0, "ok", "write", 7)))
-    code, text = checked(path, capsys, "--model", "tests.cli.test_check:Broken")
+    code, text = run_check(path, capsys, "--model", "tests.cli.test_check:Broken")
     assert code == 254
     line = Broken.step.__code__.co_firstlineno + 1
     assert text == (
@@ -164,7 +164,7 @@ def test_model_must_declare_whether_states_recur(
 ) -> None:
     path = tmp_path / "a.jsonl"
     path.write_text(jsonl((0, "ok", "write", 7)))
-    assert checked(path, capsys, "--model", "tests.cli.test_check:Silent") == (
+    assert run_check(path, capsys, "--model", "tests.cli.test_check:Silent") == (
         254,
         "harness: 'tests.cli.test_check:Silent' is not a model: it has no recurs: add "
         "`recurs = True` if the model can return to an earlier state, else False\n",
@@ -179,11 +179,11 @@ def test_a_file_that_can_not_be_read_does_not_end_the_others(
     good, bad = tmp_path / "good.jsonl", tmp_path / "bad.jsonl"
     good.write_text(jsonl((0, "ok", "write", 7), (0, "ok", "read", None, 7)))
     bad.write_text("{}\n")
-    code, text = checked(bad, capsys, str(good), "--model", "register")
+    code, text = run_check(bad, capsys, str(good), "--model", "register")
     assert code == 254
     assert [line.split()[0] for line in text.splitlines()[1:3]] == ["error", "valid"], text
     junit = tmp_path / "a.xml"
-    checked(bad, capsys, str(good), "--model", "register", "--junit", str(junit))
+    run_check(bad, capsys, str(good), "--model", "register", "--junit", str(junit))
     assert 'errors="1"' in junit.read_text()
 
 
@@ -195,10 +195,10 @@ def test_files_may_have_a_byte_order_mark(
     path = tmp_path / name
     content = jsonl((0, "ok", "write", "é"), (0, "ok", "read", None, "é")).encode(encoding)
     path.write_bytes(gzip.compress(content) if name.endswith(".gz") else content)
-    assert checked(path, capsys, "--model", "register")[0] == 0
+    assert run_check(path, capsys, "--model", "register")[0] == 0
     path.write_bytes(content + b"\0")
     if encoding == "utf-16":
-        code, text = checked(path, capsys, "--model", "register")
+        code, text = run_check(path, capsys, "--model", "register")
         assert (code, text.count("\n"), "cannot read" in text) == (254, 1, True), text
 
 
@@ -210,9 +210,9 @@ def test_files_may_be_compressed(
     path = tmp_path / f"a.jsonl.{suffix}"
     content = packed(jsonl((0, "ok", "write", 7), (0, "ok", "read", None, 7)).encode())
     path.write_bytes(content)
-    assert checked(path, capsys, "--model", "register")[0] == 0
+    assert run_check(path, capsys, "--model", "register")[0] == 0
     path.write_bytes(content[:-9])
-    code, text = checked(path, capsys, "--model", "register")
+    code, text = run_check(path, capsys, "--model", "register")
     assert (code, text.count("\n"), "cannot read" in text) == (254, 1, True), text
 
 
@@ -233,7 +233,7 @@ def test_budgets_are_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
     path = tmp_path / "a.jsonl"
     path.write_text("\n".join([*rows, ""]))
     began = time.process_time()
-    code, text = checked(path, capsys, "--model", "transactions", "--seconds", "0.05")
+    code, text = run_check(path, capsys, "--model", "transactions", "--seconds", "0.05")
     assert code == 2, text
     assert "exceeded its time budget" in text
     assert time.process_time() - began < 5
@@ -242,7 +242,7 @@ def test_budgets_are_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
 def test_a_page_and_junit_are_written(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path, page, junit = (tmp_path / name for name in ("a.jsonl", "a.html", "a.xml"))
     path.write_text(jsonl(txn(0, ["append", "x", 1]), txn(1, ["r", "x", []])))
-    code, _ = checked(path, capsys, "--model", "strict-serializable", "--report", str(page),
+    code, _ = run_check(path, capsys, "--model", "strict-serializable", "--report", str(page),
                       "--junit", str(junit))  # fmt: skip
     assert code == 1
     assert "<failure message=" in junit.read_text()
@@ -250,5 +250,5 @@ def test_a_page_and_junit_are_written(tmp_path: Path, capsys: pytest.CaptureFixt
     assert "read x without 1, which client 0 (event 0) had appended" in text
     assert set(re.findall(r'class="op[^>]* data-op="(\d+)"', text)) == {"0", "2"}
     path.write_text(jsonl(("<img>", "ok", "append", 1), (1, "ok", "read", None, [])))
-    checked(path, capsys, "--model", "list", "--report", str(page))
+    run_check(path, capsys, "--model", "list", "--report", str(page))
     assert "<img>" not in page.read_text()

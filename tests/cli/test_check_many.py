@@ -31,7 +31,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def said(capsys: pytest.CaptureFixture[str], *words: str) -> tuple[int, str]:
+def exit_code_and_output(capsys: pytest.CaptureFixture[str], *words: str) -> tuple[int, str]:
     code = run_command(["check", *words])
     return code, capsys.readouterr().out
 
@@ -40,7 +40,7 @@ def test_many_files_are_a_table_with_the_reasons_below(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     files = "good.jsonl", "stale.jsonl", "deep.jsonl", "bad.jsonl"
-    code, text = said(capsys, *files, "--model", "register")
+    code, text = exit_code_and_output(capsys, *files, "--model", "register")
     assert code == 254
     table, *reasons, count = text.strip().split("\n\n")
     assert [line.split() for line in table.splitlines()] == [
@@ -50,13 +50,13 @@ def test_many_files_are_a_table_with_the_reasons_below(
     assert [reason.partition(":")[0] for reason in reasons] == [*files[1:]]
     assert "nested too deeply" in reasons[1]
     assert count == "4 histories: 2 error, 1 invalid, 1 valid"
-    assert said(capsys, *files[:2], "--model", "register")[0] == 1
+    assert exit_code_and_output(capsys, *files[:2], "--model", "register")[0] == 1
 
 
 def test_one_file_is_a_line(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = "--model", "register"
     line = "valid  good.jsonl  2 operations on 1 key are linearizable\n"
-    assert said(capsys, "good.jsonl", *words) == (0, line)
+    assert exit_code_and_output(capsys, "good.jsonl", *words) == (0, line)
 
 
 def test_json_and_csv_have_a_line_for_each_file(
@@ -65,7 +65,7 @@ def test_json_and_csv_have_a_line_for_each_file(
     formula = "=1+1,\n.jsonl"
     Path(formula).write_text(STALE)
     words = "good.jsonl", formula, "bad.jsonl", "--model", "register"
-    code, text = said(capsys, *words, "--json")
+    code, text = exit_code_and_output(capsys, *words, "--json")
     rows = [json.loads(line) for line in text.splitlines()]
     assert (code, [row["exit_code"] for row in rows]) == (254, [0, 1, 254])
     assert [row["file"] for row in rows] == ["good.jsonl", formula, "bad.jsonl"]
@@ -74,14 +74,17 @@ def test_json_and_csv_have_a_line_for_each_file(
     (witness,) = rows[1]["witnesses"]
     assert (witness["claim"], witness["operations"]) == ("register", [0, 2, 4])
     assert "client 1 read 1" in witness["sentence"]
-    code, text = said(capsys, *words, "--csv")
+    code, text = exit_code_and_output(capsys, *words, "--csv")
     head, *lines = csv.reader(text.splitlines())
     assert head == ["file", "verdict", "operations", "holds", "witness", "why"]
     assert [line[:3] for line in lines] == [
         ["good.jsonl", "valid", "2"], ["./=1+1,\\n.jsonl", "invalid", "3"],
         ["bad.jsonl", "error", ""],
     ]  # fmt: skip
-    assert said(capsys, "bad.jsonl", "--model", "register", "--json")[1].count("\n") == 1
+    assert (
+        exit_code_and_output(capsys, "bad.jsonl", "--model", "register", "--json")[1].count("\n")
+        == 1
+    )
 
 
 def test_a_folder_stands_for_its_histories(
@@ -103,14 +106,14 @@ def test_a_folder_stands_for_its_histories(
     (folder / "README.txt").write_text("Histories of two servers\n")
     (folder / "sizes.csv").write_text("name,size\na,1\n")
     (folder / "no_end.csv").write_text("op,value,start\nread,1,2\n")  # an error, not overlooked
-    text = said(capsys, ".", "--model", "register", "--json")[1]
+    text = exit_code_and_output(capsys, ".", "--model", "register", "--json")[1]
     assert [json.loads(line)["file"] for line in text.splitlines()] == [
         "bad.jsonl", "deep.jsonl", "good.jsonl", "no_end.csv", "stale.jsonl", "a/run",
         "b/latest/history.edn", "c/history.edn", "c/other.edn",
     ]  # fmt: skip
     assert run_command(["check", "empty", "--model", "register"]) == 254
     assert capsys.readouterr().err == "harness: empty: no history in this folder\n"
-    assert said(capsys, "empty", "good.jsonl", "--model", "register")[0] == 254
+    assert exit_code_and_output(capsys, "empty", "good.jsonl", "--model", "register")[0] == 254
 
 
 LIMITED = """
@@ -171,14 +174,16 @@ def test_all_models_that_fit_are_tried(
     tried: dict[str, str],
 ) -> None:  # fmt: skip
     Path("a.jsonl").write_text(text)
-    found, line = said(capsys, "a.jsonl", "--model", "all", "--seconds", "300", "--json")
+    found, line = exit_code_and_output(
+        capsys, "a.jsonl", "--model", "all", "--seconds", "300", "--json"
+    )
     row = json.loads(line)
     assert (found, row["holds"]) == (code, holds), row
     assert tried.items() <= {name: its["verdict"] for name, its in row["claims"].items()}.items()
 
 
 def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    _, text = said(capsys, "stale.jsonl", "--model", "all", "--seconds", "300")
+    _, text = exit_code_and_output(capsys, "stale.jsonl", "--model", "all", "--seconds", "300")
     first, *lines = text.splitlines()
     assert (
         first == "invalid  stale.jsonl  9 models apply to this history; "

@@ -23,7 +23,7 @@ from harness.running.assembly import assemble
 from harness.spec import Spec
 from harness.verdicts import USAGE
 from tests.conftest import server
-from tests.support.external_servers import ask
+from tests.support.external_servers import send_command
 from tests.support.live import redis_server
 
 WORKS = "works"
@@ -127,10 +127,10 @@ def system(option: str, nothing_left: Path, monkeypatch: pytest.MonkeyPatch) -> 
             yield System((option, command), used.exists)
         elif option == "--nodes":
             port = stack.enter_context(redis_server(folder / "server"))
-            before = ask(port, "INFO")["total_commands_processed"]
+            before = send_command(port, "INFO")["total_commands_processed"]
             yield System(
                 (option, f"{LOOPBACK}:{port}"),
-                lambda: ask(port, "INFO")["total_commands_processed"] > before + 20,
+                lambda: send_command(port, "INFO")["total_commands_processed"] > before + 20,
             )
         elif option == "--application":
             (folder / "orders").write_text("INCR orders\nGET orders\n" * 20)

@@ -16,7 +16,7 @@ from harness.registry import names
 from harness.running.resolving import resolve
 from harness.spec import Spec
 from tests.repository.pages import harness_arguments
-from tests.stored.command_lines import meaning, write_files
+from tests.stored.command_lines import resolve_command_line, write_files
 
 COLUMNS, ROWS = 80, 24
 WITH_GROUP = ["", *COMMANDS]  # "" is `harness` itself
@@ -84,7 +84,7 @@ def test_examples_are_valid(name: str, tmp_path: Path, monkeypatch: pytest.Monke
     for arguments in map(harness_arguments, examples):
         assert name in ("", arguments[0])
         if "-h" not in arguments:
-            for spec in meaning(arguments).get("specs", ()):
+            for spec in resolve_command_line(arguments).get("specs", ()):
                 resolve(msgspec.convert(spec, Spec))
 
 

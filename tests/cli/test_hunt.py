@@ -12,11 +12,11 @@ import pytest
 
 from harness.campaigns.hunt.campaign import HuntState
 from harness.campaigns.hunt.generator import SpecGenerator
-from harness.campaigns.hunt.groups import _marker, _regression_test
+from harness.campaigns.hunt.groups import _pytest_marker, _regression_test
 from harness.cli import hunt
 from harness.cli.commands import run_command
-from harness.formats.folders import histories
-from harness.hunting import hunting_of
+from harness.formats.folders import find_history_files
+from harness.hunting import hunt_config_of
 from harness.results import Run
 from harness.spec import Spec
 
@@ -157,7 +157,7 @@ def test_wrong_usage_is_one_line(
 def test_a_regression_test_gives_each_option_as_it_was() -> None:
     command = ["harness", "run", "--target", "redis", "--tls", "--option", "a=1", "--option", 'b="',
                "--fault-command", "mine", "begin=x", "--plan", "/a/plan.json"]  # fmt: skip
-    markers = [_marker(shlex.join(command), shrunk=True)]
+    markers = [_pytest_marker(shlex.join(command), shrunk=True)]
     text = _regression_test("test_it", 'A "lost" \\ write', markers)
     compile(text, "test_it.py", "exec")
     for line in ('target="redis"', "tls=True", 'option=["a=1", "b=\\""]',
@@ -202,8 +202,8 @@ def test_a_hunt_plans_runs_in_an_environment_that_suits_its_target(
 
 
 def test_the_weaknesses_of_redis_do_not_excuse_a_server_of_the_users() -> None:
-    assert hunting_of("redis").breaks("set", ["kill"], {})
-    assert not hunting_of("redis", "mydb --port {port}").breaks("set", ["kill"], {})
+    assert hunt_config_of("redis").fails_by_design("set", ["kill"], {})
+    assert not hunt_config_of("redis", "mydb --port {port}").fails_by_design("set", ["kill"], {})
 
 
 def test_running_servers_are_hunted_without_options(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -226,7 +226,7 @@ def test_other_commands_take_a_results_folder_with_a_hunt_and_a_matrix(
     capsys.readouterr()
     assert run_command(["check", "--json", "results"]) == 1
     assert len(capsys.readouterr().out.splitlines()) == 2
-    assert len(histories(folder / "results", "edn")) == 2
+    assert len(find_history_files(folder / "results", "edn")) == 2
     assert run_command(["compare", "results", "results"]) == 0
     assert run_command(["report", str(found)]) == 0
 
@@ -235,4 +235,4 @@ def test_a_history_is_not_skipped_for_its_name(folder: Path) -> None:
     line = '{"process": 0, "type": "invoke", "f": "write", "value": 1}'
     for name, text in {"hunt.json": f"[{line}]", "runs.jsonl": line}.items():
         (folder / name).write_text(text)
-    assert [path.name for path in histories(folder)] == ["hunt.json", "runs.jsonl"]
+    assert [path.name for path in find_history_files(folder)] == ["hunt.json", "runs.jsonl"]

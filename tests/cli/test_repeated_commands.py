@@ -20,8 +20,17 @@ from harness.spec import Spec
 from tests.support.exploration import amount
 
 # Parameters of `harness run` that are not of the specification.
-BESIDE = ("test_count", "repeat", "trace", "results_dir", "form", "junit", "summary", "baseline",
-          "allow_unknown")  # fmt: skip
+NON_SPEC_PARAMETERS = (
+    "test_count",
+    "repeat",
+    "trace",
+    "results_dir",
+    "form",
+    "junit",
+    "summary",
+    "baseline",
+    "allow_unknown",
+)
 
 
 def parsed(words: list[str]) -> tuple[Spec, str | None]:
@@ -29,7 +38,7 @@ def parsed(words: list[str]) -> tuple[Spec, str | None]:
     group = cli.make_context("harness", ["run"])
     context = run_options.make_context("run", words, parent=group)
     params: dict[str, Any] = dict(context.params)
-    for name in BESIDE:
+    for name in NON_SPEC_PARAMETERS:
         del params[name]
     password = read_login(params)
     read_faults(params)

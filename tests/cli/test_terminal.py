@@ -243,8 +243,8 @@ def test_a_matrix_quotes_control_characters_in_its_commands(
     found = entries(root)
     record = msgspec.structs.replace(invalid.read_record(), command="harness run --plan 'a\tb'")
     monkeypatch.setattr(Run, "read_record", lambda run: record)
-    matrix._print(found, root)
-    lines = shown_by(lambda: matrix._print_screen(found, root, Outputs()))
+    matrix._print_plain(found, root)
+    lines = shown_by(lambda: matrix._print_for_terminal(found, root, Outputs()))
     for output in (capsys.readouterr().out.splitlines(), lines):
         assert r"again harness run --plan $'a\tb'" in words(output)
 
@@ -277,7 +277,7 @@ def test_a_hunt_shows_the_progress_of_minimizing(
         raise UsageError("the run does not fail again")
 
     monkeypatch.setattr(campaign, "shrink", shrink)
-    monkeypatch.setattr(text, "QUIET_S", 0)
+    monkeypatch.setattr(text, "SHOW_ELAPSED_AFTER_S", 0)
     monkeypatch.setattr(text, "TICK_S", 0.01)
     with terminal() as stream, text.LiveLine() as line:
         HuntProgress(line, folder).on_progress(found, 1)
@@ -302,7 +302,7 @@ def while_checking(
     judge = pipeline.judge
 
     def schedule(presses: int) -> None:
-        def interrupted(*args: object) -> pipeline.Judged:
+        def interrupted(*args: object) -> pipeline.CheckedRun:
             for _ in range(presses):
                 ctrl_c()
             return judge(*args)

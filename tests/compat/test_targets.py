@@ -80,7 +80,7 @@ def test_a_standalone_target_gets_the_redis_clients_and_probes(
     if by_entry_point:
         name = "standalone"
         entry = EntryPoint(name, path, "harness.targets")
-        monkeypatch.setitem(registry._registered("harness.targets"), name, entry)
+        monkeypatch.setitem(registry._entry_points_by_name("harness.targets"), name, entry)
     run = harness.Run(tmp_path / "run")
     harness.execute(spec(name), run)
     results = harness.judge_run(run).results

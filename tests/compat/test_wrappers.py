@@ -83,7 +83,7 @@ class ForwardingTarget:
         return self.inner.topology()
 
 
-def judged(folder: Path, target: str = "redis-model", workload: str = "set") -> pipeline.Judged:
+def judged(folder: Path, target: str = "redis-model", workload: str = "set") -> pipeline.CheckedRun:
     spec = Spec(
         target=target, workload=workload, environment="simulated", time_limit_s=1, rate=100, seed=1
     )

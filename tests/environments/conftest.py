@@ -23,7 +23,7 @@ WHOLE_PLAN = str(Path(__file__).with_name("whole_plan.py"))
 
 
 @dataclass
-class Ran:
+class RunResult:
     """The outcome of `harness run`. `results` is the parsed results.json, or None if it is
     missing.
     """
@@ -46,7 +46,7 @@ class Ran:
 def harness(
     folder: Path, *options: str, prefix: Sequence[str] = (), env: dict[str, str] | None = None,
     command: str = "run", timeout: float = 250,
-) -> Ran:  # fmt: skip
+) -> RunResult:  # fmt: skip
     """Run the command line as a user does, with its results below a folder."""
     program = ("-P", WHOLE_PLAN) if "--plan" in options else ("-m", "harness")
     argv = [*prefix, sys.executable, *program, command, *options]
@@ -56,7 +56,7 @@ def harness(
         argv, capture_output=True, text=True, cwd=folder, env={**os.environ, **(env or {})},
         check=False, timeout=timeout,
     )  # fmt: skip
-    ran = Ran(done.returncode, done.stdout, done.stderr)
+    ran = RunResult(done.returncode, done.stdout, done.stderr)
     report = next((word for word in done.stdout.split() if word.endswith("report.html")), None)
     if report is not None:
         ran.folder = (folder / report).parent
@@ -78,7 +78,7 @@ def refused(
 
     def run(*options: str) -> tuple[int, str]:
         code = run_command(["run", *options])
-        (line,) = Ran(code, *capfd.readouterr()).complaints()
+        (line,) = RunResult(code, *capfd.readouterr()).complaints()
         return code, line
 
     return run
@@ -96,7 +96,7 @@ def namespaces() -> None:
 
 @pytest.fixture(scope="session")
 def running_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dockerd.Engine]:
-    require(dockerd.lacking() is None, str(dockerd.lacking()))
+    require(dockerd.unavailable_reason() is None, str(dockerd.unavailable_reason()))
     with dockerd.docker_engine(tmp_path_factory.mktemp("docker")) as made:
         yield made
 
@@ -110,6 +110,6 @@ def engine(running_engine: dockerd.Engine) -> Iterator[dockerd.Engine]:
 
 @pytest.fixture(scope="session")
 def ssh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[hosts.SshHosts]:
-    require(hosts.lacking() is None, str(hosts.lacking()))
+    require(hosts.unavailable_reason() is None, str(hosts.unavailable_reason()))
     with hosts.ssh_hosts(tmp_path_factory.mktemp("hosts")) as made:
         yield made

@@ -35,14 +35,16 @@ ARGUMENTS = {
 FIRST_S, LENGTH_S, GAP_S, LAST_S = 0.8, 0.9, 0.2, 0.8
 
 
-def planned(folder: Path, plan: list[dict[str, Any]], limit_s: float) -> tuple[str, ...]:
+def plan_options(folder: Path, plan: list[dict[str, Any]], limit_s: float) -> tuple[str, ...]:
     """Write a plan to a folder; return the options of a short run that follows it."""
     file = folder / "plan.json"
     file.write_text(json.dumps(plan))
     return "--plan", str(file), "--time-limit", f"{limit_s:.1f}", "--rate", "200", "--seed", "1"
 
 
-def in_turn(folder: Path, *faults: str, length_s: float = LENGTH_S) -> tuple[str, ...]:
+def sequential_fault_options(
+    folder: Path, *faults: str, length_s: float = LENGTH_S
+) -> tuple[str, ...]:
     """Return the options of a run that injects and heals each fault once, one after another."""
     plan: list[dict[str, Any]] = []
     for i, fault in enumerate(faults):
@@ -51,7 +53,7 @@ def in_turn(folder: Path, *faults: str, length_s: float = LENGTH_S) -> tuple[str
         plan.append({"at_s": at_s, "until_s": at_s + length_s, "fault": fault, **arguments})
     limit_s = FIRST_S + len(faults) * (length_s + GAP_S) + LAST_S
     # Of all workloads, `set` needs the fewest operations for a verdict.
-    return "--workload", "set", *planned(folder, plan, limit_s)
+    return "--workload", "set", *plan_options(folder, plan, limit_s)
 
 
 def lossy_failover(
@@ -64,4 +66,4 @@ def lossy_failover(
         {**times, "fault": "partition-primary", "arguments": split("primary", "primary", replicas)},
         {**times, "at_s": at_s + 1.5, "fault": "failover", "arguments": {"to": "replica 1"}},
     ]
-    return planned(folder, plan, at_s + 3.5)
+    return plan_options(folder, plan, at_s + 3.5)

@@ -21,7 +21,7 @@ from harness.inputs.credentials import Credentials
 from harness.redis import discovery
 from harness.redis.binaries import find_server
 from tests.conftest import require
-from tests.environments.conftest import Ran, harness
+from tests.environments.conftest import RunResult, harness
 from tests.environments.test_docker import commands
 from tests.support.dockerd import Engine
 from tests.support.exploration import soak
@@ -74,7 +74,7 @@ def with_sentinels(engine: Engine, folder: Path) -> None:
         tell(service, WATCH.format(host=at["redis"]), 26379)
 
 
-def beside(engine: Engine, folder: Path, made: str, *options: str) -> Ran:
+def run_outside_engine_network(engine: Engine, folder: Path, made: str, *options: str) -> RunResult:
     """Run the documented command outside of the engine's network. In the place of the project's
     image stands one with the files of this machine."""
     words = shlex.split(RUN_ON_ENGINE_HOST.replace("$PWD", str(folder)))[:-1]
@@ -88,7 +88,7 @@ def beside(engine: Engine, folder: Path, made: str, *options: str) -> Ran:
     words += ["--entrypoint", sys.executable, made, "-m", "harness", "run", *options]
     done = subprocess.run([*words, "--results", str(folder)], capture_output=True, text=True,
                           env={**os.environ, **engine.env}, check=False)  # fmt: skip
-    return Ran(done.returncode, done.stdout, done.stderr)
+    return RunResult(done.returncode, done.stdout, done.stderr)
 
 
 def test_the_sentinels_replace_a_killed_primary_and_demote_it(
@@ -164,7 +164,7 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
         )
     assert str(refused.value).endswith(f"{RUN_ON_ENGINE_HOST} run …")
     options = ("--compose-project", "alone", "--time-limit", "3", "--nemesis", "partition-client")
-    ran = beside(engine, tmp_path, made, *SHORT, *options)
+    ran = run_outside_engine_network(engine, tmp_path, made, *SHORT, *options)
     assert ran.code == 0, ran.out + ran.err
     assert "1 of 1 partition-client fault had an effect" in ran.out
 

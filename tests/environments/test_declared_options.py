@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from harness.cli.run import command as run_options
-from harness.inputs.placement import DECLARED, Place, environment_of
+from harness.inputs.placement import DECLARED_OPTIONS, Place, environment_of
 from harness.results import Run
 from harness.running.assembly import assemble
 from harness.spec import Spec
@@ -92,9 +92,9 @@ def test_the_list_of_commands_is_printed_without_a_specification() -> None:
 
 
 def test_the_command_line_has_the_declared_options() -> None:
-    assert len(DECLARED) >= 8
+    assert len(DECLARED_OPTIONS) >= 8
     taken = {option.opts[0]: option for option in run_options.params}
-    for option in DECLARED:
+    for option in DECLARED_OPTIONS:
         assert taken[option.flag].name == option.name
 
 

@@ -38,7 +38,7 @@ for number in range(50):
 """
 
 
-def through(pair: Pair, delay: Delay, address: str = "10.9.0.2") -> list[list]:  # noqa: F811
+def send_through_line(pair: Pair, delay: Delay, address: str = "10.9.0.2") -> list[list]:  # noqa: F811
     def python(which: int, *more: str) -> list[str]:
         return ["ip", "netns", "exec", pair.names[which], sys.executable, "-c", *more]
 
@@ -61,19 +61,19 @@ def through(pair: Pair, delay: Delay, address: str = "10.9.0.2") -> list[list]: 
 
 @pytest.mark.parametrize("address", N2.addresses)
 def test_packets_are_late_and_in_order(pair: Pair, address: str) -> None:  # noqa: F811
-    got = through(pair, Delay(sink=N2, delay_ms=300, jitter_ms=100), address)
+    got = send_through_line(pair, Delay(sink=N2, delay_ms=300, jitter_ms=100), address)
     assert [number for number, _ in got] == list(range(50))
     assert min(took for _, took in got) >= 0.2
 
 
 def test_a_throttled_line_takes_its_time(pair: Pair) -> None:  # noqa: F811
-    got = through(pair, Delay(sink=N2, bytes_per_s=50_000))
+    got = send_through_line(pair, Delay(sink=N2, bytes_per_s=50_000))
     assert len(got) == 50
     assert got[-1][1] >= 0.5
 
 
 def test_packets_come_twice_and_out_of_order(pair: Pair) -> None:  # noqa: F811
-    numbers = [number for number, _ in through(pair, Delay(sink=N2, garbled=0.5))]
+    numbers = [number for number, _ in send_through_line(pair, Delay(sink=N2, garbled=0.5))]
     assert set(numbers) == set(range(50))
     assert len(numbers) > 50
     assert list(dict.fromkeys(numbers)) != list(range(50))

@@ -24,9 +24,9 @@ from harness.environments.ports import LOOPBACK, Ports
 from harness.inputs.credentials import Credentials
 from harness.redis import discovery
 from harness.redis.binaries import find_server
-from tests.cells import SECRETS, reference
-from tests.environments.conftest import Ran, Refused, harness
-from tests.environments.plans import in_turn, lossy_failover
+from tests.cells import SECRETS, memorydb_commands
+from tests.environments.conftest import Refused, RunResult, harness
+from tests.environments.plans import lossy_failover, sequential_fault_options
 from tests.support.conditions import recorded, wait_until
 from tests.support.daemon import Daemon
 from tests.support.dockerd import Engine
@@ -37,7 +37,9 @@ ROOT = Path(__file__).resolve().parents[2]
 DOCKER = ("--env", "docker")
 
 
-def run(engine: Engine, folder: Path, *options: str, env: dict[str, str] | None = None) -> Ran:
+def run(
+    engine: Engine, folder: Path, *options: str, env: dict[str, str] | None = None
+) -> RunResult:
     whole = {**engine.env, **(env or {})}
     return harness(folder, *DOCKER, *options, prefix=engine.prefix, env=whole)
 
@@ -52,7 +54,13 @@ def clean(engine: Engine, tmp_path: Path) -> Iterator[None]:
 
 @pytest.mark.usefixtures("clean")
 def test_memorydb_stays_linearizable_in_containers(engine: Engine, tmp_path: Path) -> None:
-    ran = run(engine, tmp_path, "--target", "memorydb", *in_turn(tmp_path, "partition-log", "kill"))
+    ran = run(
+        engine,
+        tmp_path,
+        "--target",
+        "memorydb",
+        *sequential_fault_options(tmp_path, "partition-log", "kill"),
+    )
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("partition-log") >= 1
     assert ran.effects("kill") >= 1
@@ -80,7 +88,7 @@ def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
         for chunk in engine.client().images.get(made).save():
             file.write(chunk)
     ran = run(engine, tmp_path, "--target", "valkey", "--image", str(tmp_path / "valkey.tar"),
-              *in_turn(tmp_path, "disconnect"))  # fmt: skip
+              *sequential_fault_options(tmp_path, "disconnect"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("disconnect") >= 1
 
@@ -121,7 +129,7 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     run = partial(harness, tmp_path, prefix=engine.prefix, env=engine.env)
     assert faults == [*plain, "--nemesis", "partition-one-way,kill"]
     assert failover == [*plain, "--workload", "wait", "--nemesis", "partition,failover"]
-    ran = run(*plain[2:], *in_turn(tmp_path, "partition-one-way", "kill"))
+    ran = run(*plain[2:], *sequential_fault_options(tmp_path, "partition-one-way", "kill"))
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("partition-one-way") >= 1
     assert ran.effects("kill") >= 1
@@ -168,7 +176,13 @@ def test_a_container_of_several_networks_loses_all_and_gets_them_back(
     for name in ("two-redis-1", "two-replica-1"):
         second.connect(name, aliases=[f"{name}-on-the-second"])
     before = snapshot(client=client)
-    ran = run(engine, tmp_path, "--compose-project", "two", *in_turn(tmp_path, "disconnect"))
+    ran = run(
+        engine,
+        tmp_path,
+        "--compose-project",
+        "two",
+        *sequential_fault_options(tmp_path, "disconnect"),
+    )
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("disconnect") >= 1
     assert differences(before, snapshot(client=client)) == {}
@@ -199,11 +213,11 @@ def test_the_reference_in_containers_of_somebody_else_is_audited(
 ) -> None:
     client = engine.client()
     changes = [f"ENV PYTHONPATH={PACKAGES}", *(f"ENV {n}={v!r}" for n, v in SECRETS.items())]
-    engine.compose(image.ensure(client, package_files(), changes), "memorydb", reference(3))
+    engine.compose(image.ensure(client, package_files(), changes), "memorydb", memorydb_commands(3))
     # At night a second run follows, whose log has the entries of the first.
     for fault in ("partition-az", "pause")[: amount(1, 2)]:
         ran = run(engine, tmp_path, "--target", "memorydb", "--compose-project", "memorydb",
-                  *in_turn(tmp_path, fault), env=SECRETS)  # fmt: skip
+                  *sequential_fault_options(tmp_path, fault), env=SECRETS)  # fmt: skip
         assert ran.code == 0, ran.out + ran.err
         assert ran.effects(fault) >= 1
         assert ran.results["claims"]["log-audit"]["valid"] is True

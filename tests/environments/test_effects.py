@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.cli.list_ import places
+from harness.cli.list_ import find_deployments
 from harness.environments.dependencies import server_files
 from harness.environments.docker import image
 from harness.environments.preload.control import library
@@ -22,7 +22,7 @@ from harness.nemesis import catalogue
 from harness.redis.binaries import find_server
 from tests.conftest import MACHINE
 from tests.environments.conftest import harness
-from tests.environments.plans import in_turn
+from tests.environments.plans import sequential_fault_options
 from tests.environments.test_external import servers  # noqa: F401
 from tests.environments.test_ssh import services  # noqa: F401
 from tests.support.dockerd import Engine
@@ -104,11 +104,11 @@ def place_of(name: str, request: pytest.FixtureRequest) -> Place:
 
 def listed(place: Place) -> dict[str, str]:
     """Return the faults that have a tick for an environment, each with a target that has it."""
-    found, _ = places()
+    found, _ = find_deployments()
     able = {}
     for name in reversed(place.targets):
         for target, env in found[name]:
-            faults = catalogue.every() if env.name == place.name else ()
+            faults = catalogue.all_faults() if env.name == place.name else ()
             able |= {fault.name: name for fault in faults if fault.available(target, env) is None}
     return able
 
@@ -149,7 +149,7 @@ def test_disks_clocks_and_packets_have_an_effect(
 ) -> None:
     place, faults = place_of(name, request), sample.split(",")
     assert listed(place).keys() >= {*OF_MACHINES} - ({"garble"} if name == "local" else set())
-    options = (*place.targets["redis"], *in_turn(tmp_path, *faults))
+    options = (*place.targets["redis"], *sequential_fault_options(tmp_path, *faults))
     assert place.effective(tmp_path, *options) == {*faults}
 
 

@@ -19,7 +19,7 @@ from harness.results.listing import entries
 from harness.spec import Place, Spec
 from tests.conftest import server
 from tests.environments.conftest import Refused, harness
-from tests.environments.plans import in_turn
+from tests.environments.plans import sequential_fault_options
 from tests.support.conditions import closed_port
 from tests.support.daemon import redis_process
 
@@ -49,14 +49,14 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
             )
             stack.callback(process.stop)
             client = stack.enter_context(redis.Redis(LOOPBACK, port))
-            process.until(partial(_stands, client), "the replica has not followed")
+            process.until(partial(_replication_is_up, client), "the replica has not followed")
         made = Servers(ports)
         yield made
         for client in made.clients:
             client.close()
 
 
-def _stands(client: redis.Redis) -> bool:
+def _replication_is_up(client: redis.Redis) -> bool:
     role = client.role()
     return role[0] == b"master" or role[3] == b"connected"
 
@@ -68,7 +68,9 @@ def _stands(client: redis.Redis) -> bool:
 )
 def test_fault_has_an_effect_and_is_undone(fault: str, servers: Servers, tmp_path: Path) -> None:
     settings = [client.config_get("*") for client in servers.clients]
-    ran = harness(tmp_path, "--nodes", servers.nodes, *in_turn(tmp_path, fault, length_s=1.5))
+    ran = harness(
+        tmp_path, "--nodes", servers.nodes, *sequential_fault_options(tmp_path, fault, length_s=1.5)
+    )
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects(fault) >= 1
     assert ("reset (clients only)" in ran.out) is (fault == "reset")
@@ -104,9 +106,17 @@ def test_a_command_of_the_user_is_a_fault_with_a_measured_effect(
         '[freeze]\nbegin = "touch $PWD/frozen; echo $HARNESS_PRIMARY > $PWD/$HARNESS_STEP"\n'
         'heal = "rm $PWD/frozen"\nprobe = "test -e $PWD/frozen"\n'
     )
-    ran = harness(tmp_path, "--nodes", servers.nodes, *in_turn(tmp_path, "freeze", "nothing"),
-                  "--fault-commands", str(file), "--fault-command", "nothing",
-                  "begin=true;heal=true;probe=false")  # fmt: skip
+    ran = harness(
+        tmp_path,
+        "--nodes",
+        servers.nodes,
+        *sequential_fault_options(tmp_path, "freeze", "nothing"),
+        "--fault-commands",
+        str(file),
+        "--fault-command",
+        "nothing",
+        "begin=true;heal=true;probe=false",
+    )
     assert ran.effects("freeze") >= 1
     assert ran.effects("nothing") == 0
     assert (ran.code, ran.results["valid"]) == (2, "unknown")  # one kind had no effect
@@ -160,7 +170,7 @@ def test_a_command_may_leave_something_running(servers: Servers, tmp_path: Path)
     probe = "grep -q sleep /proc/$(cat pid)/cmdline"  # a zombie has none
     command = f"begin=sleep 77 & echo $! >pid;heal=kill $(cat pid);probe={probe}"
     ran = harness(tmp_path, "--nodes", servers.nodes, "--fault-command", "load", command,
-                  *in_turn(tmp_path, "load"))  # fmt: skip
+                  *sequential_fault_options(tmp_path, "load"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("load") >= 1
 

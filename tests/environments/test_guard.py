@@ -38,7 +38,7 @@ def process(own_journals: Path) -> Iterator[subprocess.Popen[str]]:
         pipe.close()
 
 
-def tell(process: subprocess.Popen[str], line: str) -> None:
+def send_to_guard(process: subprocess.Popen[str], line: str) -> None:
     process.stdin.write(line + "\n")
     process.stdin.flush()
     assert process.stdout.readline() == "ok\n"
@@ -73,7 +73,7 @@ def test_guard_cleans_up_despite_a_full_disk(tmp_path: Path, own_journals: Path)
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0)),
     )  # fmt: skip
-    tell(made, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
+    send_to_guard(made, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
     made.communicate()
     assert made.returncode == 0
     assert (tmp_path / "a").exists()
@@ -84,7 +84,7 @@ def test_a_command_that_fails_is_tried_again(
     tmp_path: Path, process: subprocess.Popen[str]
 ) -> None:
     script = f"[ -e {tmp_path}/first ] || {{ touch {tmp_path}/first; exit 1; }}; touch {tmp_path}/x"
-    tell(process, f'{{"key":"a","argv":["sh","-c","{script}"]}}')
+    send_to_guard(process, f'{{"key":"a","argv":["sh","-c","{script}"]}}')
     process.stdin.close()
     assert process.wait(20) == 0
     assert (tmp_path / "x").exists()
@@ -94,7 +94,7 @@ def test_a_command_that_fails_is_tried_again(
 def test_the_journal_of_a_killed_guard_is_worked_off_by_whoever_finds_it(
     tmp_path: Path, own_journals: Path, process: subprocess.Popen[str]
 ) -> None:
-    tell(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
+    send_to_guard(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
     assert clean_leftovers() == []  # the journal of a live guard is left alone
     assert not (tmp_path / "a").exists()
     assert '"touch"' in guard.live_journal_text()
@@ -110,7 +110,7 @@ def test_failed_cleanup_is_reported_and_stays_in_the_journal(
     own_journals: Path, process: subprocess.Popen[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(guard, "RETRY_DELAY_S", 0.01)
-    tell(process, '{"key":"a","argv":["false"]}')
+    send_to_guard(process, '{"key":"a","argv":["false"]}')
     process.kill()
     process.wait()
     assert len(clean_leftovers()) == 1
@@ -120,7 +120,7 @@ def test_failed_cleanup_is_reported_and_stays_in_the_journal(
 
 @pytest.mark.real
 def test_guard_survives_terminal_signals(tmp_path: Path, process: subprocess.Popen[str]) -> None:
-    tell(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
+    send_to_guard(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
     for number in (1, 2, 15):
         process.send_signal(number)
     time.sleep(0.1)

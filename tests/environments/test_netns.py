@@ -13,7 +13,7 @@ from harness.environments.netns import NetnsEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import UsageError
 from tests.environments.conftest import Refused, harness
-from tests.environments.plans import in_turn, lossy_failover
+from tests.environments.plans import lossy_failover, sequential_fault_options
 from tests.support.leftovers import differences, snapshot
 from tests.test_shop import TESTS
 
@@ -29,7 +29,7 @@ def test_memorydb_stays_linearizable_while_the_kernel_cuts_its_links(tmp_path: P
         "--target",
         "memorydb",
         *NETNS,
-        *in_turn(tmp_path, "partition-az", "partition-log"),
+        *sequential_fault_options(tmp_path, "partition-az", "partition-log"),
     )
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("partition-log") >= 1
@@ -56,7 +56,7 @@ def test_redis_loses_what_wait_confirmed_when_a_cut_off_replica_is_promoted(tmp_
 
 def test_loss_kill_and_pause_have_an_effect(tmp_path: Path) -> None:
     ran = harness(tmp_path, *NETNS, "--option", "appendonly=yes", "--option", "appendfsync=always",
-                  *in_turn(tmp_path, "pause", "lossy", "kill"))  # fmt: skip
+                  *sequential_fault_options(tmp_path, "pause", "lossy", "kill"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     for fault in ("lossy", "kill", "pause"):
         assert ran.effects(fault) >= 1

@@ -68,7 +68,7 @@ def test_commands_replies_and_delivery_are_recorded(tmp_path: Path) -> None:
     assert requests[-2:] == [encoded("SET", "a", "1"), encoded("GET", "a")]
     replies = [frame.data for frame in got if frame.kind == frames.REPLY]
     assert replies[-2:] == [b"+OK\r\n", b"$1\r\n1\r\n"]
-    heard = [frame.data for frame in got if frame.kind == frames.HEARD]
+    heard = [frame.data for frame in got if frame.kind == frames.DELIVERED]
     assert heard[-1] == len(replies).to_bytes(4, "little")
     assert got[-1].kind == frames.CLOSED
     assert got[-1].data == frames.BY_APPLICATION
@@ -120,7 +120,7 @@ def test_one_address_leads_to_the_primary_of_the_moment(tmp_path: Path) -> None:
     assert opened == [b"n1", b"n2"]
 
 
-def trusting(env: ServesApplications) -> dict[str, Any]:
+def tls_client_options(env: ServesApplications) -> dict[str, Any]:
     """Return the TLS options for a client."""
     if env.trusted is None:
         return {}
@@ -130,13 +130,13 @@ def trusting(env: ServesApplications) -> dict[str, Any]:
 @asynccontextmanager
 async def of_cluster(env: ServesApplications) -> AsyncIterator[RedisCluster]:
     host, port = env.public_address("n1")
-    async with RedisCluster(host=host, port=port, **trusting(env)) as client:
+    async with RedisCluster(host=host, port=port, **tls_client_options(env)) as client:
         yield client
 
 
 @asynccontextmanager
 async def of_sentinel(env: ServesApplications) -> AsyncIterator[Redis]:
-    tls = trusting(env)
+    tls = tls_client_options(env)
     sentinel = Sentinel([env.public_address("sentinel1")], sentinel_kwargs=tls, **tls)
     async with sentinel.sentinels[0] as asked:
         (name,) = await asked.sentinel_masters()

@@ -18,7 +18,7 @@ import pytest
 from tests.conftest import require
 from tests.environments import short_watchdog
 from tests.environments.conftest import Refused, harness
-from tests.environments.plans import in_turn, lossy_failover
+from tests.environments.plans import lossy_failover, sequential_fault_options
 from tests.support.conditions import closed_port, recorded, wait_until
 from tests.support.daemon import Daemon
 from tests.support.hosts import DEVICE, SshHosts
@@ -33,7 +33,7 @@ def clean(ssh: SshHosts) -> Iterator[None]:
     """After the test the hosts are as they were."""
     before = settled(ssh)
     yield
-    wait_for_the_same(ssh, before, 30)
+    wait_until_restored(ssh, before, 30)
 
 
 def state(ssh: SshHosts) -> dict[str, object]:
@@ -51,7 +51,7 @@ def settled(ssh: SshHosts) -> dict[str, object]:
     raise AssertionError(found["processes"])
 
 
-def wait_for_the_same(ssh: SshHosts, before: dict[str, object], seconds: float) -> float:
+def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float) -> float:
     """Wait until the hosts are as they were before; return how long that took."""
     began = time.monotonic()
     while found := differences(before, state(ssh)):
@@ -63,8 +63,14 @@ def wait_for_the_same(ssh: SshHosts, before: dict[str, object], seconds: float) 
 @pytest.mark.usefixtures("clean")
 def test_memorydb_stays_linearizable_on_hosts(ssh: SshHosts, tmp_path: Path) -> None:
     """Processes on one host are told apart: a node is cut off from the log, and an AZ from all."""
-    ran = harness(tmp_path, "--target", "memorydb", *SSH, *ssh.options,
-                  *in_turn(tmp_path, "partition-az", "partition-log", "kill"))  # fmt: skip
+    ran = harness(
+        tmp_path,
+        "--target",
+        "memorydb",
+        *SSH,
+        *ssh.options,
+        *sequential_fault_options(tmp_path, "partition-az", "partition-log", "kill"),
+    )
     assert ran.code == 0, ran.out + ran.err
     for fault in ("partition-az", "partition-log", "kill"):
         assert ran.effects(fault) >= 1
@@ -84,7 +90,7 @@ def test_a_server_may_be_uploaded_with_its_libraries_and_accepts_debug(
     ssh: SshHosts, tmp_path: Path
 ) -> None:
     ran = harness(tmp_path, "--target", "valkey", "--upload", "--port", "7000", *SSH, *ssh.options,
-                  *in_turn(tmp_path, "debug-sleep", "pause"))  # fmt: skip
+                  *sequential_fault_options(tmp_path, "debug-sleep", "pause"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("debug-sleep") >= 1
     assert ran.effects("pause") >= 1
@@ -111,7 +117,9 @@ def services(ssh: SshHosts) -> Iterator[None]:
         argv = ["ip", "netns", "exec", name, "runsvdir", "-P", str(folder.parent)]
         supervisors.append(Daemon(argv, start_new_session=True))
     for supervisor, address in zip(supervisors, ssh.addresses, strict=True):
-        supervisor.until(partial(_stands, address), f"the server of {address} is not ready")
+        supervisor.until(
+            partial(_replication_is_up, address), f"the server of {address} is not ready"
+        )
     yield
     for supervisor in supervisors:  # first, as it would start the services again
         supervisor.process.terminate()
@@ -125,7 +133,7 @@ def services(ssh: SshHosts) -> Iterator[None]:
         shutil.rmtree(ssh.folder / name / "service")
 
 
-def _stands(address: str) -> bool:
+def _replication_is_up(address: str) -> bool:
     argv = ["redis-cli", "-h", address, "ROLE"]
     role = subprocess.run(argv, capture_output=True, text=True, check=False).stdout
     return "connected" in role or (role.startswith("master") and role.count("6379") == 2)
@@ -137,11 +145,15 @@ def test_servers_under_a_supervisor_are_stopped_and_given_back(
 ) -> None:
     before = settled(ssh)
     options = (*SSH, *ssh.options, "--service", "redis")
-    ran = harness(tmp_path, *options, *in_turn(tmp_path, "partition-one-way", "pause", "kill"))
+    ran = harness(
+        tmp_path,
+        *options,
+        *sequential_fault_options(tmp_path, "partition-one-way", "pause", "kill"),
+    )
     assert ran.code == 0, ran.out + ran.err
     for fault in ("partition-one-way", "kill", "pause"):
         assert ran.effects(fault) >= 1
-    wait_for_the_same(ssh, before, 30)
+    wait_until_restored(ssh, before, 30)
 
 
 @pytest.mark.soak
@@ -184,7 +196,7 @@ def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) 
         ran = harness(tmp_path, *options, name)
         assert (ran.code, len(ran.complaints())) == (code, 1), ran.err
         assert said in ran.err
-        wait_for_the_same(ssh, before, 30)
+        wait_until_restored(ssh, before, 30)
 
 
 def test_control_path_survives_all_partitions(ssh: SshHosts, tmp_path: Path) -> None:
@@ -259,7 +271,7 @@ def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
         subprocess.run(["ip", "link", "set", DEVICE, "down"], check=True)
         os.killpg(process.pid, signal.SIGKILL)
         process.wait()
-        took = wait_for_the_same(ssh, before | {"devices": state(ssh)["devices"]}, 40)
+        took = wait_until_restored(ssh, before | {"devices": state(ssh)["devices"]}, 40)
         assert took > short_watchdog.GONE_S / 2  # it was the watchdog
     finally:
         subprocess.run(["ip", "link", "set", DEVICE, "up"], check=True)

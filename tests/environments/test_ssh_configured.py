@@ -19,7 +19,7 @@ from tests.conftest import require
 from tests.support.hosts import SshHosts
 
 
-def asked(folder: Path, text: str, host: str = "db1") -> HostConfig:
+def resolve_host_config(folder: Path, text: str, host: str = "db1") -> HostConfig:
     require(shutil.which("ssh"), "ssh is not installed")
     file = folder / "config"
     file.write_text(text)
@@ -28,27 +28,30 @@ def asked(folder: Path, text: str, host: str = "db1") -> HostConfig:
 
 def test_include_directive_is_applied(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text("Host db1\n  HostName 10.1.2.3\n  User ann\n  Port 2222\n")
-    found = asked(tmp_path, f"Include {tmp_path}/ho*\n")
+    found = resolve_host_config(tmp_path, f"Include {tmp_path}/ho*\n")
     assert (found.host, found.user, found.port) == ("10.1.2.3", "ann", 2222)
 
 
 @pytest.mark.parametrize("match", ['exec "false"', "originalhost other", "user nobody-like-it"])
 def test_non_matching_match_block_is_ignored(match: str, tmp_path: Path) -> None:
-    found = asked(tmp_path, f"Match {match}\n  User root\nHost db1\n  HostName 10.1.2.3\n")
+    found = resolve_host_config(
+        tmp_path, f"Match {match}\n  User root\nHost db1\n  HostName 10.1.2.3\n"
+    )
     assert (found.host, found.user != "root" or os.getuid() == 0) == ("10.1.2.3", True)
-    assert asked(tmp_path, f"Match {match}\n  Port 7\n").port == 22
+    assert resolve_host_config(tmp_path, f"Match {match}\n  Port 7\n").port == 22
 
 
 def test_what_the_user_gave_takes_precedence(tmp_path: Path) -> None:
     text = "Host db1\n  User ann\n  Port 2222\nMatch user bob\n  HostName for-bob\n"
-    found = asked(tmp_path, text, "bob@db1:23")
+    found = resolve_host_config(tmp_path, text, "bob@db1:23")
     assert (found.host, found.user, found.port) == ("for-bob", "bob", 23)
 
 
 def test_names_of_keys_are_expanded(tmp_path: Path) -> None:
     key = tmp_path / "ann_key"
     key.touch()
-    found = asked(tmp_path, f"Host db1\n  User ann\n  IdentityFile {tmp_path}/%r_key\n"
+    found = resolve_host_config(tmp_path, "Host db1\n  User ann\n  IdentityFile "
+    f"{tmp_path}/%r_key\n"
                   f"  UserKnownHostsFile {tmp_path}/a {tmp_path}/b\n"
                   "  GlobalKnownHostsFile /etc/known\n")  # fmt: skip
     assert found.keys == [str(key)]
@@ -66,12 +69,12 @@ def test_names_of_keys_are_expanded(tmp_path: Path) -> None:
     ],
 )
 def test_jump_host_setting_is_used(line: str, proxy: str | None, tmp_path: Path) -> None:
-    assert asked(tmp_path, f"Host db1\n  {line}\n").proxy == proxy
+    assert resolve_host_config(tmp_path, f"Host db1\n  {line}\n").proxy == proxy
 
 
 def test_settings_that_openssh_refuses_are_told(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="`ssh -G` rejected the SSH configuration"):
-        asked(tmp_path, "Host db1\n  NoSuchSetting yes\n")
+        resolve_host_config(tmp_path, "Host db1\n  NoSuchSetting yes\n")
 
 
 def test_without_the_program_the_file_is_read_with_a_warning(

@@ -20,7 +20,7 @@ FALSE_REPLIES: dict[str, Any] = {
 }  # fmt: skip
 
 
-class LyingNode(Node):
+class FaultyNode(Node):
     """A node that misbehaves once it has executed `CORRECT_COMMANDS` commands."""
 
     HONEST = 0
@@ -47,7 +47,7 @@ class LyingNode(Node):
         return "" if spec is None else spec.name
 
 
-class StoresNothing(LyingNode):
+class StoresNothing(FaultyNode):
     """Acknowledges writes without storing them."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
@@ -65,7 +65,7 @@ class DropsWrites(StoresNothing):
     HONEST = 300
 
 
-class AnswersFromACopy(LyingNode):
+class AnswersFromACopy(FaultyNode):
     """Serves reads from a stale copy of the data, which it refreshes periodically."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
@@ -83,7 +83,7 @@ class AnswersFromACopy(LyingNode):
         return replies
 
 
-class ExecutesTwice(LyingNode):
+class ExecutesTwice(FaultyNode):
     """Executes every twentieth write twice."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
@@ -93,7 +93,7 @@ class ExecutesTwice(LyingNode):
         return replies
 
 
-class ForgetsTimesToLive(LyingNode):
+class ForgetsTimesToLive(FaultyNode):
     """Stores keys without their TTLs."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
@@ -104,7 +104,7 @@ class ForgetsTimesToLive(LyingNode):
         return replies
 
 
-class ExpiresEarly(LyingNode):
+class ExpiresEarly(FaultyNode):
     """Deletes keys that have a TTL as soon as the next command arrives."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
@@ -113,7 +113,7 @@ class ExpiresEarly(LyingNode):
         return self.truth(session, commands)
 
 
-class ReordersQueues(LyingNode):
+class ReordersQueues(FaultyNode):
     """Pushes every tenth element to the wrong end."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
@@ -122,7 +122,7 @@ class ReordersQueues(LyingNode):
         return self.truth(session, commands)
 
 
-class SwapsReplies(LyingNode):
+class SwapsReplies(FaultyNode):
     """Occasionally sends a client the previous reply to another client.
 
     It behaves correctly at first, because a run cannot start without the reply to ROLE.
@@ -138,7 +138,7 @@ class SwapsReplies(LyingNode):
         return replies
 
 
-class CutsLongValues(LyingNode):
+class CutsLongValues(FaultyNode):
     """Truncates arguments to 1,024 bytes, except the source of scripts."""
 
     def cut(self, word: bytes) -> bytes:
@@ -157,7 +157,7 @@ class CutsAtNul(CutsLongValues):
         return word.partition(b"\0")[0]
 
 
-class ForgetsOldKeys(LyingNode):
+class ForgetsOldKeys(FaultyNode):
     """Keeps the newest 300 keys."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
@@ -167,7 +167,7 @@ class ForgetsOldKeys(LyingNode):
         return replies
 
 
-class DivergesAReplica(LyingNode):
+class DivergesAReplica(FaultyNode):
     """A replica does not apply every fourth entry that it receives, but counts it."""
 
     def apply(self, entries: Sequence[Command]) -> None:
@@ -178,7 +178,7 @@ class DivergesAReplica(LyingNode):
             self.propagate(entries)
 
 
-class LosesAReplica(LyingNode):
+class LosesAReplica(FaultyNode):
     """A replica loses all its keys once, in the middle of a run."""
 
     def apply(self, entries: Sequence[Command]) -> None:
@@ -188,11 +188,11 @@ class LosesAReplica(LyingNode):
             self.engine.clear()
 
 
-class Lying(RedisModel):
+class FaultyRedisModel(RedisModel):
     """A `redis-model` target that runs a faulty node class."""
 
     name = "lying"
-    node: type[LyingNode] = LyingNode
+    node: type[FaultyNode] = FaultyNode
 
     def spec(self, node: str) -> ProcessSpec:
         primary = self.primary_of(node)
@@ -205,9 +205,11 @@ class Lying(RedisModel):
         return replace(super().spec(node), main=main)
 
 
-def target(kind: type[LyingNode]) -> type[Lying]:
+def target(kind: type[FaultyNode]) -> type[FaultyRedisModel]:
     return type(
-        f"Target{kind.__name__}", (Lying,), {"node": kind, "name": f"lying-{kind.__name__}"}
+        f"Target{kind.__name__}",
+        (FaultyRedisModel,),
+        {"node": kind, "name": f"lying-{kind.__name__}"},
     )
 
 

@@ -11,7 +11,7 @@ from targets.engine.python import PythonEngine
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.target import MemoryDB
 
-HONEST = 200  # executed before the engine starts to misbehave
+CORRECT_COMMANDS = 200  # executed before the engine starts to misbehave
 
 
 class LyingEngine(PythonEngine):
@@ -29,7 +29,7 @@ class DropsWrites(LyingEngine):
 
     def execute(self, command: Command, context: Context) -> Outcome:
         outcome = super().execute(command, context)
-        if self.executed > HONEST and self.executed % 10 == 0:
+        if self.executed > CORRECT_COMMANDS and self.executed % 10 == 0:
             for key in outcome.writes:
                 self._values.pop(key, None)
                 self._expires.pop(key, None)
@@ -51,7 +51,7 @@ class Miscounts(LyingEngine):
 
     def execute(self, command: Command, context: Context) -> Outcome:
         outcome = super().execute(command, context)
-        lies = self.executed > HONEST and self.executed % 10 == 0
+        lies = self.executed > CORRECT_COMMANDS and self.executed % 10 == 0
         if lies and type(outcome.reply) is int and outcome.reply > 0:
             outcome.reply += 1
         return outcome

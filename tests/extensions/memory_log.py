@@ -10,10 +10,10 @@ from targets.memorydb_py.log.interface import ZERO, Batch, Id, LogCopies, Refuse
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.target import MemoryDB
 
-MOMENT_S = 0.002  # how long an append takes, and how often followers poll
+LATENCY_S = 0.002  # how long an append takes, and how often followers poll
 
 
-class Service:
+class LogStorage:
     """The storage of the log: it never fails and is never trimmed."""
 
     names: Sequence[str] = ("memory",)
@@ -46,7 +46,7 @@ class Service:
 class MemoryLog:
     """A process' connection to the service."""
 
-    def __init__(self, service: Service, name: str) -> None:
+    def __init__(self, service: LogStorage, name: str) -> None:
         self._service, self._name = service, name
         self._following: asyncio.Task[None] | None = None
         self._watching: asyncio.Task[None] | None = None
@@ -56,13 +56,13 @@ class MemoryLog:
         done = loop.create_future()
         if after == self._service.tail:
             self._service.batches.append(batch)
-            loop.call_later(MOMENT_S, lambda: done.done() or done.set_result(None))
+            loop.call_later(LATENCY_S, lambda: done.done() or done.set_result(None))
         else:
             done.set_exception(Refused(self._service.tail))
         return done
 
     async def tail(self) -> Id:
-        await asyncio.sleep(MOMENT_S)
+        await asyncio.sleep(LATENCY_S)
         return self._service.tail
 
     def follow(
@@ -75,7 +75,7 @@ class MemoryLog:
                 for batch in self._service.since(at):
                     at = batch.last
                     deliver(batch)
-                await asyncio.sleep(MOMENT_S)
+                await asyncio.sleep(LATENCY_S)
 
         self._following = asyncio.get_running_loop().create_task(poll(after))
 
@@ -98,7 +98,7 @@ class MemoryLog:
                 while True:
                     others = {n: at for n, at in self._service.applied.items() if n != self._name}
                     watch(others)
-                    await asyncio.sleep(MOMENT_S)
+                    await asyncio.sleep(LATENCY_S)
 
             self._watching = asyncio.get_running_loop().create_task(poll(watch))
 
@@ -107,9 +107,9 @@ class MemoryLog:
     def close(self) -> None: ...
 
 
-class OnMemory(Parts):
+class MemoryLogParts(Parts):
     def __init__(self) -> None:
-        self.service = Service()
+        self.service = LogStorage()
 
     def log(
         self, host: Host, azs: Sequence[str], shard: str, name: str | None = None
@@ -123,7 +123,7 @@ class MemoryLogDB(MemoryDB):
     azs = ()
 
     def copies(self, shard: str) -> LogCopies:
-        self.parts = OnMemory()
+        self.parts = MemoryLogParts()
         return self.parts.service
 
     def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from harness.checkers.history_files import loading
-from harness.checkers.history_files.check import Reading, check_file
-from harness.formats import columns_file
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
+from harness.formats import column_cache
 from harness.formats.layout import Layout
 from harness.history import History, HistoryWriter, Op
 from harness.history.columns import DIFFERED, columns_of
 
-HOW = Reading(model="cas-register", independent=False)
+READING = HistoryFileOptions(model="cas-register", independent=False)
 
 
 @pytest.fixture(autouse=True)
@@ -47,33 +47,33 @@ def refuse_to_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.formats.read_files", read)
 
 
-def valid(path: Path, **how: object) -> object:
-    return check_file(path, replace(HOW, **how)).verdict.valid
+def check_validity(path: Path, **how: object) -> object:
+    return check_file(path, replace(READING, **how)).verdict.valid
 
 
 def test_a_second_check_does_not_read_the_history(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = recorded(tmp_path / "history.jsonl", *GOOD)
-    assert valid(path) is True
-    assert columns_file.kept_for(path).exists()
+    assert check_validity(path) is True
+    assert column_cache.cache_path_for(path).exists()
     assert not list(tmp_path.glob("*.partial"))
     refuse_to_read(monkeypatch)
-    assert valid(path) is True
+    assert check_validity(path) is True
     with pytest.raises(AssertionError, match="was read"):  # made with other options
-        valid(path, observe_differed=True)
+        check_validity(path, observe_differed=True)
 
 
 def test_a_changed_history_does_not_use_the_old_columns(tmp_path: Path) -> None:
     path = recorded(tmp_path / "history.jsonl", *GOOD)
-    assert valid(path) is True
+    assert check_validity(path) is True
     recorded(path, *BAD)
-    assert valid(path) is False
+    assert check_validity(path) is False
 
 
 def test_a_violation_is_explained_from_the_history(tmp_path: Path) -> None:
     path = recorded(tmp_path / "history.jsonl", *BAD)
-    verdicts = [check_file(path, HOW).verdict for _ in range(2)]
+    verdicts = [check_file(path, READING).verdict for _ in range(2)]
     assert verdicts[0].why == verdicts[1].why
     assert verdicts[1].evidence["witnesses"]
 
@@ -82,24 +82,24 @@ def test_any_byte_that_was_changed_is_noticed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = recorded(tmp_path / "history.jsonl", *GOOD)
-    assert valid(path) is True
-    cached = columns_file.kept_for(path)
+    assert check_validity(path) is True
+    cached = column_cache.cache_path_for(path)
     content = cached.read_bytes()
     refuse_to_read(monkeypatch)
     for at in range(len(content)):
         cached.write_bytes(content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])
         with pytest.raises(AssertionError, match="was read"):
-            valid(path)
+            check_validity(path)
 
 
 @pytest.mark.parametrize("changed", [b"", b"x", None])
 def test_damaged_columns_are_rebuilt(tmp_path: Path, changed: bytes | None) -> None:
     path = recorded(tmp_path / "history.jsonl", *GOOD)
-    assert valid(path) is True
-    cached = columns_file.kept_for(path)
+    assert check_validity(path) is True
+    cached = column_cache.cache_path_for(path)
     content = cached.read_bytes()
     cached.write_bytes(content[: len(content) // 2] if changed is None else changed)
-    assert valid(path) is True
+    assert check_validity(path) is True
     assert cached.read_bytes() == content
 
 
@@ -107,9 +107,9 @@ def test_a_torn_history_is_not_cached(tmp_path: Path) -> None:
     path = recorded(tmp_path / "history.jsonl", *GOOD)
     with path.open("ab") as file:
         file.write(b'{"index":6')
-    checked = check_file(path, HOW)
+    checked = check_file(path, READING)
     assert (checked.verdict.valid, len(checked.warnings)) == (True, 1)
-    assert not columns_file.kept_for(path).exists()
+    assert not column_cache.cache_path_for(path).exists()
 
 
 def test_saved_columns_are_loaded_unchanged(tmp_path: Path) -> None:
@@ -121,52 +121,54 @@ def test_saved_columns_are_loaded_unchanged(tmp_path: Path) -> None:
         ("invoke", 0, "cas", ["k", [1, 2, 3]]), ("ok", 0, "cas", ["k", [1, 2, 3]]),
     ]))  # fmt: skip
     columns = columns_of(made.pairs(), independent=True, observe_differed=True)
-    columns_file.save(path, [True], columns, Layout(keyed=True, notes=["sorted"]))
-    assert columns_file.load(path, [True]) == (columns, Layout(keyed=True, notes=["sorted"]))
+    column_cache.save(path, [True], columns, Layout(keyed=True, notes=["sorted"]))
+    assert column_cache.load(path, [True]) == (columns, Layout(keyed=True, notes=["sorted"]))
     assert DIFFERED in columns.values
-    assert columns_file.load(path, [False]) is None
+    assert column_cache.load(path, [False]) is None
 
 
 def test_a_cache_that_can_not_be_written_is_no_error(tmp_path: Path) -> None:
     path = recorded(tmp_path / "history.jsonl", *GOOD)
-    columns_file.folder().mkdir(parents=True, mode=0o700)
-    kept = columns_file.kept_for(path)
+    column_cache.folder().mkdir(parents=True, mode=0o700)
+    kept = column_cache.cache_path_for(path)
     kept.with_name(f"{kept.name}.partial").mkdir()
-    assert valid(path) is True
-    assert not columns_file.kept_for(path).exists()
+    assert check_validity(path) is True
+    assert not column_cache.cache_path_for(path).exists()
 
 
 def test_files_beside_the_history_are_neither_written_nor_read(tmp_path: Path) -> None:
     path = recorded(tmp_path / "theirs" / "history.jsonl", *BAD)
-    assert valid(path) is False
+    assert check_validity(path) is False
     assert [p.name for p in path.parent.iterdir()] == ["history.jsonl"]
     recorded(path, *GOOD)
-    assert valid(path) is True
-    planted = columns_file.kept_for(path).read_bytes()
+    assert check_validity(path) is True
+    planted = column_cache.cache_path_for(path).read_bytes()
     recorded(path, *BAD)
     path.with_name("history.jsonl.columns").write_bytes(planted)
-    assert valid(path) is False
+    assert check_validity(path) is False
 
 
 def test_a_cache_folder_that_others_can_write_to_is_not_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = recorded(tmp_path / "history.jsonl", *GOOD)
-    assert valid(path) is True
-    columns_file.folder().chmod(0o777)
+    assert check_validity(path) is True
+    column_cache.folder().chmod(0o777)
     refuse_to_read(monkeypatch)
     with pytest.raises(AssertionError, match="was read"):
-        valid(path)
+        check_validity(path)
 
 
 def test_the_oldest_columns_are_evicted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(columns_file, "KEPT_BYTES", 1)
+    monkeypatch.setattr(column_cache, "MAX_CACHE_BYTES", 1)
     for ops in (GOOD, BAD):
-        assert valid(recorded(tmp_path / "history.jsonl", *ops)) is (ops is GOOD)
-    assert len(list(columns_file.folder().iterdir())) == 1
+        assert check_validity(recorded(tmp_path / "history.jsonl", *ops)) is (ops is GOOD)
+    assert len(list(column_cache.folder().iterdir())) == 1
 
 
-@pytest.mark.parametrize("changed", [{"VERSION": 1}, {"VERSION": 99}, {"_code": lambda: "other"}])
+@pytest.mark.parametrize(
+    "changed", [{"VERSION": 1}, {"VERSION": 99}, {"_parser_hash": lambda: "other"}]
+)
 def test_cache_of_another_release_is_rebuilt(
     changed: dict, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -174,12 +176,12 @@ def test_cache_of_another_release_is_rebuilt(
     path = recorded(tmp_path / "history.jsonl", *GOOD)
     with monkeypatch.context() as other:
         for name, value in changed.items():
-            other.setattr(columns_file, name, value)
-        assert valid(path) is True
+            other.setattr(column_cache, name, value)
+        assert check_validity(path) is True
     with monkeypatch.context() as refusing:
         refuse_to_read(refusing)
         with pytest.raises(AssertionError, match="was read"):
-            valid(path)
-    assert valid(path) is True
+            check_validity(path)
+    assert check_validity(path) is True
     refuse_to_read(monkeypatch)
-    assert valid(path) is True
+    assert check_validity(path) is True

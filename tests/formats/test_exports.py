@@ -14,15 +14,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.checkers.history_files.check import Reading, check_file
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.cli import run_command
 from harness.history import HistoryWriter, Op
 from tests.support.exploration import amount
 
-Asked = tuple[str, Any, Any]  # (function, invocation value, completion value)
+OperationValues = tuple[str, Any, Any]  # (function, invocation value, completion value)
 
 
-def flat(key: int, value: Any) -> Any:
+def keyed_value(key: int, value: Any) -> Any:
     return [key, value]
 
 
@@ -45,7 +45,7 @@ SET = st.one_of(
 )
 
 
-def steps(reads: st.SearchStrategy[Any], write: str) -> st.SearchStrategy[Asked]:
+def steps(reads: st.SearchStrategy[Any], write: str) -> st.SearchStrategy[OperationValues]:
     """Generate transactions on the keys x and y. `histories` fills in the written values."""
     one = st.tuples(st.sampled_from(["r", write]), st.sampled_from(["x", "y"]), reads)
     names = st.sampled_from(["txn", "script", "read"])
@@ -59,7 +59,7 @@ def steps(reads: st.SearchStrategy[Any], write: str) -> st.SearchStrategy[Asked]
 
 
 @st.composite
-def histories(draw: st.DrawFn, operations: st.SearchStrategy[Asked]) -> list[Op]:
+def histories(draw: st.DrawFn, operations: st.SearchStrategy[OperationValues]) -> list[Op]:
     """A history of three processes on two keys; its operations end in any way and order."""
     ops: list[Op] = []
     pending: dict[int, tuple[str, Any, Any]] = {}
@@ -79,12 +79,12 @@ def histories(draw: st.DrawFn, operations: st.SearchStrategy[Asked]) -> list[Op]
                 if step[0] != "r":  # each value is written once
                     written += 1
                     step[2] = seen[2] = written
-        pending[process] = f, flat(key, asked), flat(key, answer)
-        ops.append(Op(at, at * 10, "invoke", process, f, flat(key, asked)))
+        pending[process] = f, keyed_value(key, asked), keyed_value(key, answer)
+        ops.append(Op(at, at * 10, "invoke", process, f, keyed_value(key, asked)))
     return ops
 
 
-def exported(ops: list[Op], folder: Path, name: str) -> Path:
+def export_history(ops: list[Op], folder: Path, name: str) -> Path:
     run = folder / "run"
     run.mkdir()
     (run / "test.json").write_text("{}")
@@ -111,7 +111,7 @@ def exported(ops: list[Op], folder: Path, name: str) -> Path:
     ],
 )
 def test_an_exported_history_has_the_same_verdict(
-    name: str, model: str, operations: st.SearchStrategy[Asked]
+    name: str, model: str, operations: st.SearchStrategy[OperationValues]
 ) -> None:
     found = set()
 
@@ -119,11 +119,13 @@ def test_an_exported_history_has_the_same_verdict(
     @settings(max_examples=amount(40), deadline=None)
     def check(ops: list[Op]) -> None:
         with tempfile.TemporaryDirectory() as folder:
-            path = exported(ops, Path(folder), name)
+            path = export_history(ops, Path(folder), name)
             run = Path(folder) / "run"
             keyed = not model.endswith("serializable")
-            before = check_file(run, Reading(model=model, independent=True)).verdict.valid
-            how = Reading(model=model, independent=keyed or None, nil_is_a_value=True)
+            before = check_file(
+                run, HistoryFileOptions(model=model, independent=True)
+            ).verdict.valid
+            how = HistoryFileOptions(model=model, independent=keyed or None, nil_is_a_value=True)
             assert check_file(path, how).verdict.valid == before
             found.add(before)
 
@@ -134,7 +136,7 @@ def test_an_exported_history_has_the_same_verdict(
 # --- Compatibility with other tools, checked with a third-party EDN parser
 
 
-def forms(text: str) -> list[dict[str, Any]]:
+def parse_edn_lines(text: str) -> list[dict[str, Any]]:
     """Return the maps in a text, with :keywords as such."""
     edn_format = pytest.importorskip("edn_format")
 
@@ -165,7 +167,7 @@ OPS = [
 
 
 def test_registers_are_exported_in_knossos_format(tmp_path: Path) -> None:
-    found = forms(exported(OPS, tmp_path, "edn").read_text())
+    found = parse_edn_lines(export_history(OPS, tmp_path, "edn").read_text())
     assert [(op[":type"], op[":process"], op[":f"], op[":value"]) for op in found] == [
         (":invoke", 0, ":write", [7, 3]),
         (":info", ":nemesis", ":start-partition", {":n1": ["n2"]}),
@@ -186,7 +188,7 @@ def test_registers_are_exported_in_knossos_format(tmp_path: Path) -> None:
 def test_transactions_are_exported_in_elle_format(tmp_path: Path) -> None:
     asked, seen = [["append", 0, 1], ["r", 1, None]], [["append", 0, 1], ["r", 1, [2, 3]]]
     ops = [Op(0, 1, "invoke", 0, "script", [5, asked]), Op(1, 2, "ok", 0, "script", [5, seen])]
-    found = forms(exported(ops, tmp_path, "edn").read_text())
+    found = parse_edn_lines(export_history(ops, tmp_path, "edn").read_text())
     assert [(op[":f"], op[":value"]) for op in found] == [
         (":txn", [[":append", "5/0", 1], [":r", "5/1", None]]),
         (":txn", [[":append", "5/0", 1], [":r", "5/1", [2, 3]]]),
@@ -194,17 +196,17 @@ def test_transactions_are_exported_in_elle_format(tmp_path: Path) -> None:
 
 
 def test_each_key_gets_a_file_that_is_the_history_of_one_object(tmp_path: Path) -> None:
-    exported(OPS, tmp_path, "edn")
+    export_history(OPS, tmp_path, "edn")
     keys = tmp_path / "keys"
     assert run_command(["export", str(tmp_path / "run"), "--keys", str(keys)]) == 0
     assert sorted(path.name for path in keys.iterdir()) == ["7.edn", "8.edn"]
-    values = [op[":value"] for op in forms((keys / "7.edn").read_text())]
+    values = [op[":value"] for op in parse_edn_lines((keys / "7.edn").read_text())]
     assert values == [3, 3, [1, "a b"], [1, "a b"]]
     assert run_command(["check", "--model", "cas-register", str(keys / "7.edn")]) == 1
 
 
 def test_csv_export_preserves_values(tmp_path: Path) -> None:
-    text = exported(OPS, tmp_path, "csv").read_text()
+    text = export_history(OPS, tmp_path, "csv").read_text()
     rows = list(csv.DictReader(io.StringIO(text)))
     assert [(row["key"], row["value"]) for row in rows if row["type"] == "ok"] == [
         ("7", '[1,"a b"]'),
@@ -238,7 +240,7 @@ def test_keys_of_a_history_of_jepsen_get_a_file_each(tmp_path: Path) -> None:
     ))  # fmt: skip
     assert run_command(["export", str(source), "--keys", str(keys)]) == 0
     assert sorted(path.name for path in keys.iterdir()) == ["7.edn", "8.edn"]
-    assert [op[":value"] for op in forms((keys / "8.edn").read_text())] == [1, 1]
+    assert [op[":value"] for op in parse_edn_lines((keys / "8.edn").read_text())] == [1, 1]
 
 
 @pytest.mark.parametrize(("result", "code"), [(3, 0), (2, 1)])

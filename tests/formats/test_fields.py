@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from harness.checkers.history_files.check import Reading, check_file
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.errors import UsageError
 from harness.formats import edn
 from harness.formats.layout import FieldOptions
@@ -64,7 +64,7 @@ def events(ops):
     return found
 
 
-def text_of(records, syntax, quoting=csv.QUOTE_MINIMAL):
+def serialize_records(records, syntax, quoting=csv.QUOTE_MINIMAL):
     if syntax == "csv":
         text = io.StringIO()
         writer = csv.DictWriter(text, list(records[0]), lineterminator="\n", quoting=quoting)
@@ -83,7 +83,7 @@ def outcome(path, **options):
     """Return the verdict or `error`, and its reason."""
     try:
         verdict = check_file(
-            path, Reading(model="register", options=FieldOptions(**options))
+            path, HistoryFileOptions(model="register", options=FieldOptions(**options))
         ).verdict
     except UsageError as e:
         return "error", str(e).replace(str(path), "")
@@ -118,7 +118,7 @@ def test_a_renamed_field_keeps_the_verdict_or_is_named(path, syntax, shape):
         for old in records[0]:
             new = rng.choice([*SYNONYMS[old], "zork", "zork"])
             renamed = [{new if k == old else k: v for k, v in r.items()} for r in records]
-            path.write_text(text_of(renamed, syntax))
+            path.write_text(serialize_records(renamed, syntax))
             found, why = outcome(path)
             seen[found] += 1
             if found != is_valid:
@@ -134,7 +134,7 @@ def test_an_added_field_keeps_the_verdict_or_is_named(path, syntax, shape):
     for rng, records, is_valid in cases(shape, 4):
         for noise in NOISE.values():
             added = [record | {"zork": noise(rng, i)} for i, record in enumerate(records)]
-            path.write_text(text_of(added, syntax))
+            path.write_text(serialize_records(added, syntax))
             found, why = outcome(path)
             seen[found == is_valid] += 1
             if found != is_valid:
@@ -149,7 +149,7 @@ def test_a_dropped_field_is_named(path, syntax, shape):
     for _, records, _ in cases(shape, 4):
         for name in required[shape]:
             dropped = [{k: v for k, v in record.items() if k != name} for record in records]
-            path.write_text(text_of(dropped, syntax))
+            path.write_text(serialize_records(dropped, syntax))
             found, why = outcome(path)
             assert found == "error", (name, why)
             assert ROLES[name] in why
@@ -158,7 +158,7 @@ def test_a_dropped_field_is_named(path, syntax, shape):
 def test_a_file_without_the_results_of_reads_is_never_valid(path, syntax, shape):
     for _, records, _ in cases(shape, 4):
         dropped = [{k: v for k, v in record.items() if k != "result"} for record in records]
-        path.write_text(text_of(dropped, syntax))
+        path.write_text(serialize_records(dropped, syntax))
         found, why = outcome(path)
         assert found == "unknown", why
         assert "no read returned a value" in why
@@ -168,7 +168,7 @@ def test_a_file_without_the_results_of_reads_is_never_valid(path, syntax, shape)
 def test_encodings_line_ends_and_quoting_keep_the_verdict(path, syntax, shape, encoding):
     for _, records, is_valid in cases(shape, 2):
         for line_end in ("\n", "\r\n", "\r"):
-            text = text_of(records, syntax, csv.QUOTE_ALL).replace("\n", line_end)
+            text = serialize_records(records, syntax, csv.QUOTE_ALL).replace("\n", line_end)
             path.write_bytes(text.encode(encoding))
             assert outcome(path)[0] == is_valid
 
@@ -177,7 +177,7 @@ def test_encodings_line_ends_and_quoting_keep_the_verdict(path, syntax, shape, e
 def test_content_overrides_a_wrong_file_extension(tmp_path, syntax, shape, suffix):
     for _, records, is_valid in cases(shape, 2):
         path = tmp_path / f"history.{suffix}"
-        path.write_text(text_of(records, syntax))
+        path.write_text(serialize_records(records, syntax))
         assert outcome(path)[0] == is_valid
 
 
@@ -201,7 +201,7 @@ def test_bad_data_gets_a_verdict_or_an_error_of_one_line(path, syntax, shape):
     for rng, records, _ in cases(shape, 30):
         for _ in range(rng.randint(1, 2)):
             rng.choice(records[:3] + records)[rng.choice(list(records[0]))] = rng.choice(odd)
-        path.write_text(text_of(records, syntax))
+        path.write_text(serialize_records(records, syntax))
         found, why = outcome(path)
         assert found in (True, False, "unknown", "error")
         assert "\n" not in why

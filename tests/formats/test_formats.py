@@ -27,14 +27,14 @@ DATA = st.recursive(
 )  # fmt: skip
 
 
-def one(text: str) -> object:
+def parse_edn_form(text: str) -> object:
     ((_, form),) = edn.read(text)
     return form
 
 
 @given(DATA)
 def test_data_written_as_edn_is_read_back(data: object) -> None:
-    assert one(edn.write(data)) == data
+    assert parse_edn_form(edn.write(data)) == data
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_data_written_as_edn_is_read_back(data: object) -> None:
     ],
 )  # fmt: skip
 def test_edn(text: str, expected: object) -> None:
-    assert one(text) == expected
+    assert parse_edn_form(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_malformed_edn_is_an_error_with_its_line(text: str, line: int, why: str)
     assert error.value.line == line
 
 
-def written(tmp_path: Path, name: str, text: str) -> Path:
+def write_file(tmp_path: Path, name: str, text: str) -> Path:
     path = tmp_path / name
     path.write_text(text)
     return path
@@ -96,22 +96,22 @@ def test_jepsen_as_lines_and_as_a_list(tmp_path: Path) -> None:
     {:process 0, :type :fail, :f :cas, :value [1 2], :error :timeout, :time 12}
     """
     expected = [("invoke", 0, "cas", [1, 2]), ("fail", 0, "cas", [1, 2])]
-    history = jepsen.read_edn(written(tmp_path, "a.edn", lines))
+    history = jepsen.read_edn(write_file(tmp_path, "a.edn", lines))
     assert rows(history) == expected
     assert [(op.index, op.time, op.error) for op in history] == [(0, 10, None), (1, 12, "timeout")]
-    assert rows(jepsen.read_edn(written(tmp_path, "b.edn", f"[{lines}]"))) == expected
+    assert rows(jepsen.read_edn(write_file(tmp_path, "b.edn", f"[{lines}]"))) == expected
 
 
 def test_fields_that_are_left_out_have_elles_defaults(tmp_path: Path) -> None:
     text = '[{"type":"invoke","value":[["r",1,null]]},\n{"type":"ok","value":[["r",1,2]]}]'
-    assert rows(jepsen.read_json(written(tmp_path, "a.json", text))) == [
+    assert rows(jepsen.read_json(write_file(tmp_path, "a.json", text))) == [
         ("invoke", 0, "txn", [["r", 1, None]]),
         ("ok", 0, "txn", [["r", 1, 2]]),
     ]
 
 
 def test_a_read_of_nil_is_left_out_unless_nil_is_a_value(tmp_path: Path) -> None:
-    path = written(
+    path = write_file(
         tmp_path, "a.edn", "{:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read}"
     )
     assert rows(jepsen.read_edn(path)) == []
@@ -119,7 +119,7 @@ def test_a_read_of_nil_is_left_out_unless_nil_is_a_value(tmp_path: Path) -> None
 
 
 def test_a_read_of_nil_of_a_key_is_left_out_too(tmp_path: Path) -> None:
-    path = written(tmp_path, "a.edn",
+    path = write_file(tmp_path, "a.edn",
                    "{:process 0 :type :invoke :f :write :value [7 1]}"
                    "{:process 0 :type :ok :f :write :value [7 1]}"
                    "{:process 0 :type :invoke :f :read :value [7 nil]}"
@@ -130,7 +130,7 @@ def test_a_read_of_nil_of_a_key_is_left_out_too(tmp_path: Path) -> None:
 
 
 def test_the_pair_of_a_cas_is_not_taken_for_a_key_and_a_value(tmp_path: Path) -> None:
-    path = written(tmp_path, "a.edn",
+    path = write_file(tmp_path, "a.edn",
                    "{:process 0 :type :invoke :f :cas :value [nil 1]}"
                    "{:process 0 :type :ok :f :cas :value [nil 1]}")  # fmt: skip
     assert run_command(["check", "--model", "cas-register", str(path)]) == 0
@@ -140,21 +140,21 @@ def test_the_pair_of_a_cas_is_not_taken_for_a_key_and_a_value(tmp_path: Path) ->
 def test_a_value_that_the_model_does_not_accept_is_wrong_usage(
     tmp_path: Path, value: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    path = written(tmp_path, "a.edn", f"{{:process 0 :type :invoke :f :cas :value {value}}}")
+    path = write_file(tmp_path, "a.edn", f"{{:process 0 :type :invoke :f :cas :value {value}}}")
     assert run_command(["check", "--model", "cas-register", str(path)]) == 254
     assert "cannot be checked with model cas-register: " in capsys.readouterr().err
 
 
 def test_processes_may_be_names_and_the_nemesis_is_left_out(tmp_path: Path) -> None:
     text = '{:process "a" :type :invoke :f :read} {:process :nemesis :type :info :f :kill}'
-    assert rows(jepsen.read_edn(written(tmp_path, "a.edn", text))) == [
+    assert rows(jepsen.read_edn(write_file(tmp_path, "a.edn", text))) == [
         ("invoke", "a", "read", None)
     ]
 
 
 def test_lock_operations_have_their_process_as_value(tmp_path: Path) -> None:
     text = "{:process 7 :type :invoke :f :acquire}{:process 7 :type :ok :f :acquire}"
-    assert [op.value for op in jepsen.read_edn(written(tmp_path, "a.edn", text))] == [7, 7]
+    assert [op.value for op in jepsen.read_edn(write_file(tmp_path, "a.edn", text))] == [7, 7]
 
 
 def test_a_log_of_etcd(tmp_path: Path) -> None:
@@ -165,7 +165,7 @@ def test_a_log_of_etcd(tmp_path: Path) -> None:
         "INFO  jepsen.util - 0\t:info\t:write\t:timed-out\n"
         "INFO  jepsen.util - 1\t:ok\t:cas\t[1 2]\n"
     )
-    history = jepsen_logs.read_log(written(tmp_path, "a.log", text))
+    history = jepsen_logs.read_log(write_file(tmp_path, "a.log", text))
     assert rows(history) == [
         ("invoke", 0, "write", 3), ("invoke", 1, "cas", [1, 2]),
         ("info", 0, "write", None), ("ok", 1, "cas", [1, 2]),
@@ -181,7 +181,7 @@ def test_key_value_text_format_is_checked(
         '{:process 0, :type :invoke, :f :get, :key "k", :value nil}\n'
         '{:process 0, :type :ok, :f :get, :key "k", :value "x"}\n'
     )
-    path = written(tmp_path, "a.txt", text)
+    path = write_file(tmp_path, "a.txt", text)
     assert run_command(["check", "--model", "text", str(path)]) == 0
     assert capsys.readouterr().out.startswith("valid ")
     path.write_text(text[: text.rindex('"x"')] + '"z"}\n')
@@ -224,7 +224,7 @@ def test_key_value_text_format_is_checked(
 def test_a_malformed_file_is_an_error_with_its_line(
     tmp_path: Path, name: str, text: str, why: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    path = written(tmp_path, name, text)
+    path = write_file(tmp_path, name, text)
     read = next(f for f in FORMATS.values() if f.suffix == path.suffix).read
     with pytest.raises(HistoryError, match=why):
         read(path, False, False)
@@ -237,7 +237,7 @@ def test_a_missing_file_and_an_unknown_suffix_are_wrong_usage(
 ) -> None:
     assert run_command(["check", "--model", "register", str(tmp_path / "no.edn")]) == 254
     assert "cannot read" in capsys.readouterr().err
-    path = written(tmp_path, "a.xyz", "")
+    path = write_file(tmp_path, "a.xyz", "")
     assert run_command(["check", "--model", "register", str(path)]) == 254
     assert "unknown file extension; pass --format" in capsys.readouterr().err
 
@@ -249,10 +249,10 @@ ATOMS = ("nil", "true", "false", "1", "-7", "0", "1.5", "12N", "007", "3/4", ":a
          "123456789012345678901", "##Inf", "#inst", "#_", "; text\n", ",", "")  # fmt: skip
 
 
-def drawn_edn(rng: random.Random, depth: int = 0) -> str:
+def random_edn(rng: random.Random, depth: int = 0) -> str:
     if depth > 3 or rng.random() < 0.5:
         return rng.choice(ATOMS[: rng.choice((3, 6, 12, len(ATOMS)))])
-    inner = [drawn_edn(rng, depth + 1) for _ in range(rng.randrange(5))]
+    inner = [random_edn(rng, depth + 1) for _ in range(rng.randrange(5))]
     kind = rng.choice(("[]", "()", "{}", "#{}", "{", "]"))
     if kind == "{}":
         inner = [part for each in inner for part in (rng.choice((":k", ":l", '"m"', "1")), each)]
@@ -263,7 +263,7 @@ def test_native_edn_parser_matches_python_or_declines() -> None:
     rng = random_for(1)
     read = refused = 0
     for _ in range(20_000):
-        text = " ".join(f"{{:k {drawn_edn(rng)}}}" for _ in range(rng.randint(1, 3)))
+        text = " ".join(f"{{:k {random_edn(rng)}}}" for _ in range(rng.randint(1, 3)))
         text = f"[{text}]" if rng.random() < 0.3 else text
         lines = _core.edn_lines(text.encode())
         try:
@@ -316,4 +316,4 @@ COMMITTED = """{"type": "ok", "process": 0, "value": [["append", 1, 1]]}
 def test_format_is_detected_from_content(
     tmp_path: Path, name: str, text: str, model: str, code: int
 ) -> None:
-    assert run_command(["check", "--model", model, str(written(tmp_path, name, text))]) == code
+    assert run_command(["check", "--model", model, str(write_file(tmp_path, name, text))]) == code

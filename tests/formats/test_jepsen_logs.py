@@ -30,7 +30,7 @@ LOGS = {
     "log": "2024-05-17 09:30:00,250{{GMT}}\tINFO\t[jepsen worker 0] jepsen.util: {}",
     "log with brackets": "INFO [2024-05-17 09:30:00,250] jepsen worker 0 - jepsen.util {}",
 }  # fmt: skip
-OTHERS = (
+UNRELATED_LOG_LINES = (
     "2024-05-17 09:30:00,250{GMT}\tINFO\t[main] jepsen.core: Running test {:name etcd}\n"
     "INFO [2024-05-17 09:30:00,251] jepsen node n1 - jepsen.os.debian n1 Installing #{curl}\n"
     "java.lang.RuntimeException: :invoke\n"
@@ -44,7 +44,9 @@ def test_printed_history_is_checked(tmp_path: Path, form: str) -> None:
     if form == "with spaces":
         text = text.replace("\t", "  ")
     if is_log:
-        text = OTHERS + text.replace(":write\t2\n", f":write\t2\n{OTHERS}")
+        text = UNRELATED_LOG_LINES + text.replace(
+            ":write\t2\n", f":write\t2\n{UNRELATED_LOG_LINES}"
+        )
     path = tmp_path / ("jepsen.log" if is_log else "history.txt")
     path.write_text(text)
     check = ["check", "--model", "register"]
@@ -63,12 +65,12 @@ def test_a_line_that_is_no_operation_is_an_error_in_a_history_txt(tmp_path: Path
         format_of(path, None).read(path, False, False)
 
 
-def ops(path: Path) -> History:
+def read_operations(path: Path) -> History:
     history, _ = format_of(path, None).read(path, False, False)
     return history
 
 
-def queue(tmp_path: Path, *lines: tuple[int, str, str, str]) -> Path:
+def write_queue_history(tmp_path: Path, *lines: tuple[int, str, str, str]) -> Path:
     path = tmp_path / "queue.edn"
     path.write_text("\n".join(
         f"{{:process {process} :type :{kind} :f :{f} :value {value}}}"
@@ -82,25 +84,29 @@ ENQUEUED = [(0, kind, "enqueue", value) for value in "12" for kind in ("invoke",
 
 @pytest.mark.parametrize(("taken", "code"), [("[1 2]", 0), ("[1]", 0), ("[2 1]", 1), ("[1 3]", 1)])
 def test_a_drain_dequeues_each_element(tmp_path: Path, taken: str, code: int) -> None:
-    path = queue(tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), (1, "ok", "drain", taken))
+    path = write_queue_history(
+        tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), (1, "ok", "drain", taken)
+    )
     assert run_command(["check", "--model", "fifo-queue", str(path)]) == code
-    assert {op.f for op in ops(path)} == {"enqueue", "dequeue"}
+    assert {op.f for op in read_operations(path)} == {"enqueue", "dequeue"}
 
 
 def test_a_drain_beside_others_may_have_taken_its_elements_at_any_time(tmp_path: Path) -> None:
     dequeue = (0, "invoke", "dequeue", "nil"), (0, "ok", "dequeue", "2")
-    path = queue(
+    path = write_queue_history(
         tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), *dequeue, (1, "ok", "drain", "[1]")
     )
     assert run_command(["check", "--model", "fifo-queue", str(path)]) == 0
 
 
 def test_a_drain_of_unknown_outcome_is_an_error(tmp_path: Path) -> None:
-    path = queue(tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), (1, "info", "drain", "nil"))
+    path = write_queue_history(
+        tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), (1, "info", "drain", "nil")
+    )
     with pytest.raises(
         HistoryError, match="edn:6: a drain operation must return the list of elements"
     ):
-        ops(path)
+        read_operations(path)
 
 
 COMMITTED = (
@@ -128,13 +134,13 @@ def test_a_completion_must_be_that_of_its_invocation(tmp_path: Path) -> None:
         "{:process 0 :type :invoke :f :read}\n{:process 0 :type :ok :f :write :value 1}"
     )
     with pytest.raises(HistoryError, match="edn:2: process 0 completes write, but at line 1 it"):
-        ops(path)
+        read_operations(path)
     path.write_text(
         "{:process 0 :type :invoke :f :txn :value [[:r 1 nil]]}\n"
         "{:process 0 :type :ok :f :txn :value [[:r 2 1]]}"
     )
     with pytest.raises(HistoryError, match=r"a.edn:2: .* \[r 2 1\] instead of \[r 1 nil\]"):
-        ops(path)
+        read_operations(path)
 
 
 def test_write_that_completes_with_a_different_value_warns(
@@ -162,7 +168,7 @@ def test_write_that_completes_with_a_different_value_warns(
         ("c.txt", "w 1 2\nr 1 2\n-----\n"),
         ("d.txt", "[{:type :invoke, :process 0}]"),
         ("e.out", '[\n {"process": 0, "type": "invoke"}]'),
-        ("f.history", f"{OTHERS}{LOGS['log'].format(STALE)}"),
+        ("f.history", f"{UNRELATED_LOG_LINES}{LOGS['log'].format(STALE)}"),
     ],
 )
 def test_a_format_is_known_by_its_text_where_the_suffix_does_not_tell_it(
@@ -213,7 +219,7 @@ def test_string_timestamps_are_parsed(tmp_path: Path) -> None:
         ('"soon"', '"later"', [0, 1]),
     ):  # fmt: skip
         path.write_text(line.format(0, one) + line.format(1, other))
-        assert [op.time for op in ops(path)] == expected
+        assert [op.time for op in read_operations(path)] == expected
 
 
 def test_a_text_with_the_line_ends_of_old_macs_is_read(tmp_path: Path) -> None:
@@ -225,7 +231,7 @@ def test_a_text_with_the_line_ends_of_old_macs_is_read(tmp_path: Path) -> None:
 def test_a_list_saved_as_lines_of_json_is_read(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
     path.write_text('[\n{"type": "invoke", "process": 0, "f": "read"}\n]')
-    assert len(ops(path)) == 1
+    assert len(read_operations(path)) == 1
 
 
 def test_a_file_in_a_windows_code_page_is_refused_with_the_line_and_the_remedy(

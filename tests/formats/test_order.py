@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from harness.checkers.history_files.check import Reading, Subject
+from harness.checkers.history_files.check import HistoryFileOptions, HistoryUnderCheck
 from harness.cli import run_command
 from harness.formats.jepsen import read_json
 from tests.support.exploration import seeds
@@ -77,7 +77,7 @@ def test_the_scanner_sorts_as_the_reader_does(tmp_path):
             f, value = rng.choice([("write", i), ("read", i), ("read", None)])
             pairs += pair(process, f, value, start, times[process])
         path = write(tmp_path / "h.json", pairs)
-        subject = Subject(path, Reading(model="register"))
+        subject = HistoryUnderCheck(path, HistoryFileOptions(model="register"))
         if subject.scanned is not None:
             scanned += subject.scanned.text.is_sorted
             assert list(subject.scanned) == read_json(path).pairs(), seed

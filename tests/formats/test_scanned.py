@@ -15,7 +15,7 @@ from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import Levels
 from harness.errors import HistoryError, UsageError
 from harness.formats import format_of
-from harness.formats.scanned import Dialect, Scanned, scan
+from harness.formats.lazy_history import Dialect, LazyHistory, scan
 from harness.history import History, Op, encode
 from harness.history.columns import columns_of
 from tests.checkers.isolation import stores
@@ -29,7 +29,7 @@ FILES = [
 ]
 
 
-def both(path: Path, *, drops_nil: bool) -> tuple[History, Scanned] | None:
+def read_and_scan(path: Path, *, drops_nil: bool) -> tuple[History, LazyHistory] | None:
     """Parse a file with the Python reader and the native scanner; None if either declines."""
     try:
         form = format_of(path, None)
@@ -46,7 +46,7 @@ def test_public_histories_are_scanned_as_they_are_read() -> None:
     count = 0
     for path in FILES:
         for drops_nil in (False, True):
-            found = both(path, drops_nil=drops_nil)
+            found = read_and_scan(path, drops_nil=drops_nil)
             if found is None:
                 continue
             history, scanned = found
@@ -75,7 +75,7 @@ def rows(columns) -> list[tuple]:
 def test_the_columns_are_those_of_the_pairs(tmp_path: Path, text: str) -> None:
     path = tmp_path / "a.jsonl"
     path.write_text(text)
-    found = both(path, drops_nil=False)
+    found = read_and_scan(path, drops_nil=False)
     assert found is not None
     history, scanned = found
     assert rows(scanned.columns(keyed=False, primary=False)) == rows(columns_of(history.pairs()))
@@ -105,7 +105,7 @@ def test_transactions_have_the_verdicts_of_their_pairs(
     path = tmp_path / "a.jsonl"
     found = Counter[bool]()
     for seed in seeds(100):
-        history = [odd(op) for op in stores.generate(random.Random(seed))]
+        history = [with_unusual_values(op) for op in stores.generate(random.Random(seed))]
         lines = (msgspec.to_builtins(op) for op in history)
         path.write_text("".join(json.dumps(line, separators=separators, ensure_ascii=False) + "\n"
                                 for line in lines))  # fmt: skip
@@ -120,7 +120,7 @@ def test_transactions_have_the_verdicts_of_their_pairs(
     assert min(found.values()) > 25
 
 
-def odd(op: Op) -> Op:
+def with_unusual_values(op: Op) -> Op:
     """Return an operation in which some values are odd ones."""
 
     def replaced(value: object) -> object:

@@ -9,7 +9,7 @@ import pytest
 
 from harness.cli import run_command
 from harness.formats import tables
-from harness.formats.scalars import time_of
+from harness.formats.scalars import parse_timestamp
 
 
 @pytest.fixture
@@ -337,12 +337,12 @@ def test_comment_lines_and_compression_without_a_suffix(tmp_path):
      "17/May/2024:23:30:00.25 +0200"],
 )  # fmt: skip
 def test_a_date_that_can_only_mean_one_day_is_read(text):
-    assert time_of(text) == time_of("2024-05-17T21:30:00.25Z")
+    assert parse_timestamp(text) == parse_timestamp("2024-05-17T21:30:00.25Z")
 
 
 @pytest.mark.parametrize("text", ["02/05/2024 10:00", "17/05/24 10:00", "2024/05/17 13:00 PM"])
 def test_an_ambiguous_date_is_not_guessed(text):
-    assert time_of(text) is None
+    assert parse_timestamp(text) is None
 
 
 @pytest.mark.parametrize("text", ["=1+1", "+1", "-x", "@SUM(A1)", "\t=1", " =1", "a;=1", ["a;@b"]])
@@ -356,4 +356,4 @@ def test_an_exported_table_has_no_formula_and_reads_back(tmp_path, capsys, text)
     for delimiter in ",;":
         for row in csv.reader(io.StringIO(exported), delimiter=delimiter):
             assert not any(cell.strip().startswith(("=", "+", "-", "@")) for cell in row)
-    assert tables.read(next(csv.DictReader(io.StringIO(exported)))["value"]) == text
+    assert tables.parse_cell(next(csv.DictReader(io.StringIO(exported)))["value"]) == text

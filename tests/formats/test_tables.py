@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 from harness.cli import run_command
 from harness.errors import UsageError
 from harness.formats import format_of
-from harness.formats.assembly import Assembly
-from harness.formats.events import Interval, add_in_order
+from harness.formats.events import Interval, add_in_time_order
+from harness.formats.history_builder import HistoryBuilder
 
 
-def judged(tmp_path: Path, text: str, model: str = "register", name: str = "a.csv") -> int:
+def check_table(tmp_path: Path, text: str, model: str = "register", name: str = "a.csv") -> int:
     path = tmp_path / name
     path.write_text(text)
     return run_command(["check", "--model", model, str(path)])
@@ -44,13 +44,13 @@ EVENTS = """process,type,op,value,time
     lambda text: "".join(sorted(text.splitlines(keepends=True), key=lambda line: "op" not in line)),
 ])  # fmt: skip
 def test_a_table_of_events(tmp_path: Path, saved) -> None:
-    assert judged(tmp_path, saved(EVENTS.format(1))) == 0
-    assert judged(tmp_path, saved(EVENTS.format(2))) == 1
+    assert check_table(tmp_path, saved(EVENTS.format(1))) == 0
+    assert check_table(tmp_path, saved(EVENTS.format(2))) == 1
 
 
 def test_rows_of_events_need_not_be_in_the_order_of_time(tmp_path: Path) -> None:
     header, *rows = EVENTS.format(1).splitlines()
-    assert judged(tmp_path, "\n".join([header, *reversed(rows)])) == 0
+    assert check_table(tmp_path, "\n".join([header, *reversed(rows)])) == 0
 
 
 OPERATIONS = """client,op,key,value,start_ms,end_ms,status
@@ -66,11 +66,11 @@ a,read,x,1,25,26,ok
     [("ok", 1), ("", 1), ("NULL", 1), ("failed", 0), ("timeout", 0), ("perhaps", 254)],
 )
 def test_a_table_of_operations_with_keys(tmp_path: Path, status: str, code: int) -> None:
-    assert judged(tmp_path, OPERATIONS.format(status)) == code
+    assert check_table(tmp_path, OPERATIONS.format(status)) == code
 
 
 def test_an_operation_without_an_end_has_an_unknown_outcome(tmp_path: Path) -> None:
-    assert judged(tmp_path, OPERATIONS.format("").replace("10,20", "10,")) == 0
+    assert check_table(tmp_path, OPERATIONS.format("").replace("10,20", "10,")) == 0
 
 
 STEPS = """session,txn,op,key,value
@@ -89,12 +89,12 @@ STEPS = """session,txn,op,key,value
     [("", "commit", 1), ("1", "commit", 0), ("", "rollback", 0), ("1", "rollback", 1)],
 )
 def test_a_table_of_steps_of_transactions(tmp_path: Path, seen: str, end: str, code: int) -> None:
-    assert judged(tmp_path, STEPS.format(seen, end), "serializable") == code
+    assert check_table(tmp_path, STEPS.format(seen, end), "serializable") == code
 
 
 def test_a_table_without_times_has_no_real_time(tmp_path: Path) -> None:
-    assert judged(tmp_path, STEPS.format("1", "commit"), "strict-serializable") == 254
-    assert judged(tmp_path, "client,op,value\n1,write,1\n2,read,1\n", "sequential") == 0
+    assert check_table(tmp_path, STEPS.format("1", "commit"), "strict-serializable") == 254
+    assert check_table(tmp_path, "client,op,value\n1,write,1\n2,read,1\n", "sequential") == 0
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_a_missing_column_is_named(tmp_path: Path, text: str, why: str) -> None:
 def test_a_wrong_row_is_named(
     tmp_path: Path, row: str, why: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert judged(tmp_path, f"op,value,start,end\nwrite,1,1,2\n{row}\n") == 254
+    assert check_table(tmp_path, f"op,value,start,end\nwrite,1,1,2\n{row}\n") == 254
     assert why in capsys.readouterr().err
 
 
@@ -196,7 +196,7 @@ EVENTS_ALONE = "time,client,type,op,value\n"
 def test_a_table_is_read_as_its_writer_meant_it(
     tmp_path: Path, text: str, model: str, code: int
 ) -> None:
-    assert judged(tmp_path, text, model) == code
+    assert check_table(tmp_path, text, model) == code
 
 
 @pytest.mark.parametrize(
@@ -212,7 +212,7 @@ def test_a_table_is_read_as_its_writer_meant_it(
 def test_incomplete_row_is_rejected(
     tmp_path: Path, text: str, why: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert judged(tmp_path, text) == 254
+    assert check_table(tmp_path, text) == 254
     assert why in capsys.readouterr().err
 
 
@@ -223,8 +223,8 @@ TIMES = st.tuples(st.integers(0, 2), st.integers(0, 6), st.integers(0, 3))
 def test_operations_follow_each_other_only_if_their_times_show_it(
     found: list[tuple[int, int, int]],
 ) -> None:
-    assembly = Assembly(Path("a.csv"))
-    add_in_order(assembly, [
+    assembly = HistoryBuilder(Path("a.csv"))
+    add_in_time_order(assembly, [
         Interval(i, process, "write", i, i, start, start + length)
         for i, (process, start, length) in enumerate(found)
     ])  # fmt: skip

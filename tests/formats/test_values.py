@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 from harness.cli import run_command
 from harness.errors import HistoryError
 from harness.formats import edn, tables
-from harness.formats.answers import answer
-from harness.formats.layout import Reading, Source
-from harness.formats.records import read_ordinary, read_records
-from harness.history.truth import Truth, told_apart
+from harness.formats.completions import match_completion
+from harness.formats.layout import ReaderOptions, RecordSource
+from harness.formats.records import read_fast_path, read_records
+from harness.history.strict_bool import Truth, with_strict_bools
 from harness.models.set import Set
 
 VALUES = st.recursive(
@@ -30,7 +30,7 @@ VALUES = st.recursive(
 
 
 def test_true_is_not_1_but_equal_to_a_bool_that_a_model_computes() -> None:
-    read: Any = told_apart([True, 1, {"a": False}])
+    read: Any = with_strict_bools([True, 1, {"a": False}])
     assert read == [True, 1, {"a": False}]
     assert read[0] != 1 != read[0]
     assert (read[0],) != (1,)
@@ -45,7 +45,7 @@ def test_model_accepts_a_parsed_boolean() -> None:
     assert Set().step(state, "add", (1, Truth.YES), True) == frozenset({1})
 
 
-def register(tmp_path: Path, name: str, written: str, read: str) -> Path:
+def write_register_history(tmp_path: Path, name: str, written: str, read: str) -> Path:
     path = tmp_path / name
     if name.endswith(".edn"):
         path.write_text(
@@ -82,7 +82,7 @@ def register(tmp_path: Path, name: str, written: str, read: str) -> Path:
 def test_values_are_equal_in_all_formats_alike(
     tmp_path: Path, name: str, written: str, read: str, equal: bool
 ) -> None:
-    path = register(tmp_path, name, written, read)
+    path = write_register_history(tmp_path, name, written, read)
     assert run_command(["check", "--model", "register", str(path)]) == (0 if equal else 1)
 
 
@@ -103,7 +103,7 @@ def test_values_are_equal_in_all_formats_alike(
 def test_numbers_as_clojure_prints_them(
     tmp_path: Path, written: str, read: str, equal: bool
 ) -> None:
-    path = register(tmp_path, "a.edn", written, read)
+    path = write_register_history(tmp_path, "a.edn", written, read)
     assert run_command(["check", "--model", "register", str(path)]) == (0 if equal else 1)
 
 
@@ -123,7 +123,7 @@ def test_numbers_as_clojure_prints_them(
     ],
 )
 def test_a_field_that_no_checker_needs_may_have_any_form(tmp_path: Path, printed: str) -> None:
-    path = register(tmp_path, "a.edn", "1", "1")
+    path = write_register_history(tmp_path, "a.edn", "1", "1")
     path.write_text(path.read_text().replace(":f :read}", f":f :read :exception {printed}}}"))
     assert run_command(["check", "--model", "register", str(path)]) == 0
     path.write_text(path.read_text().replace(":f :read :value 1", ":f :read :value 2"))
@@ -132,20 +132,20 @@ def test_a_field_that_no_checker_needs_may_have_any_form(tmp_path: Path, printed
 
 @given(VALUES)
 def test_a_value_in_a_cell_is_read_back(value: Any) -> None:
-    assert tables.read(tables.write(value)) == value
+    assert tables.parse_cell(tables.format_cell(value)) == value
 
 
 @given(VALUES)
 def test_a_value_in_edn_is_read_back_with_its_type(value: Any) -> None:
     ((_, read),) = edn.read(edn.write(value))
     assert read == value
-    assert told_apart(read) == told_apart(value)
+    assert with_strict_bools(read) == with_strict_bools(value)
 
 
 @pytest.mark.parametrize("text", ["NULL", "true", "1", " a", "", "[1]", "\\N", '"', "1e5", "Nil"])
 def test_a_text_that_looks_like_something_else_stays_text(text: str) -> None:
-    assert tables.read(tables.write(text)) == text
-    assert type(tables.read(tables.write(text))) is str
+    assert tables.parse_cell(tables.format_cell(text)) == text
+    assert type(tables.parse_cell(tables.format_cell(text))) is str
 
 
 HUGE = "1" * 1_000_000
@@ -156,7 +156,7 @@ HUGE = "1" * 1_000_000
 def test_oversized_value_is_rejected_in_one_line(
     tmp_path: Path, name: str, value: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    path = register(tmp_path, name, value, "1")
+    path = write_register_history(tmp_path, name, value, "1")
     began = time.process_time()
     code = run_command(["check", "--model", "register", str(path)])
     said = capsys.readouterr().err
@@ -193,9 +193,9 @@ def test_a_line_of_100_mb_is_refused(tmp_path: Path, capsys: pytest.CaptureFixtu
 def test_mismatched_completion_is_detected(
     f: str, asked: Any, value: Any, wrong: str | None
 ) -> None:
-    assert answer(f, asked, value).wrong == wrong
-    assert answer(f, [7, asked], [7, value], keyed=True).wrong == wrong
-    assert answer(f, [7, asked], [8, value], keyed=True).wrong == "key 8 instead of 7"
+    assert match_completion(f, asked, value).wrong == wrong
+    assert match_completion(f, [7, asked], [7, value], keyed=True).wrong == wrong
+    assert match_completion(f, [7, asked], [8, value], keyed=True).wrong == "key 8 instead of 7"
 
 
 STEP = st.lists(st.sampled_from(["r", "w", "append", 1, None, []]), max_size=4)
@@ -204,39 +204,42 @@ STEP = st.lists(st.sampled_from(["r", "w", "append", 1, None, []]), max_size=4)
 @given(st.sampled_from(["txn", "cas", "write", "read"]), VALUES | st.lists(STEP | VALUES),
        VALUES | st.lists(STEP | VALUES), st.booleans())  # fmt: skip
 def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: bool) -> None:
-    found = answer(f, asked, value, keyed=keyed)
+    found = match_completion(f, asked, value, keyed=keyed)
     assert found.value in (value, asked) or value is None or keyed
-    assert answer(f, asked, asked, keyed=keyed) == (asked, None, None)
+    assert match_completion(f, asked, asked, keyed=keyed) == (asked, None, None)
 
 
 @given(VALUES | st.lists(STEP | VALUES), VALUES | st.lists(STEP | VALUES))
 def test_fast_and_general_readers_agree(asked: Any, value: Any) -> None:
     ops = [{"type": "invoke", "process": 0, "f": "txn", "value": asked},
            {"type": "ok", "process": 0, "f": "txn", "value": value}]  # fmt: skip
-    source = Source(Path("a.json"), ops, [1, 2], list(ops[0]))
-    quick = read_ordinary(source, Reading())
-    with mock.patch("harness.formats.records.read_ordinary", return_value=None):
+    source = RecordSource(Path("a.json"), ops, [1, 2], list(ops[0]))
+    quick = read_fast_path(source, ReaderOptions())
+    with mock.patch("harness.formats.records.read_fast_path", return_value=None):
         try:
-            found = read_records([source], Reading()).history
+            found = read_records([source], ReaderOptions()).history
         except HistoryError:
             found = None
     assert quick is None or quick.history == found
 
 
 def test_differing_written_value_is_used_and_reported() -> None:
-    assert answer("write", 6, 7) == (7, None, "7 instead of 6")
-    assert answer("write", 1, True).differs == "true instead of 1"
-    assert answer("write", 1, 1.0).differs is None
-    assert answer("txn", [["w", 1, 6]], [["w", 1, 7]]).differs == "[w 1 7] instead of [w 1 6]"
-    assert answer("add", 6, [6, 10]).differs is None  # with a result
-    assert answer("read", None, 7).differs is None
+    assert match_completion("write", 6, 7) == (7, None, "7 instead of 6")
+    assert match_completion("write", 1, True).differs == "true instead of 1"
+    assert match_completion("write", 1, 1.0).differs is None
+    assert (
+        match_completion("txn", [["w", 1, 6]], [["w", 1, 7]]).differs
+        == "[w 1 7] instead of [w 1 6]"
+    )
+    assert match_completion("add", 6, [6, 10]).differs is None  # with a result
+    assert match_completion("read", None, 7).differs is None
 
 
 def test_completion_without_a_value_uses_the_invocation_value() -> None:
-    assert answer("write", 6, None).value == 6
-    assert answer("write", [1, 6], [1, None], keyed=True).value == [1, 6]
+    assert match_completion("write", 6, None).value == 6
+    assert match_completion("write", [1, 6], [1, None], keyed=True).value == [1, 6]
     steps = [["w", 1, 2], ["r", 1, None]]  # nobody knows what it read
-    assert answer("txn", steps, None).value == [["w", 1, 2]]
+    assert match_completion("txn", steps, None).value == [["w", 1, 2]]
 
 
 def test_decimals_are_kept_where_a_float_can_not_hold_them() -> None:
@@ -256,5 +259,5 @@ def test_decimals_are_kept_where_a_float_can_not_hold_them() -> None:
 def test_lists_and_sets_in_cells_are_those_that_python_and_clojure_print(
     cell: str, value: Any
 ) -> None:
-    assert tables.read(cell) == value
-    assert tables.read(tables.write(cell)) == cell
+    assert tables.parse_cell(cell) == value
+    assert tables.parse_cell(tables.format_cell(cell)) == cell

@@ -81,7 +81,7 @@ CASES = [
 ]  # fmt: skip
 
 
-def filled(template: str, rng: random.Random) -> list[str]:
+def render_log_template(template: str, rng: random.Random) -> list[str]:
     clock = ":".join(f"{rng.randrange(24):02}" for _ in range(3)) + f".{rng.randrange(1000):03}"
     stamp = f"{rng.randint(1, 28):02} Dec 2026 {clock} #"
     return template.format(
@@ -99,7 +99,7 @@ def test_the_cause_does_not_depend_on_pids_times_addresses_or_folders(
     template: str, code: int | None, expected: list[tuple[str, str, bool]]
 ) -> None:
     for seed in seeds(20):
-        log = filled(template, random.Random(seed))
+        log = render_log_template(template, random.Random(seed))
         found = find_crashes("n1", log, code=code, exited=code is not None, restarted=True)
         assert [(each.kind, each.cause, each.fatal) for each in found] == expected, log
         assert all(any(each.quote in " ".join(line.split()) for line in log) for each in found)

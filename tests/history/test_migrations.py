@@ -6,13 +6,13 @@ from pathlib import Path
 
 from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, LogRead, read
-from harness.history.migrations import upgrade_events, upgraded
+from harness.history.migrations import upgrade_events, upgrade_run_record
 from harness.history.record import Plan
 from harness.results import Run, write_json
 from harness.running.assembly import assemble
 
 # For each fault: its details in format 1, and the equivalent current arguments.
-DID = {
+FORMAT_1_FAULTS = {
     "slow": ({"node": "n2", "delay_ms": 93}, {"victim": "n2", "delay_ms": 93}),
     "lossy": ({"node": "n4", "percent": 4}, {"victim": "n4", "percent": 4}),
     "clock-drift": ({"node": "n4", "ppm": 47180}, {"victim": "n4", "ppm": 47180}),
@@ -47,36 +47,40 @@ SPEC = {
 }  # fmt: skip
 
 
-def event(history: History, f: str, asked: object, done: object) -> None:
+def append_event(history: History, f: str, asked: object, done: object) -> None:
     for kind, value in (("invoke", asked), ("info", done)):
         at = len(history)
         history.append(Op(at, at * 10**9 // 2, kind, "nemesis", f, value))
 
 
-def faults() -> History:
+def format_1_history() -> History:
     """Return a history as the first release wrote it: each fault alone, healed a second later."""
     history = History()
-    for name, (did, _) in DID.items():
-        event(history, f"start-{name}", [name], did)
-        event(history, f"stop-{name}", None, {"effective": True, "node": "n1"})
-    event(history, "start-kill", ["kill"], {"skipped": "no node is up"})
+    for name, (did, _) in FORMAT_1_FAULTS.items():
+        append_event(history, f"start-{name}", [name], did)
+        append_event(history, f"stop-{name}", None, {"effective": True, "node": "n1"})
+    append_event(history, "start-kill", ["kill"], {"skipped": "no node is up"})
     return history
 
 
 def test_format_1_faults_are_upgraded_to_a_plan(tmp_path: Path) -> None:
-    history = faults()
+    history = format_1_history()
     upgrade_events(history)
-    record = {"spec": SPEC, "environment": {"environment": "simulated"}, "faults": list(DID),
-              "target": {"target": "memorydb", "version": "0.1"}}  # fmt: skip
-    upgraded_data = upgraded(record, tmp_path, lambda: history)
+    record = {
+        "spec": SPEC,
+        "environment": {"environment": "simulated"},
+        "faults": list(FORMAT_1_FAULTS),
+        "target": {"target": "memorydb", "version": "0.1"},
+    }
+    upgraded_data = upgrade_run_record(record, tmp_path, lambda: history)
     assert {each["fault"]: each["arguments"] for each in upgraded_data["plan"]} == {
-        name: arguments for name, (_, arguments) in DID.items()
+        name: arguments for name, (_, arguments) in FORMAT_1_FAULTS.items()
     }
     run = Run(tmp_path)
     write_json(run.test, upgraded_data)
     run_record = run.read_record()
     plan = Plan(faults=tuple(run_record.plan))
-    assert assemble(run_record.spec, tmp_path, plan=plan).plan.kinds == list(DID)
+    assert assemble(run_record.spec, tmp_path, plan=plan).plan.kinds == list(FORMAT_1_FAULTS)
     assert (run_record.spec.target, run_record.spec.workload) == ("memorydb", "rw-register")
     world = run_record.spec.world
     assert world is not None
@@ -84,10 +88,12 @@ def test_format_1_faults_are_upgraded_to_a_plan(tmp_path: Path) -> None:
 
 
 def test_upgrade_numbers_fault_events_and_nests_their_details() -> None:
-    history = faults()
+    history = format_1_history()
     upgrade_events(history)
     events = read(history.nemesis_pairs())
-    assert [event.what.number for event in events.of(FaultBegan)] == list(range(len(DID) + 1))
+    assert [event.what.number for event in events.of(FaultBegan)] == list(
+        range(len(FORMAT_1_FAULTS) + 1)
+    )
     assert all(ended is not None for _, ended in events.faults()[:-1])
     assert events.of(FaultEnded)[0].what.effect == {"node": "n1"}
     assert events.of(FaultBegan)[-1].what.skipped == "no node is up"
@@ -100,7 +106,7 @@ def test_upgrade_renames_keys_in_log_entries() -> None:
     effects = [["RPUSH", "h:q7", "1"], ["RPUSH", "h:l0", "5"], ["SET", "h:t{1}2", "h:q7"],
                ["SET", "h:r3", "1"]]  # fmt: skip
     history = History()
-    event(history, "log", [[2, effects]], [[2, effects]])
+    append_event(history, "log", [[2, effects]], [[2, effects]])
     upgrade_events(history)
     ((number, found),) = read(history.nemesis_pairs()).of(LogRead)[0].what.entries
     assert number == 2
@@ -111,7 +117,7 @@ def test_upgrade_renames_keys_in_log_entries() -> None:
 def test_upgrade_converts_ports_to_addresses(tmp_path: Path) -> None:
     spec = {"target": "redis", "workload": "set", "time_limit_s": 1.0}
     place = {"environment": "local", "ports": {"n1": 35953}}
-    upgraded_data = upgraded({"spec": spec, "environment": place}, tmp_path, History)
+    upgraded_data = upgrade_run_record({"spec": spec, "environment": place}, tmp_path, History)
     assert upgraded_data["environment"] == {
         "environment": "local", "simulated": False, "addresses": {"n1": "127.0.0.1:35953"},
     }  # fmt: skip

@@ -6,7 +6,7 @@ import pytest
 
 from harness.history import Op
 from harness.history.names import key_names
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.transactions import in_group
 
 
@@ -25,6 +25,6 @@ def test_the_keys_of_a_transaction_are_named_as_in_its_counterexample() -> None:
 
 
 def test_counts_have_separators_and_plurals() -> None:
-    assert counted(14587, "operation") == "14,587 operations"
-    assert counted(1, "reply", "replies") == "1 reply"
-    assert counted(0, "reply", "replies") == "0 replies"
+    assert format_count(14587, "operation") == "14,587 operations"
+    assert format_count(1, "reply", "replies") == "1 reply"
+    assert format_count(0, "reply", "replies") == "0 replies"

@@ -6,9 +6,15 @@ from typing import Any
 
 import pytest
 
-from harness.history.events import Compared, Event, Healed, Noted, Settled
-from harness.history.notes import told
-from harness.history.sentences import counted, did, listed, measured, size
+from harness.history.event_descriptions import describe_run_event
+from harness.history.events import Event, Healed, ReplicasCompared, RunEventPayload, Settled
+from harness.history.sentences import (
+    describe_fault_action,
+    describe_fault_effect,
+    format_byte_size,
+    format_count,
+    join_with_and,
+)
 
 CUT = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
 OFFSETS = {"old": "n1", "new": "n2", "old_offset": 21688, "new_offset": 13009}
@@ -38,21 +44,24 @@ OFFSETS = {"old": "n1", "new": "n2", "old_offset": 21688, "new_offset": 13009}
 def test_fault_details_are_formatted_as_a_sentence(
     fault: str, details: dict, sentence: str
 ) -> None:
-    assert str(did(fault, details)) == sentence
+    assert str(describe_fault_action(fault, details)) == sentence
 
 
 def test_fault_effect_description_includes_unknown_fields() -> None:
     by_link = {"n1>n2": 8700}
-    assert measured({"bytes_held": 8700, "by_link": by_link}) == "it blocked 8.7 kB of traffic"
-    assert measured({"bytes_held": 0, "by_link": {}}) == "it blocked no traffic"
-    assert measured({"node": "n1", "pods_gone": 2}) == "pods gone 2"
+    assert (
+        describe_fault_effect({"bytes_held": 8700, "by_link": by_link})
+        == "it blocked 8.7 kB of traffic"
+    )
+    assert describe_fault_effect({"bytes_held": 0, "by_link": {}}) == "it blocked no traffic"
+    assert describe_fault_effect({"node": "n1", "pods_gone": 2}) == "pods gone 2"
 
 
 def test_formatting_of_counts_lists_and_sizes() -> None:
-    assert (counted(1, "key"), counted(2, "key")) == ("1 key", "2 keys")
-    assert listed(["n1"]) == "n1"
-    assert listed(["n1", "n2", "n3", "n4", "n5"], 4) == "n1, n2, n3 and 2 others"
-    assert [size(n) for n in (1, 999, 8679, 283_000, 2_100_000)] == [
+    assert (format_count(1, "key"), format_count(2, "key")) == ("1 key", "2 keys")
+    assert join_with_and(["n1"]) == "n1"
+    assert join_with_and(["n1", "n2", "n3", "n4", "n5"], 4) == "n1, n2, n3 and 2 others"
+    assert [format_byte_size(n) for n in (1, 999, 8679, 283_000, 2_100_000)] == [
         "1 byte", "999 bytes", "8.7 kB", "283 kB", "2.1 MB"
     ]  # fmt: skip
 
@@ -64,12 +73,12 @@ def test_formatting_of_counts_lists_and_sizes() -> None:
         (Settled(ms=5), None, "the database recovered 5 ms after all faults were healed"),
         (Settled(waited_ms=60_000), "n2 is silent",
          "the database had not recovered 60.0 s after all faults were healed: n2 is silent"),
-        (Compared(held=1, primary="n1", replicas=["n2"]), None,
+        (ReplicasCompared(held=1, primary="n1", replicas=["n2"]), None,
          "replica n2 matches n1 on 1 key"),
     ],
 )  # fmt: skip
 def test_run_events_are_formatted_as_sentences(
-    what: Noted, error: str | None, sentence: str
+    what: RunEventPayload, error: str | None, sentence: str
 ) -> None:
     event: Event[Any] = Event(index=0, time=0, ended=0, what=what, error=error)
-    assert told(event) == sentence
+    assert describe_run_event(event) == sentence

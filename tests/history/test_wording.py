@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.history.wording import described
+from harness.history.wording import format_details
 
 
 @pytest.mark.parametrize(
@@ -18,4 +18,4 @@ from harness.history.wording import described
 def test_grudge_is_formatted_as_the_sides_of_the_partition(
     grudge: dict[str, list[str]], told: str
 ) -> None:
-    assert described({"kind": "primary", "grudge": grudge}) == f"kind primary, {told}"
+    assert format_details({"kind": "primary", "grudge": grudge}) == f"kind primary, {told}"

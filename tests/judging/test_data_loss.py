@@ -13,7 +13,7 @@ from harness.running.plan import Plan, PlannedFault
 from harness.spec import Spec
 
 
-def failed_over(folder: Path, **options) -> Results:
+def run_with_failover(folder: Path, **options) -> Results:
     """Return the results of a run whose primary is replaced while it is partitioned."""
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=1.5,
                 rate=200, seed=1, **options)  # fmt: skip
@@ -25,7 +25,7 @@ def failed_over(folder: Path, **options) -> Results:
 
 @pytest.fixture(scope="module")
 def lossy(tmp_path_factory: pytest.TempPathFactory) -> Results:
-    return failed_over(tmp_path_factory.mktemp("lossy"))
+    return run_with_failover(tmp_path_factory.mktemp("lossy"))
 
 
 def test_the_headline_has_the_failover_and_the_size_of_the_loss(lossy: Results) -> None:
@@ -50,7 +50,7 @@ def test_an_expected_loss_names_the_options_that_accept_it(lossy: Results) -> No
 
 
 def test_tolerated_loss_is_still_reported(tmp_path: Path) -> None:
-    results = failed_over(tmp_path, max_loss_s=5)
+    results = run_with_failover(tmp_path, max_loss_s=5)
     assert results.valid is True
     assert lines(results.tested, results)[-1].endswith("at risk of loss")
 

@@ -17,16 +17,16 @@ from harness.judging.violations import violations
 from harness.models.lease import Lease
 from harness.redis.checkers.ttl import ExpiryTimes
 from harness.registry import load
-from tests.cli.test_check import checked, jsonl
+from tests.cli.test_check import jsonl, run_check
 from tests.judging.test_first_screen import history, row
-from tests.judging.test_headline import judged
-from tests.support.claims import MS, Row, one_by_one, overlapping
+from tests.judging.test_headline import check_history
+from tests.support.claims import MS, Row, overlapping, sequential_history
 
 RESTART = 5, FaultBegan(fault="restart", did={"node": "n1"})
 
 
 def linearizable(model: str, recorded):
-    return judged(
+    return check_history(
         recorded, {"linearizable": Linearizable(load("harness.models", model)()).check(recorded)}
     )
 
@@ -61,8 +61,10 @@ def test_a_value_is_lost_only_if_no_later_read_returns_it(
 @pytest.mark.parametrize(("last", "id"), [(5, "counter-stale-read"), (0, "increments-lost")])
 def test_increments_are_lost_only_if_no_later_sum_has_them(last, id) -> None:
     reads = [("read", "ok", [0, None], [0, value]) for value in (0, last)]
-    recorded = one_by_one(("add", "ok", [0, 5], [0, [5, 5]]), *reads)
-    assert judged(recorded, {"c": CounterAccounting().check(recorded)}).violations[0].id == id
+    recorded = sequential_history(("add", "ok", [0, 5], [0, [5, 5]]), *reads)
+    assert (
+        check_history(recorded, {"c": CounterAccounting().check(recorded)}).violations[0].id == id
+    )
 
 
 @pytest.mark.parametrize(
@@ -70,17 +72,17 @@ def test_increments_are_lost_only_if_no_later_sum_has_them(last, id) -> None:
 )
 def test_an_expiring_key_is_lost_only_if_no_later_read_returns_it(last, id) -> None:
     reads = [("read", "ok", [0, None], [0, value]) for value in (None, last)]
-    recorded = one_by_one(("set", "ok", [0, 9000], [0, 9000]), *reads)
-    ids = [v.id for v in judged(recorded, {"ttl": ExpiryTimes().check(recorded)}).violations]
+    recorded = sequential_history(("set", "ok", [0, 9000], [0, 9000]), *reads)
+    ids = [v.id for v in check_history(recorded, {"ttl": ExpiryTimes().check(recorded)}).violations]
     assert set(ids) - {"key-reappeared"} == {id}
 
 
 @pytest.mark.parametrize(("last", "lost"), [(7, False), (None, True)])
 def test_a_replicated_write_is_lost_only_if_no_later_read_returns_it(last, lost) -> None:
     reads = [("read", "ok", [0, None], [0, value]) for value in (None, last)]
-    recorded = one_by_one(("write", "ok", [0, 7], [0, 7]), *reads)
+    recorded = sequential_history(("write", "ok", [0, 7], [0, 7]), *reads)
     recorded.history[1].everywhere = True
-    results = judged(recorded, {"waited": WaitDurability([]).check(recorded)})
+    results = check_history(recorded, {"waited": WaitDurability([]).check(recorded)})
     assert ("lost" in results.headline + results.claims["waited"].why) is lost
     assert results.violations[0].kind == "writes are lost that every replica had, as WAIT said"
 
@@ -94,7 +96,7 @@ def test_a_duplicated_append_is_named(tmp_path, capsys, model, write, read, doub
     file.write_text(
         jsonl((0, "ok", write, "ab;"), (1, "ok", write, "cd;"), (1, "ok", read, None, doubled))
     )
-    code, out = checked(file, capsys, "--model", model, "--json")
+    code, out = run_check(file, capsys, "--model", model, "--json")
     (witness,) = json.loads(out.splitlines()[0])["witnesses"]
     assert (code, witness["id"]) == (1, "duplicated-write")
     assert "ab; twice" in witness["sentence"]
@@ -135,7 +137,7 @@ def test_a_failed_append_to_a_text_is_named() -> None:
 
 
 def test_a_witness_that_was_stored_without_a_diagnosis_keeps_its_kind() -> None:
-    recorded = one_by_one(("add", "ok", [0, 1], [0, 1]), final=[(0, [])])
+    recorded = sequential_history(("add", "ok", [0, 1], [0, 1]), final=[(0, [])])
     results = linearizable("set", recorded)
     for witness in results.claims["linearizable"].evidence["witnesses"]:
         del witness["violation"]
@@ -161,7 +163,7 @@ def test_a_text_may_consist_of_numbers(tmp_path, capsys) -> None:
             (1, "ok", "get", None, 1),
         )
     )
-    code, out = checked(file, capsys, "--model", "text")
+    code, out = run_check(file, capsys, "--model", "text")
     assert code == 1
     assert "got 1" in out
     assert "Error" not in out
@@ -170,7 +172,7 @@ def test_a_text_may_consist_of_numbers(tmp_path, capsys) -> None:
 def test_a_sum_is_not_called_a_value_that_was_never_written(tmp_path, capsys) -> None:
     file = tmp_path / "h.jsonl"
     file.write_text(jsonl((0, "ok", "add", 1), (0, "ok", "add", 1), (1, "ok", "read", None, 3)))
-    code, out = checked(file, capsys, "--model", "counter")
+    code, out = run_check(file, capsys, "--model", "counter")
     assert code == 1
     assert "never written" not in out
 
@@ -178,7 +180,7 @@ def test_a_sum_is_not_called_a_value_that_was_never_written(tmp_path, capsys) ->
 def test_a_write_skew_names_its_anomaly_and_its_keys() -> None:
     steps = [[["r", key ^ 1, []], ["append", key, 1]] for key in (0, 1)]
     recorded = overlapping([Row("txn", "ok", its, its, 1, 9) for its in steps])
-    results = judged(recorded, {"serializable": Isolation("serializable").check(recorded)})
+    results = check_history(recorded, {"serializable": Isolation("serializable").check(recorded)})
     assert "write skew" in results.headline
     assert sorted(results.violations[0].keys) == [0, 1]
 
@@ -227,5 +229,5 @@ def test_the_wording_of_a_users_violation_does_not_decide_its_rank() -> None:
         findings = Findings(recorded)
         findings.add(kind, "order 1", [(write, "write")], lost)
         claims[name] = findings.verdict({})
-    ids = [each.id for each in judged(recorded, claims).violations]
+    ids = [each.id for each in check_history(recorded, claims).violations]
     assert ids == ["orders-vanished", "connections-were-lost"]

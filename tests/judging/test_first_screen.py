@@ -14,26 +14,26 @@ from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
-from harness.history.events import Compared, Difference, FaultBegan, Primaries
+from harness.history.events import Difference, FaultBegan, Primaries, ReplicasCompared
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.judging.impact import UNCOUNTED, summarize_impact
 from harness.judging.violation_time import loss_window, value_presence, violation_interval
 from harness.models.register import CasRegister
 from harness.redis.checkers import (
-    aborts,
     blocking_order,
     log_audit,
     pending_elements,
     stream_deliveries,
+    watch_aborts,
 )
 from harness.redis.checkers import pubsub as messages
 from harness.registry import load
 from harness.report.explanations import Explainer, explained
 from harness.violations import ViolationType
-from tests.judging.test_headline import judged, with_events
+from tests.judging.test_headline import check_history, with_events
 from tests.support.claims import MS, Row, overlapping
-from tests.support.headlines import faults_of
+from tests.support.headlines import headline_problems
 
 PROMOTED = 9000, Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])
 
@@ -50,7 +50,9 @@ def history(rows: list[Row], *events: tuple[int, Any]) -> Recorded:
     return with_events(recorded, *events)
 
 
-def found(claim: str, type: ViolationType, recorded: Recorded, first=0, wrong=1, **fields):
+def results_with_finding(
+    claim: str, type: ViolationType, recorded: Recorded, first=0, wrong=1, **fields
+):
     """Return results with one finding that spans all operations. `first` and `wrong` select its
     first operation and its incorrect reply.
     """
@@ -59,10 +61,10 @@ def found(claim: str, type: ViolationType, recorded: Recorded, first=0, wrong=1,
         type, [(p, p.invoke.f) for p in pairs], key=0, first=pairs[first], wrong=pairs[wrong],
         **{"value": 1, "consumer": "c", "change": "acknowledged it", **fields},
     )  # fmt: skip
-    return judged(recorded, {claim: findings.verdict({})})
+    return check_history(recorded, {claim: findings.verdict({})})
 
 
-def red(results: Results, recorded: Recorded) -> list[str]:
+def processes_marked_wrong(results: Results, recorded: Recorded) -> list[str]:
     """Return the processes whose operations the first picture shows as wrong."""
     first = explained(results, recorded)[0].explained[0]
     return [each.process for each in first.operations if each.kind == "stuck"]
@@ -79,57 +81,101 @@ ALONE = {"wrong": 0, "did": "wrote 1"}
 @pytest.mark.parametrize(
     ("type", "rows", "fields", "told"),
     [
-        (blocking_order.OVERTAKEN, [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES],
-         {"value": 1},
-         "A blocked client served out of order on key 0: n1 delivered 1 to one client"),
-        (blocking_order.NOT_WOKEN, [row("pop", None, 1, 9), PUSHES[0]],
-         {"first": 1, "wrong": 0, "value": 1},
-         "A missed wakeup on key 0: a blocking pop at n1 timed out, although element 1 arrived"),
-        (messages.MISSED, [LISTENS, PUBLISHES], {**HEARD, "window": None},
-         "did not receive message 7"),
-        (messages.NEVER, [LISTENS, PUBLISHES], {**HEARD, "refused": True}, "delivered message 7"),
-        (aborts.NEEDLESS, [row("watched", [["r", 0, None]], 1, 2, type="fail")], ALONE,
-         "A spurious abort on key 0: n1 aborted a transaction"),
-        (log_audit.UNLOGGED, [row("write", 1, 10, 11)], {**ALONE, "time": 9000 * MS},
-         "A lost write on key 0 after n2 was promoted: n1 acknowledged a write"),
-        (log_audit.UNCOMMITTED, [row("read", 1, 10, 11)], ALONE,
-         "An uncommitted read of key 0: n1 returned a value"),
-        (log_audit.FAILED, [row("write", 1, 10, 11, type="fail")], ALONE,
-         "A failed write that took effect on key 0"),
-        (lock.TWICE, [row("acquire", [1, 3], 1, 2), row("acquire", [2, 3], 30, 31, "n2")], {},
-         "after n2 was promoted: n1 had granted token 3, and n2 granted it again"),
-        (pending_elements.MISSING, [row("pop", 4, 1, 2), row("kept", [], 30, 31, "n2")],
-         {"value": 4, "holder": "consumer c"},
-         "A lost element of key 0 after n2 was promoted: n1 delivered 4 to a client"),
-        (stream_deliveries.AGAIN, [row("ack", 1, 1, 2), row("look", 1, 30, 31, "n2")], {},
-         "After n2 was promoted, on key 0, an acknowledged stream entry is pending again"),
+        (
+            blocking_order.OVERTAKEN,
+            [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES],
+            {"value": 1},
+            "A blocked client served out of order on key 0: n1 delivered 1 to one client",
+        ),
+        (
+            blocking_order.NOT_WOKEN,
+            [row("pop", None, 1, 9), PUSHES[0]],
+            {"first": 1, "wrong": 0, "value": 1},
+            "A missed wakeup on key 0: a blocking pop at n1 timed out, although element 1 arrived",
+        ),
+        (
+            messages.MISSED,
+            [LISTENS, PUBLISHES],
+            {**HEARD, "window": None},
+            "did not receive message 7",
+        ),
+        (
+            messages.UNCOMMITTED,
+            [LISTENS, PUBLISHES],
+            {**HEARD, "refused": True},
+            "delivered message 7",
+        ),
+        (
+            watch_aborts.NEEDLESS,
+            [row("watched", [["r", 0, None]], 1, 2, type="fail")],
+            ALONE,
+            "A spurious abort on key 0: n1 aborted a transaction",
+        ),
+        (
+            log_audit.UNLOGGED,
+            [row("write", 1, 10, 11)],
+            {**ALONE, "time": 9000 * MS},
+            "A lost write on key 0 after n2 was promoted: n1 acknowledged a write",
+        ),
+        (
+            log_audit.UNCOMMITTED,
+            [row("read", 1, 10, 11)],
+            ALONE,
+            "An uncommitted read of key 0: n1 returned a value",
+        ),
+        (
+            log_audit.FAILED_WRITE_LOGGED,
+            [row("write", 1, 10, 11, type="fail")],
+            ALONE,
+            "A failed write that took effect on key 0",
+        ),
+        (
+            lock.TWICE,
+            [row("acquire", [1, 3], 1, 2), row("acquire", [2, 3], 30, 31, "n2")],
+            {},
+            "after n2 was promoted: n1 had granted token 3, and n2 granted it again",
+        ),
+        (
+            pending_elements.MISSING,
+            [row("pop", 4, 1, 2), row("kept", [], 30, 31, "n2")],
+            {"value": 4, "holder": "consumer c"},
+            "A lost element of key 0 after n2 was promoted: n1 delivered 4 to a client",
+        ),
+        (
+            stream_deliveries.AGAIN,
+            [row("ack", 1, 1, 2), row("look", 1, 30, 31, "n2")],
+            {},
+            "After n2 was promoted, on key 0, an acknowledged stream entry is pending again",
+        ),
     ],
-)  # fmt: skip
+)
 def test_a_type_has_a_headline_and_its_wrong_reply_is_red(type, rows, fields, told) -> None:
     recorded = history(rows, PROMOTED)
-    results = found("claim", type, recorded, **fields)
+    results = results_with_finding("claim", type, recorded, **fields)
     assert told in (results.headline or "")
-    assert faults_of(results.headline or "") == []
-    assert red(results, recorded) == [str(fields.get("wrong", 1))]
+    assert headline_problems(results.headline or "") == []
+    assert processes_marked_wrong(results, recorded) == [str(fields.get("wrong", 1))]
 
 
 def test_the_first_primary_was_not_promoted() -> None:
     rows = [row("ack", 1, 1, 2, "n3"), row("look", 1, 30, 31, "n2")]
     recorded = history(rows, (40, Primaries(changes=[(0, "s1", "n1")])))
-    assert "promoted" not in (found("c", stream_deliveries.AGAIN, recorded).headline or "promoted")
+    assert "promoted" not in (
+        results_with_finding("c", stream_deliveries.AGAIN, recorded).headline or "promoted"
+    )
 
 
 def test_a_low_sum_names_the_promotion_since_another_node_counted() -> None:
     rows = [Row("add", "ok", [0, 5], [0, 5], 10, 11), row("read", 1, 30, 31, "n2")]
     recorded = history(rows, PROMOTED)
-    results = judged(recorded, {"counter": counter.CounterAccounting().check(recorded)})
+    results = check_history(recorded, {"counter": counter.CounterAccounting().check(recorded)})
     assert "Lost increments on key 0 after n2 was promoted" in (results.headline or "")
 
 
 def test_contradictory_replies_are_not_reported_as_a_missed_value() -> None:
     rows = [row("write", 1, 1, 2), row("cas", [1, 2], 10, 50), row("cas", [1, 3], 30, 31, "n2")]
     recorded = history(rows, PROMOTED)
-    results = judged(recorded, {"linearizable": Linearizable(CasRegister()).check(recorded)})
+    results = check_history(recorded, {"linearizable": Linearizable(CasRegister()).check(recorded)})
     assert "after n2 was promoted" in (results.headline or "")
     assert "that a client compared and set 1 to " in (results.headline or "")
     when = violation_interval(results, recorded)
@@ -142,7 +188,7 @@ def test_a_later_removal_that_found_nothing_does_not_hide_a_loss() -> None:
     rows = [row("add", [7, True], 1, 2), row("read", [], 30, 31), row("remove", [7, False], 32, 33)]
     recorded = history(rows, (10, FaultBegan(fault="restart", did={"node": "n1"})))
     verdict = Linearizable(load("harness.models", "set")()).check(recorded)
-    results = judged(recorded, {"linearizable": verdict})
+    results = check_history(recorded, {"linearizable": verdict})
     assert (results.headline or "").startswith("A lost write on key 0 after n1 was")
     (mark,) = explained(results, recorded)[0].explained[0].marks
     assert mark.time == 10 * MS
@@ -157,7 +203,9 @@ def test_a_register_was_lost_when_a_client_first_read_nothing() -> None:
 def test_a_promotion_is_drawn_between_operations_that_overlap() -> None:
     recorded = history([row("ack", 1, 10, 50), row("look", 1, 30, 31, "n2")], PROMOTED)
     (mark,) = (
-        explained(found("c", stream_deliveries.AGAIN, recorded), recorded)[0].explained[0].marks
+        explained(results_with_finding("c", stream_deliveries.AGAIN, recorded), recorded)[0]
+        .explained[0]
+        .marks
     )
     assert mark.label == "n2 became the primary"
 
@@ -178,8 +226,8 @@ def test_command_times_are_not_treated_as_read_values() -> None:
 def test_divergent_replicas_are_reported_without_their_values() -> None:
     long = f"set {list(range(99))}"
     differs = Difference(key="s0", node="n2", primary="n1", at_node=long, at_primary="nothing")
-    recorded = history([], (1, Compared(differences=[differs], count=1)))
-    headline = judged(recorded, {"copies": ReplicasMatchPrimary().check(recorded)}).headline
+    recorded = history([], (1, ReplicasCompared(differences=[differs], count=1)))
+    headline = check_history(recorded, {"copies": ReplicasMatchPrimary().check(recorded)}).headline
     assert headline is not None
     assert headline.endswith("replica n2 did not match the primary n1")
 
@@ -192,7 +240,7 @@ def test_an_outage_has_its_time_and_its_fault() -> None:
         "the longest write outage lasted 1.000 s, more than the 0.3 s that --max-unavailable allows"
     )
     away = Verdict(valid=False, why=f"{why}; and so on", evidence={"windows": windows})
-    results = judged(recorded, {"availability": away})
+    results = check_history(recorded, {"availability": away})
     assert (
         results.headline == f"The database was unavailable for too long after n1 was killed: {why}"
     )
@@ -201,21 +249,23 @@ def test_an_outage_has_its_time_and_its_fault() -> None:
     assert (when.begin, when.end) == (20 * MS, 1020 * MS)
 
 
-def much(**claims: dict[str, Any]) -> list[str]:
+def impact_summary_for(**claims: dict[str, Any]) -> list[str]:
     made = {name: Verdict(valid=False, why="", evidence=its) for name, its in claims.items()}
     return summarize_impact(Results(valid=False, why="", expect="valid", claims=made))
 
 
 def test_the_impact_summary_begins_with_data_loss() -> None:
-    heard = {"violations": {messages.MISSED: 13, messages.AGAIN: 2}}
-    told = much(messages=heard, audit={"violations": {log_audit.UNLOGGED: 1}})
+    heard = {"violations": {messages.MISSED: 13, messages.REDELIVERED: 2}}
+    told = impact_summary_for(messages=heard, audit={"violations": {log_audit.UNLOGGED: 1}})
     assert told[0] == "1 acknowledged write is missing from the transaction log"
 
 
 def test_the_impact_summary_says_what_is_not_counted() -> None:
     away = {"windows": [{"from": 0, "to": 700 * MS}]}
-    assert much(availability=away) == [
+    assert impact_summary_for(availability=away) == [
         "The longest outage, in which no operation succeeded, lasted 0.7 s"
     ]
-    assert much(linearizable={}, availability=away)[0] == UNCOUNTED
-    assert much(routes={"wrong": ["n1 …", "n2 …"]}) == ["At least 2 replies were wrong"]
+    assert impact_summary_for(linearizable={}, availability=away)[0] == UNCOUNTED
+    assert impact_summary_for(routes={"wrong": ["n1 …", "n2 …"]}) == [
+        "At least 2 replies were wrong"
+    ]

@@ -10,21 +10,21 @@ from harness.checkers.durability.wait import WaitDurability
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import FaultBegan, Primaries, operations
-from harness.history.record import Acted, Looked, Results, Scope
+from harness.history.record import FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.judging.impact import summarize_impact
 from harness.models.register import CasRegister, Register
 from harness.models.transactions import Transactions
-from tests.support.claims import MS, Row, one_by_one, overlapping
-from tests.support.headlines import faults_of
+from tests.support.claims import MS, Row, overlapping, sequential_history
+from tests.support.headlines import headline_problems
 
 WRITTEN = Row("write", "ok", ["x", 1], ["x", 1], 10, 11, node="n1")
 READ = Row("read", "ok", ["x", None], ["x", None], 30, 31, node="n2")
 CUT = {"grudge": {"n1": ["n2"], "n2": ["n1"]}}
 
 
-def judged(recorded: Recorded, claims: dict[str, Verdict] | None = None) -> Results:
+def check_history(recorded: Recorded, claims: dict[str, Verdict] | None = None) -> Results:
     found = claims or {"linearizable": Linearizable(Register()).check(recorded)}
     valid = next(iter(found.values())).valid
     results = Results(valid=valid, why="", expect="valid", claims=found)
@@ -50,7 +50,7 @@ def two() -> Recorded:
     return recorded
 
 
-def judged_as_valid(recorded, claims):
+def valid_results(recorded, claims):
     results = Results(valid=True, why="", expect="valid", claims=claims)
     return with_headlines(results, recorded).headline
 
@@ -58,7 +58,7 @@ def judged_as_valid(recorded, claims):
 def test_a_promotion_is_named_before_a_partition() -> None:
     primaries = Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])
     cut = FaultBegan(fault="partition", did=CUT)
-    found = judged(with_events(two(), (15, cut), (40, primaries)))
+    found = check_history(with_events(two(), (15, cut), (40, primaries)))
     told = (
         "A lost write on key x after n2 was promoted: n1 acknowledged the write of 1, but a later "
         "read at n2 returned "
@@ -69,21 +69,25 @@ def test_a_promotion_is_named_before_a_partition() -> None:
 @pytest.mark.parametrize(("at_ms", "named"), [(5, False), (15, True), (35, False)])
 def test_a_fault_is_named_only_if_it_came_in_between(at_ms: int, named: bool) -> None:
     killed = FaultBegan(fault="kill", did={"node": "n1", "was_primary": True})
-    found = judged(with_events(two(), (at_ms, killed)))
+    found = check_history(with_events(two(), (at_ms, killed)))
     assert ("after n1, the primary, was killed" in (found.headline or "")) is named
 
 
 def test_a_promotion_after_the_reply_is_not_named() -> None:
     primaries = Primaries(changes=[(0, "s1", "n1"), (35 * MS, "s1", "n3")])
-    assert "promoted" not in (judged(with_events(two(), (40, primaries))).headline or "promoted")
+    assert "promoted" not in (
+        check_history(with_events(two(), (40, primaries))).headline or "promoted"
+    )
 
 
 def test_the_write_that_every_replica_had_is_named() -> None:
     """The headline must not name the older write, whose value the read returned."""
     rows = [("write", "ok", [0, value], [0, value]) for value in (200, 309)]
-    recorded = one_by_one(*rows, ("read", "ok", [0, None], [0, 200]))
+    recorded = sequential_history(*rows, ("read", "ok", [0, None], [0, 200]))
     recorded.history[3].everywhere = True
-    headline = judged(recorded, {"waited": WaitDurability(["kill"]).check(recorded)}).headline
+    headline = check_history(
+        recorded, {"waited": WaitDurability(["kill"]).check(recorded)}
+    ).headline
     assert headline is not None
     assert (
         "WAIT confirmed the write of 309 on every replica, but a later read at n1 returned 200"
@@ -92,14 +96,14 @@ def test_the_write_that_every_replica_had_is_named() -> None:
 
 
 def test_without_faults_nothing_is_blamed() -> None:
-    assert " after " not in (judged(two()).headline or " after ")
+    assert " after " not in (check_history(two()).headline or " after ")
 
 
 def test_names_and_values_of_any_length_fit() -> None:
     long = "x" * 500
-    recorded = one_by_one(("write", "ok", [long, long], [long, long]),
+    recorded = sequential_history(("write", "ok", [long, long], [long, long]),
                           ("read", "ok", [long, None], [long, long * 2]))  # fmt: skip
-    headline = judged(recorded).headline
+    headline = check_history(recorded).headline
     assert headline is not None
     assert len(headline) < MAX_HEADLINE_CHARS
 
@@ -107,25 +111,27 @@ def test_names_and_values_of_any_length_fit() -> None:
 def test_a_violation_without_operations_uses_the_reason_of_its_check() -> None:
     late = Verdict(valid=False, why="not recovered 60 s after healing: n2 is silent")
     mine = Verdict(valid=False, why="3 orders were sold twice")
-    found = judged(one_by_one(), {"recovers": late, "sold-once": mine})
+    found = check_history(sequential_history(), {"recovers": late, "sold-once": mine})
     assert found.headline == f"The check sold-once failed: {mine.why}"
-    assert faults_of(found.claims["recovers"].headline or "") == []
+    assert headline_problems(found.claims["recovers"].headline or "") == []
 
 
 def test_valid_and_unknown_runs_have_a_headline() -> None:
-    recorded, holds = one_by_one(), {"register": Verdict(valid=True, why="")}
-    assert judged(recorded, holds).headline == "No violations found"
-    two = Acted(injected=2, effective=2)
-    weaker = Acted(injected=1, effective=1, only_clients=True)
+    recorded, holds = sequential_history(), {"register": Verdict(valid=True, why="")}
+    assert check_history(recorded, holds).headline == "No violations found"
+    two = FaultCoverage(injected=2, effective=2)
+    weaker = FaultCoverage(injected=1, effective=1, only_clients=True)
     for faults, ending in (
         ({}, "; no fault was injected"),
-        ({"kill": Acted(injected=2)}, "; no fault had an effect"),
+        ({"kill": FaultCoverage(injected=2)}, "; no fault had an effect"),
         ({"kill": two}, " under 2 injected faults: kill"),
         ({"partition": two}, " under 2 network partitions"),
         ({"partition": weaker}, " under 1 network partition between clients and servers only"),
         ({"kill": two, "partition-one": two}, " under 4 injected faults: kill and partition-one"),
     ):
-        tested = Scope(operations={"read": 14_000, "write": 587}, nodes=Looked(), faults=faults)
+        tested = Scope(
+            operations={"read": 14_000, "write": 587}, nodes=NodeCoverage(), faults=faults
+        )
         results = Results(valid=True, why="", expect="valid", claims=holds, tested=tested)
         headline = with_headlines(results, recorded).headline
         assert headline == f"No violations in 14,587 operations{ending}"
@@ -133,10 +139,10 @@ def test_valid_and_unknown_runs_have_a_headline() -> None:
         "acknowledged": Verdict(valid=True, why=""),
         "linearizable": Verdict(valid=False, judged=False, why=""),
     }
-    assert "The history is not linearizable" in judged_as_valid(recorded, waited)
-    assert "not linearizable" not in judged_as_valid(recorded, holds)
+    assert "The history is not linearizable" in valid_results(recorded, waited)
+    assert "not linearizable" not in valid_results(recorded, holds)
     few = {"coverage": Verdict(valid=UNKNOWN, why="no kill fault had an effect")}
-    assert judged(recorded, few).headline == "Inconclusive: no kill fault had an effect"
+    assert check_history(recorded, few).headline == "Inconclusive: no kill fault had an effect"
 
 
 def test_the_size_of_a_loss_is_reported_once() -> None:
@@ -154,7 +160,7 @@ def test_a_value_that_was_written_again_is_not_older() -> None:
     recorded = overlapping([*rows, Row("read", "ok", [1, None], [1, 34], 43, 47)])
     claims = {"linearizable": Linearizable(CasRegister()).check(recorded)}
     told = "n1 acknowledged the write of 26, but a later read at n1 returned 25"
-    assert told in (judged(recorded, claims).headline or "")
+    assert told in (check_history(recorded, claims).headline or "")
 
 
 def test_headline_names_the_value_of_the_first_counterexample() -> None:
@@ -169,7 +175,7 @@ def test_headline_names_the_value_of_the_first_counterexample() -> None:
     for op in recorded.history:
         op.node = op.node if op.type == "ok" else None
     verdict = Linearizable(Transactions()).check(recorded)
-    found = judged(recorded, {"linearizable": verdict})
+    found = check_history(recorded, {"linearizable": verdict})
     (edge,) = (edge for edge in verdict.evidence["witnesses"][0]["cycle"] if edge["kind"] == "rw")
     assert f"key {edge['key']} without {edge['later']}" in verdict.why
     assert f"key {edge['key']}: n1 acknowledged the write of {edge['later']}" in found.headline
@@ -189,5 +195,5 @@ def test_the_failover_that_lost_the_value_is_named(seen, told) -> None:
     for op in recorded.history:
         op.node = op.node if op.type == "ok" else None
     changes = [(0, "s1", "n1"), (2000 * MS, "s1", "n2"), (6000 * MS, "s1", "n3")]
-    found = judged(with_events(recorded, (9500, Primaries(changes=changes))))
+    found = check_history(with_events(recorded, (9500, Primaries(changes=changes))))
     assert told in (found.headline or "")

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from harness import pipeline
 from harness.checkers.guarantees import applicable_record
-from harness.history.events import FaultBegan, NodeRole, ProcessEnded, RolesSeen, What
-from harness.history.record import Asked, Plan, PlannedFault, Promise
+from harness.history.events import EventPayload, FaultBegan, NodeRole, ProcessEnded, RolesSeen
+from harness.history.record import Plan, PlannedFault, Promise, ResolvedSpec
 from harness.nemesis import catalogue
 from harness.registry import load, names
 from harness.results import Run
@@ -22,7 +22,7 @@ from tests.conftest import server
 from tests.support.claims import record
 
 
-def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
+def run_with_power_loss(folder: Path, other: str, at_s: float = 0.5):
     """Check a run of the Redis model in which a power failure loses writes, with one other
     fault.
     """
@@ -35,7 +35,7 @@ def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
 
 
 def test_a_loss_is_a_violation_and_the_guarantee_is_quoted(tmp_path: Path) -> None:
-    results = lost_by_power(tmp_path, "pause")
+    results = run_with_power_loss(tmp_path, "pause")
     assert results.valid is False
     assert results.claims["loss"].why.endswith("last lost write; n1 lost them when it restarted")
     assert any(
@@ -48,7 +48,7 @@ def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
     tmp_path, monkeypatch
 ) -> None:
     monkeypatch.setitem(promises.BY_FAULT, "pause", Promise("it says so", binds=False))
-    results = lost_by_power(tmp_path, "pause")
+    results = run_with_power_loss(tmp_path, "pause")
     assert results.valid == "unknown"
     assert results.why.startswith(
         "promised: the target guarantees nothing under pause faults (it says so)"
@@ -60,19 +60,19 @@ def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
 
 def test_a_violation_before_the_fault_still_counts(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setitem(promises.BY_FAULT, "pause", Promise("it says so", binds=False))
-    assert lost_by_power(tmp_path, "pause", at_s=3.4).valid is False
+    assert run_with_power_loss(tmp_path, "pause", at_s=3.4).valid is False
 
 
 def test_a_fault_without_an_effect_excuses_nothing(tmp_path: Path) -> None:
     """Nothing is synced here, so no sync fails."""
     assert not promises.BY_FAULT["failing-sync"].binds
-    assert lost_by_power(tmp_path, "failing-sync").valid is False
+    assert run_with_power_loss(tmp_path, "failing-sync").valid is False
 
 
 @pytest.mark.parametrize("target", names("harness.targets"))
 def test_each_target_declares_a_guarantee_for_each_fault(target: str) -> None:
     under = load("harness.targets", target).promise_under
-    assert all(under(fault.name, fault.traits.disturbs).says for fault in catalogue.every())
+    assert all(under(fault.name, fault.traits.disturbs).says for fault in catalogue.all_faults())
 
 
 @pytest.mark.parametrize("workload", ["ttl", "lock"])
@@ -104,7 +104,7 @@ COMMANDS = {"mine": "begin=true;heal=true;probe=true"}
 def test_no_target_guarantees_anything_under_a_command_of_the_users(target: str) -> None:
     traits = catalogue.fault("mine", COMMANDS).traits
     assert load("harness.targets", target).promise_under("mine", traits.known_to_disturb) is None
-    assert all(f.traits.known_to_disturb == f.traits.disturbs for f in catalogue.every())
+    assert all(f.traits.known_to_disturb == f.traits.disturbs for f in catalogue.all_faults())
 
 
 def roles(*states: tuple[str | None, str]) -> RolesSeen:
@@ -123,18 +123,20 @@ def roles(*states: tuple[str | None, str]) -> RolesSeen:
     ],
 )
 def test_missing_persistence_explains_a_users_fault_only_if_a_server_ended(
-    event: What, explains: bool
+    event: EventPayload, explains: bool
 ) -> None:
     made = replace(
-        record(fault_commands=COMMANDS), volatile="no AOF", asked=Asked(harms={"mine": ["memory"]})
+        record(fault_commands=COMMANDS),
+        volatile="no AOF",
+        asked=ResolvedSpec(harms={"mine": ["memory"]}),
     )
     assert (applicable_record(made, noted(OF_A_SET, event)).volatile is not None) is explains
-    with_kill = replace(made, asked=Asked(harms={"mine": ["memory"], "kill": ["memory"]}))
+    with_kill = replace(made, asked=ResolvedSpec(harms={"mine": ["memory"], "kill": ["memory"]}))
     assert applicable_record(with_kill, noted(OF_A_SET, event)).volatile == "no AOF"
 
 
 def test_the_guarantee_for_a_skipped_fault_is_not_quoted() -> None:
-    made = replace(record(), asked=Asked(under={"kill": Promise("a"), "slow": Promise("b")}))
+    made = replace(record(), asked=ResolvedSpec(under={"kill": Promise("a"), "slow": Promise("b")}))
     run = noted(OF_A_SET, FaultBegan(fault="kill", skipped="no primary"), FaultBegan(fault="slow"))
     assert list(applicable_record(made, run).asked.under) == ["slow"]
 

@@ -13,10 +13,10 @@ from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
-from harness.running.resolving import make_workload, promises_of
+from harness.running.resolving import make_workload, recorded_guarantees
 from tests.checkers.recorded.lies import KINDS, OF_WORKLOADS, told
 from tests.checkers.recorded.test_recorded_lies import UNJUDGED, WORKLOADS, recorded_run
-from tests.judging.statements import false_statements
+from tests.judging.headline_oracle import false_statements
 from tests.judging.test_headline import with_events
 from tests.support.brute_force import random_history
 from tests.support.claims import MS, Row, overlapping
@@ -30,12 +30,12 @@ NODES = "n1", "n2", "n3"
 MODELS = [name for name in CASES if "keeps-to-itself" not in name]
 
 
-def plain(value):
+def to_history_value(value):
     """Return a value of a model as a history has it."""
     assert value is not DIFFERED
     if isinstance(value, tuple) and value and value[0] in [("amount", n) for n in range(4)]:
         return dict(value)
-    return [plain(each) for each in value] if isinstance(value, tuple) else value
+    return [to_history_value(each) for each in value] if isinstance(value, tuple) else value
 
 
 def corrupted(row: Row, rng: random.Random) -> Row:
@@ -56,7 +56,7 @@ def random_run(name: str, rng: random.Random) -> Recorded:
     model, ask, answer = CASES[name]
     rows = []
     for e in random_history(model, ask, answer, rng, operations=rng.randint(4, 10)):
-        value = plain(e.value)
+        value = to_history_value(e.value)
         asked = value[0] if e.known and e.f in ("append", "add", "push") and (
             isinstance(value, list) and name != "sorted-set"
         ) else value  # fmt: skip
@@ -89,7 +89,7 @@ def random_events(rng: random.Random, end_ms: int):
     yield end_ms + 3000, Primaries(changes=changes)
 
 
-def false_in(recorded: Recorded, claims) -> list:
+def false_headline_statements(recorded: Recorded, claims) -> list:
     """Return the false statements of the headline of each claim."""
     results = with_headlines(Results(valid=False, why="", expect="valid", claims=claims), recorded)
     found = []
@@ -117,14 +117,18 @@ def test_there_are_at_least_a_thousand_histories() -> None:
 def test_headlines_of_a_model_are_true(name: str) -> None:
     runs = list(islice(invalid_runs(name, random_for(name)), HISTORIES_PER_CASE))
     assert len(runs) == HISTORIES_PER_CASE
-    assert [each for run in runs for each in false_in(*run)] == []
+    assert [each for run in runs for each in false_headline_statements(*run)] == []
 
 
 def invalid_claims(workload: str, rng: random.Random):
     right = recorded_run(workload, 1, 0.3)
     record = right.record
     made = make_workload(
-        record.spec, record.nodes, record.target, record.prefix, promises=promises_of(record)
+        record.spec,
+        record.nodes,
+        record.target,
+        record.prefix,
+        promises=recorded_guarantees(record),
     )
     # Shrinking a long history of a queue takes seconds, and `MODELS` has short ones.
     skipped = UNJUDGED | {"sessions"} | ({"linearizable"} if workload == "queue" else set())
@@ -144,7 +148,7 @@ def test_headlines_of_a_workload_are_true(workload: str) -> None:
     """This covers the checkers without a model, and the models lease, expiring and redis."""
     runs = list(islice(invalid_claims(workload, random_for(workload)), HISTORIES_PER_WORKLOAD))
     assert len(runs) == HISTORIES_PER_WORKLOAD
-    assert [each for run in runs for each in false_in(*run)] == []
+    assert [each for run in runs for each in false_headline_statements(*run)] == []
 
 
 def stale_read_after_a_kill():

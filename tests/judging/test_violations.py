@@ -10,7 +10,7 @@ from harness.history.recorded import Recorded
 from harness.judging.violations import violations
 from harness.models.register import Register
 from harness.models.set import GrowSet
-from tests.support.claims import one_by_one
+from tests.support.claims import sequential_history
 
 
 def write(key: int, value: int) -> tuple:
@@ -27,7 +27,7 @@ def results(recorded: Recorded, **checkers) -> Results:
 
 
 def test_data_loss_ranks_before_a_stale_read_of_fewer_operations() -> None:
-    recorded = one_by_one(write(0, 1), write(0, 2), read(0, None), write(1, 1), write(1, 2),
+    recorded = sequential_history(write(0, 1), write(0, 2), read(0, None), write(1, 1), write(1, 2),
                           final=[(0, 2), (1, 1)])  # fmt: skip
     found = violations(results(recorded, linearizable=Linearizable(Register())), recorded)
     assert [(each.rank, each.id, each.key) for each in found] == [
@@ -41,7 +41,7 @@ def test_data_loss_ranks_before_a_stale_read_of_fewer_operations() -> None:
 def test_violations_of_different_checkers_are_ranked_together() -> None:
     rows = [("add", "ok", [i % 2, i], [i % 2, [i, True]]) for i in range(4)]
     twice = "read", "ok", [1, None], [1, [1, 3, 3]]
-    recorded = one_by_one(*rows, twice, final=[(0, [0]), (1, [1, 3])])
+    recorded = sequential_history(*rows, twice, final=[(0, [0]), (1, [1, 3])])
     late = Verdict(valid=False, why="not recovered 60 s after healing: n2 is silent")
     judged = results(recorded, set=SetAccounting(), linearizable=Linearizable(GrowSet()))
     judged.claims |= {"recovers": late, "measured": Verdict(valid=False, why="", judged=False)}

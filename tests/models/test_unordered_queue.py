@@ -9,7 +9,7 @@ from harness.checkers.linearizability.checker import OPEN, Budget, Entry, decide
 from harness.models.unordered_queue import UnorderedQueue
 
 
-def allowed(entries: list[Entry]) -> bool:
+def is_linearizable_by_brute_force(entries: list[Entry]) -> bool:
     """Try every order, and every element that an operation of unknown outcome may have removed."""
     seen = set()
 
@@ -43,7 +43,7 @@ def steps(e: Entry, inside: tuple[int, ...]) -> list[tuple[int, ...]]:
     ]
 
 
-def drawn(rng: random.Random) -> list[Entry]:
+def random_entries(rng: random.Random) -> list[Entry]:
     """Generate operations, many of which find the queue empty."""
     entries, values = [], rng.choice([3, 100])
     for i in range(rng.randint(3, 8)):
@@ -61,8 +61,8 @@ def test_verdicts_match_brute_force_search() -> None:
     rng = random.Random(5)
     verdicts = {True: 0, False: 0}
     for _ in range(4000):
-        entries = drawn(rng)
-        expected = allowed(entries)
+        entries = random_entries(rng)
+        expected = is_linearizable_by_brute_force(entries)
         outcome = decide_by_key({"k": entries}, UnorderedQueue(), Budget())["k"]
         assert outcome.valid is expected, entries
         verdicts[expected] += 1

@@ -10,7 +10,7 @@ import pytest
 
 from harness import pipeline
 from harness.errors import UsageError
-from harness.history.sentences import did, measured
+from harness.history.sentences import describe_fault_action, describe_fault_effect
 from harness.judging.causes import likely_cause
 from harness.results import plan_run
 from harness.running.assembly import assemble
@@ -20,7 +20,7 @@ MS = 10**6
 HANDS_OVER = "a primary handed over"
 
 
-def run(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.Judged, Any]:
+def run(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.CheckedRun, Any]:
     """Arm the fault just before a planned failover. Return the checked run and the heal event."""
     plan = folder / f"plan{seed}.json"
     plan.write_bytes(msgspec.json.encode([
@@ -48,7 +48,7 @@ def test_primary_is_partitioned_during_planned_failover(
     assert ends == {"in": {1}, "out": {0}, "both": {0, 1}}[way]
     began, _ = judged.recorded.events.faults()[0]
     assert began.time >= (500 + after_ms) * MS
-    told = did("ambush", began.what.did)
+    told = describe_fault_action("ambush", began.what.did)
     assert str(told).endswith(f" {struck['node']} were blocked, just as {HANDS_OVER}")
     assert (
         likely_cause(judged.recorded, 1100 * MS, 1150 * MS, None, None).clause
@@ -67,7 +67,7 @@ def test_partition_that_reverses_direction_is_fully_healed(tmp_path: Path, after
 def test_untriggered_fault_gives_unknown_verdict(tmp_path: Path) -> None:
     judged, ended = run(tmp_path, 1, way="both", after_ms=5000)
     assert not ended.effective
-    assert measured(ended.effect) == "no node reached the failpoint"
+    assert describe_fault_effect(ended.effect) == "no node reached the failpoint"
     assert judged.results.valid == "unknown"
     assert "ambush" not in likely_cause(judged.recorded, 0, 1150 * MS, None, None).clause
 

@@ -16,9 +16,9 @@ import pytest
 from harness import registry
 from harness.errors import EnvironmentFailed
 from harness.history.faults import has_tag
-from harness.history.sentences import did
+from harness.history.sentences import describe_fault_action
 from harness.nemesis import catalogue
-from harness.nemesis.compound import Execution
+from harness.nemesis.compound import CompoundFaultState
 from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import Effect
 
@@ -40,7 +40,7 @@ def test_a_definition_is_complete(name: str) -> None:
     assert all((type(fault).__doc__, fault.effective_if, fault.requires))
     assert fault.takes.__annotations__.keys() == fault.parameters.keys() >= set(fault.waits)
     details = {field: EXAMPLES.get(field, 7) for field in fault.records}
-    assert not did(name, details).what.startswith("the fault ")
+    assert not describe_fault_action(name, details).what.startswith("the fault ")
     if "deferred" not in fault.tags:  # otherwise the trigger supplies fields
         used = {field for _, field, _, _ in string.Formatter().parse(fault.detail) if field}
         assert {DERIVED.get(field, field) for field in used} <= set(fault.records)
@@ -48,10 +48,14 @@ def test_a_definition_is_complete(name: str) -> None:
 
 def test_reading_a_history_loads_no_class_of_a_user(monkeypatch: pytest.MonkeyPatch) -> None:
     installed = EntryPoint("meteor", "no_such_module:Meteor", catalogue.GROUP)
-    entry_points = EntryPoints([*registry._all().select(group=catalogue.GROUP), installed])
-    monkeypatch.setattr(registry, "_all", lambda: entry_points)
+    entry_points = EntryPoints(
+        [*registry._all_entry_points().select(group=catalogue.GROUP), installed]
+    )
+    monkeypatch.setattr(registry, "_all_entry_points", lambda: entry_points)
     for name in ("meteor", "no_such_module:Meteor"):
-        assert str(did(name, {"node": "n1"})) == f"the fault {name} began, node n1"
+        assert (
+            str(describe_fault_action(name, {"node": "n1"})) == f"the fault {name} began, node n1"
+        )
         assert not has_tag(name, "kills")
 
 
@@ -62,7 +66,9 @@ def test_the_core_faults_load_without_the_redis_library() -> None:
         "print(*(fault.name for fault in catalogue.named('all')))"
     )
     loaded = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
-    in_core = (f for f in catalogue.every() if type(f).__module__.startswith("harness.nemesis."))
+    in_core = (
+        f for f in catalogue.all_faults() if type(f).__module__.startswith("harness.nemesis.")
+    )
     assert loaded == {fault.name for fault in in_core}
 
 
@@ -79,7 +85,7 @@ def test_a_failed_step_heals_all_earlier_steps(failing_step: int, failing_heal: 
                 raise EnvironmentFailed("cannot heal")
             return Effect(True, {})
 
-        async def act(run: Execution) -> None:
+        async def act(run: CompoundFaultState) -> None:
             run.parts.append(heal)
             if number == failing_step:
                 raise EnvironmentFailed("cannot inject")
@@ -88,7 +94,7 @@ def test_a_failed_step_heals_all_earlier_steps(failing_step: int, failing_heal: 
 
     system: Any = SimpleNamespace()
     with pytest.raises(EnvironmentFailed, match="cannot inject"):
-        asyncio.run(Execution(system, {}).run([step(number) for number in range(3)]))
+        asyncio.run(CompoundFaultState(system, {}).run([step(number) for number in range(3)]))
     assert healed == list(range(failing_step + 1))
 
 

@@ -17,14 +17,14 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.errors import EnvironmentFailed, UsageError
 from harness.generators import NANOS, TimeLimit
 from harness.history import NEMESIS, History, Op, Pair
-from harness.history.events import FaultBegan, FaultEnded, invoked, read
+from harness.history.events import FaultBegan, FaultEnded, encode_invocation, read
 from harness.history.record import PlannedFault, TargetInfo
 from harness.nemesis import catalogue, grudges, victims
 from harness.nemesis.nemesis import Nemesis
 from harness.nemesis.protocol import DrawContext, Injected, Layer, Skipped
-from harness.nemesis.schedule import planned
+from harness.nemesis.schedule import schedule_faults
 from harness.nemesis.system import System
-from harness.running.plan import incompatible, take_kinds
+from harness.running.plan import incompatible, take_compatible_faults
 from harness.topology import Shard, Topology
 from tests.extensions.reset import Reset
 from tests.simulation.worlds import world
@@ -38,8 +38,8 @@ rngs = st.integers(0, 99).map(random.Random)
 @given(nodes=node_lists, rng=rngs)
 def test_splits_are_symmetric_and_never_cut_a_node_from_itself(nodes, rng) -> None:
     for grudge in (grudges.halves(nodes, rng), grudges.minority(nodes, rng),
-                   grudges.one_host(nodes, rng.choice(nodes))):  # fmt: skip
-        cut = grudges.flows(grudge)
+                   grudges.isolate_host(nodes, rng.choice(nodes))):  # fmt: skip
+        cut = grudges.blocked_links(grudge)
         assert cut
         assert cut == {(b, a) for a, b in cut}
         assert all(a != b for a, b in cut)
@@ -58,7 +58,7 @@ def test_every_node_of_a_ring_sees_a_majority_and_no_two_the_same(nodes, rng) ->
     assert all(len(s) > len(nodes) / 2 for s in seen.values())
     if len(nodes) > 4:
         assert len(set(seen.values())) == len(nodes)
-        assert grudges.flows(grudge)
+        assert grudges.blocked_links(grudge)
 
 
 @given(nodes=st.integers(3, 9).map(lambda n: [f"n{i}" for i in range(n)]), rng=rngs)
@@ -67,11 +67,14 @@ def test_a_bridge_hears_everyone_and_the_halves_do_not_hear_each_other(nodes, rn
     bridges = [n for n, dropped in grudge.items() if not dropped]
     assert len(bridges) == 1
     assert all(bridges[0] not in dropped for dropped in grudge.values())
-    assert grudges.flows(grudge)
+    assert grudges.blocked_links(grudge)
 
 
 def test_one_way_cuts_one_direction() -> None:
-    assert grudges.flows(grudges.one_way(["n1"], ["n2", "n3"])) == {("n1", "n2"), ("n1", "n3")}
+    assert grudges.blocked_links(grudges.one_way(["n1"], ["n2", "n3"])) == {
+        ("n1", "n2"),
+        ("n1", "n3"),
+    }
 
 
 @given(nodes=node_lists, rng=rngs)
@@ -93,7 +96,7 @@ class Network:
         self.held: dict = {}
 
     async def apply(self, grudge) -> None:
-        self.applied.append(grudges.flows(grudge))
+        self.applied.append(grudges.blocked_links(grudge))
 
     async def heal(self) -> None:
         await self.apply({})
@@ -168,7 +171,7 @@ class FakeEnv:
         return "dead" if node in self.dead else "paused" if node in self.stopped else "running"
 
 
-class Plain:
+class FakeTarget:
     name = "plain"
     leaderless = False
     features = Features()
@@ -206,7 +209,7 @@ class Plain:
         return TargetInfo(target=self.name, version="1")
 
 
-class WithFailover(Plain):
+class FakeFailoverTarget(FakeTarget):
     name = "redis"
 
     async def promote(self, node):
@@ -220,12 +223,12 @@ EXTERNAL = ExternalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(), addre
 
 
 def test_names_are_chosen_in_order_of_layer() -> None:
-    chosen = chosen_by_name("failover,kill,partition", WithFailover(), FakeEnv())
+    chosen = chosen_by_name("failover,kill,partition", FakeFailoverTarget(), FakeEnv())
     assert [f.name for f in chosen] == ["partition", "kill", "failover"]
 
 
 def test_all_chooses_every_available_fault() -> None:
-    names = [f.name for f in chosen_by_name("all", Plain(), FakeEnv())]
+    names = [f.name for f in chosen_by_name("all", FakeTarget(), FakeEnv())]
     assert names == ["partition", "reset", "slow",
                      "cut-and-kill", "kill", "pause", "pause-and-kill", "restart"]  # fmt: skip
 
@@ -233,28 +236,54 @@ def test_all_chooses_every_available_fault() -> None:
 @pytest.mark.parametrize(
     ("names", "env", "target", "reason"),
     [
-        ("earthquake", FakeEnv(), WithFailover(), "unknown fault 'earthquake'; available: ambush,"),
-        ("failover", FakeEnv(), Plain(), "target plain does not support manual failover ("),
-        ("kill", EXTERNAL, WithFailover(),
-         "the external environment cannot kill processes (supported by: docker, docker-attached, "
-         "local, netns, "),
-        ("failover", EXTERNAL, WithFailover(), "use the server-failover fault instead"),
-        ("clock-jump", FakeEnv(), Plain(),
-         "the local environment cannot change the clocks of hosts (supported by: docker, "
-         "docker-attached, "),
-        ("wipe", FakeEnv(), WithFailover(),
-         "target redis has no separate transaction log (supported by: memorydb)"),
-        ("partition-log", FakeEnv(), WithFailover(),
-         "target redis has no separate transaction log"),
-        ("pause-lease", FakeEnv(), WithFailover(), "target redis does not use leader leases"),
-        ("partition-one", EXTERNAL, WithFailover(),
-         "cannot block or delay traffic between nodes ("),
-        ("disconnect", EXTERNAL, WithFailover(), "(supported by: docker, docker-attached)"),
-        ("all,kill", FakeEnv(), WithFailover(), "'all' cannot be combined with other faults"),
-        ("partition-ring", FakeEnv(), WithFailover(), "needs at least 4 nodes"),
-        ("failover", FakeEnv(1), WithFailover(), "needs at least 2 nodes"),
+        (
+            "earthquake",
+            FakeEnv(),
+            FakeFailoverTarget(),
+            "unknown fault 'earthquake'; available: ambush,",
+        ),
+        ("failover", FakeEnv(), FakeTarget(), "target plain does not support manual failover ("),
+        (
+            "kill",
+            EXTERNAL,
+            FakeFailoverTarget(),
+            "the external environment cannot kill processes "
+            "(supported by: docker, docker-attached, "
+            "local, netns, ",
+        ),
+        ("failover", EXTERNAL, FakeFailoverTarget(), "use the server-failover fault instead"),
+        (
+            "clock-jump",
+            FakeEnv(),
+            FakeTarget(),
+            "the local environment cannot change the clocks of hosts (supported by: docker, "
+            "docker-attached, ",
+        ),
+        (
+            "wipe",
+            FakeEnv(),
+            FakeFailoverTarget(),
+            "target redis has no separate transaction log (supported by: memorydb)",
+        ),
+        (
+            "partition-log",
+            FakeEnv(),
+            FakeFailoverTarget(),
+            "target redis has no separate transaction log",
+        ),
+        ("pause-lease", FakeEnv(), FakeFailoverTarget(), "target redis does not use leader leases"),
+        (
+            "partition-one",
+            EXTERNAL,
+            FakeFailoverTarget(),
+            "cannot block or delay traffic between nodes (",
+        ),
+        ("disconnect", EXTERNAL, FakeFailoverTarget(), "(supported by: docker, docker-attached)"),
+        ("all,kill", FakeEnv(), FakeFailoverTarget(), "'all' cannot be combined with other faults"),
+        ("partition-ring", FakeEnv(), FakeFailoverTarget(), "needs at least 4 nodes"),
+        ("failover", FakeEnv(1), FakeFailoverTarget(), "needs at least 2 nodes"),
     ],
-)  # fmt: skip
+)
 def test_an_unavailable_fault_is_refused_with_a_reason(names, env, target, reason) -> None:
     with pytest.raises(UsageError) as e:
         chosen_by_name(names, target, env)
@@ -265,14 +294,14 @@ def test_fault_takes_its_registered_name(monkeypatch: pytest.MonkeyPatch) -> Non
     """Plans and histories refer to a fault by its registered name."""
     monkeypatch.setattr(catalogue, "load", lambda group, name: Reset)
     assert Reset.name != "my-reset"
-    assert [f.name for f in catalogue.named("my-reset")] == ["my-reset"]
+    assert [f.name for f in catalogue.parse_nemesis_option("my-reset")] == ["my-reset"]
 
 
 def test_external_servers_support_only_client_network_faults() -> None:
-    chosen = chosen_by_name("all", WithFailover(), EXTERNAL)
+    chosen = chosen_by_name("all", FakeFailoverTarget(), EXTERNAL)
     assert [f.name for f in chosen] == ["partition", "reset", "slow"]
     context = DrawContext(rng=random.Random(1))
-    drawn = [chosen[0].draw(context, System(EXTERNAL, WithFailover())) for _ in range(20)]
+    drawn = [chosen[0].draw(context, System(EXTERNAL, FakeFailoverTarget())) for _ in range(20)]
     assert {each["kind"] for each in drawn} == {"client"}
 
 
@@ -280,16 +309,16 @@ def test_external_servers_support_only_client_network_faults() -> None:
 
 
 def system(nodes: int = 3) -> System:
-    return System(FakeEnv(nodes), WithFailover(nodes))
+    return System(FakeEnv(nodes), FakeFailoverTarget(nodes))
 
 
-def chance(seed: int = 0, *together: str) -> DrawContext:
+def seeded_context(seed: int = 0, *together: str) -> DrawContext:
     return DrawContext(rng=random.Random(seed), together=faults(*together))
 
 
 async def inject(s: System, name: str, drawn: DrawContext | None = None, **given) -> Injected:
     fault = catalogue.fault(name)
-    return await fault.inject(s, {**fault.draw(drawn or chance(), s), **given})
+    return await fault.inject(s, {**fault.draw(drawn or seeded_context(), s), **given})
 
 
 @pytest.mark.parametrize("seed", seeds(30))
@@ -297,7 +326,7 @@ def test_random_partition_always_affects_the_primary(seed: int) -> None:
     for primary in ("n1", "n2", "n3"):
         s = system()
         s.target.leads = primary
-        asyncio.run(inject(s, "partition", chance(seed)))
+        asyncio.run(inject(s, "partition", seeded_context(seed)))
         assert any(primary in pair for pair in s.env.network.applied[-1])
 
 
@@ -306,7 +335,7 @@ def test_with_a_failover_some_replica_is_cut_off_from_the_primary(seed: int) -> 
     for primary in ("n1", "n2", "n3"):
         s = system()
         s.target.leads = primary
-        asyncio.run(inject(s, "partition", chance(seed, "partition", "failover")))
+        asyncio.run(inject(s, "partition", seeded_context(seed, "partition", "failover")))
         others = {"n1", "n2", "n3"} - {primary}
         assert any((primary, n) in s.env.network.applied[-1] for n in others)
 
@@ -341,7 +370,7 @@ def test_a_partition_among_roles_follows_the_roles() -> None:
 def test_two_faults_of_processes_have_two_victims() -> None:
     async def main() -> None:
         s = system()
-        together = chance(0, "kill", "pause", "failover")
+        together = seeded_context(0, "kill", "pause", "failover")
         assert (await inject(s, "kill", together)).did["node"] == "n1"
         assert (await inject(s, "pause", together)).did["node"] != "n1"
 
@@ -384,12 +413,12 @@ def test_a_victim_that_is_down_is_replaced_or_the_fault_is_skipped() -> None:
 
 
 def start(fault: str, number: int = 0, **arguments) -> Op:
-    f, value = invoked(FaultBegan(fault=fault, number=number, arguments=arguments))
+    f, value = encode_invocation(FaultBegan(fault=fault, number=number, arguments=arguments))
     return Op(0, 0, "invoke", NEMESIS, f, value)
 
 
 def stop(fault: str, number: int = 0) -> Op:
-    f, value = invoked(FaultEnded(fault=fault, number=number))
+    f, value = encode_invocation(FaultEnded(fault=fault, number=number))
     return Op(0, 0, "invoke", NEMESIS, f, value)
 
 
@@ -401,10 +430,10 @@ def test_a_heal_that_failed_is_retried() -> None:
         await nemesis.invoke(start("kill", victim="primary"))
         done = await nemesis.invoke(stop("kill"))
         assert done.error == "not yet"
-        assert nemesis.healing() == [FaultEnded(fault="kill")]
+        assert nemesis.faults_to_heal() == [FaultEnded(fault="kill")]
         done = await nemesis.invoke(stop("kill"))
         assert done.value["effective"] is True
-        assert nemesis.healing() == []
+        assert nemesis.faults_to_heal() == []
         assert (await nemesis.invoke(stop("kill"))).value == {"effective": False, "effect": {}}
         assert s.down == set()
 
@@ -433,7 +462,7 @@ def test_a_fault_that_is_not_possible_now_is_skipped_with_the_reason() -> None:
         invoke = start("kill", victim="primary")
         done = await nemesis.invoke(invoke)
         assert done.value == {"skipped": "no node is running"}
-        assert nemesis.healing() == []
+        assert nemesis.faults_to_heal() == []
         (event,) = read(History([invoke, done]).nemesis_pairs())
         assert event.what.skipped == "no node is running"
 
@@ -452,7 +481,7 @@ def test_a_partition_counts_only_the_bytes_that_it_held_itself() -> None:
     asyncio.run(main())
 
 
-class Breaks(Exception):
+class InjectionError(Exception):
     """An error half-way through an injection."""
 
 
@@ -469,11 +498,11 @@ def test_a_fault_that_fails_half_way_leaves_nothing_behind(name: str, method: st
         async def breaks_once(*args, **given):
             calls.append(args)
             if len(calls) == (1 if name != "slow" else 3):
-                raise Breaks
+                raise InjectionError
             return await works(*args, **given)
 
         setattr(owner, method, breaks_once)
-        with pytest.raises(Breaks):
+        with pytest.raises(InjectionError):
             await inject(s, name)
         assert s.down == s.paused == set()
         assert s.grudges == {}
@@ -486,7 +515,7 @@ def test_a_fault_that_fails_half_way_leaves_nothing_behind(name: str, method: st
 
 
 def test_a_pause_that_takes_too_long_ends_with_the_node_running() -> None:
-    class Leased(WithFailover):
+    class Leased(FakeFailoverTarget):
         features = Features(lease_ms=1000)
 
     async def main() -> None:
@@ -502,13 +531,17 @@ def test_a_pause_that_takes_too_long_ends_with_the_node_running() -> None:
 # --- plans and schedules
 
 
-def at(begin_s: float, fault: str, until_s: float, **arguments) -> PlannedFault:
+def fault_at(begin_s: float, fault: str, until_s: float, **arguments) -> PlannedFault:
     return PlannedFault(at_s=begin_s, fault=fault, until_s=until_s, arguments=arguments)
 
 
 def test_a_plan_is_executed_in_its_order_and_at_its_times() -> None:
-    plan = [at(1, "partition", 4), at(2, "failover", 4, to="replica 1"), at(5, "kill", 6)]
-    ops = invocations(simulate(planned(plan), nemesis=True))
+    plan = [
+        fault_at(1, "partition", 4),
+        fault_at(2, "failover", 4, to="replica 1"),
+        fault_at(5, "kill", 6),
+    ]
+    ops = invocations(simulate(schedule_faults(plan), nemesis=True))
     assert [(op.f, op.time / NANOS) for op in ops] == [
         ("start-partition", 1), ("start-failover", 2), ("stop-partition", 4),
         ("stop-failover", 4 + 1e-8), ("start-kill", 5), ("stop-kill", 6)]  # fmt: skip
@@ -517,12 +550,12 @@ def test_a_plan_is_executed_in_its_order_and_at_its_times() -> None:
 
 
 def test_a_fault_that_began_late_keeps_its_length() -> None:
-    plan = [at(1, "wipe", 2), at(3, "kill", 4), at(6, "pause", 7)]
+    plan = [fault_at(1, "wipe", 2), fault_at(3, "kill", 4), fault_at(6, "pause", 7)]
 
     def slow_to_heal(op: Op) -> tuple[int, str]:
         return (2 * NANOS if op.f == "stop-wipe" else 10), "info"
 
-    ops = invocations(simulate(planned(plan), nemesis=True, rule=slow_to_heal))
+    ops = invocations(simulate(schedule_faults(plan), nemesis=True, rule=slow_to_heal))
     assert [(op.f, round(op.time / NANOS, 3)) for op in ops] == [
         ("start-wipe", 1), ("stop-wipe", 2), ("start-kill", 4), ("stop-kill", 5),
         ("start-pause", 6), ("stop-pause", 7)]  # fmt: skip
@@ -530,7 +563,7 @@ def test_a_fault_that_began_late_keeps_its_length() -> None:
 
 @pytest.mark.parametrize("how", [{"value": {"skipped": "no"}}, {"error": "broke"}])
 def test_a_fault_that_was_not_injected_is_not_healed(how: dict) -> None:
-    generator = planned([at(1, "kill", 2), at(3, "pause", 4)])
+    generator = schedule_faults([fault_at(1, "kill", 2), fault_at(3, "pause", 4)])
     ops = []
 
     def play(time: int):
@@ -552,11 +585,13 @@ def test_a_fault_that_was_not_injected_is_not_healed(how: dict) -> None:
     for time in range(6):
         play(time)
     assert ops == ["start-kill", "start-pause", "stop-pause"]
-    assert generator.left() == []
+    assert generator.unstarted_faults() == []
 
 
 def test_a_fault_due_after_the_time_limit_does_not_begin() -> None:
-    generator = TimeLimit(planned([at(1, "kill", 2), at(5, "pause", 6)]), 4 * NANOS)
+    generator = TimeLimit(
+        schedule_faults([fault_at(1, "kill", 2), fault_at(5, "pause", 6)]), 4 * NANOS
+    )
     ops = invocations(simulate(generator, nemesis=True))
     assert [op.f for op in ops] == ["start-kill", "stop-kill"]
 
@@ -566,7 +601,7 @@ def test_failover_is_not_combined_with_total_power_loss(seed: int) -> None:
     candidates = faults("power-all", "failover", "pause-lease", "partition")
     for i in range(20):
         shuffled = random.Random(f"{seed}/{i}").sample(candidates, len(candidates))
-        chosen, left = take_kinds(shuffled, random.Random(i))
+        chosen, left = take_compatible_faults(shuffled, random.Random(i))
         names = {f.name for f in chosen}
         assert "power-all" not in names or not names & {"failover", "pause-lease"}
         assert {*names, *(f.name for f in left)} == {f.name for f in candidates}
@@ -579,7 +614,9 @@ def test_seeds_choose_different_combinations() -> None:
     combinations = set()
     for i in range(200):
         rng = random.Random(i)
-        combinations.add(tuple(f.name for f in take_kinds(rng.sample(every, len(every)), rng)[0]))
+        combinations.add(
+            tuple(f.name for f in take_compatible_faults(rng.sample(every, len(every)), rng)[0])
+        )
     assert len(combinations) > 10
 
 

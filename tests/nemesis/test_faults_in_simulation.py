@@ -10,8 +10,8 @@ from harness import pipeline
 from harness.environments.processes import Processes
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
 from harness.history.record import Plan, PlannedFault
-from harness.nemesis.disk import PLACES
-from harness.pipeline import Judged
+from harness.nemesis.disk import BIT_POSITIONS
+from harness.pipeline import CheckedRun
 from harness.results import Run
 from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec
@@ -139,7 +139,7 @@ def test_unreported_corruption_is_a_violation(
 
     monkeypatch.setattr(store.Store, "_load", silent)
     monkeypatch.setattr(store, "recover", give_up)
-    flip = fault("damage", 0.5, 1.0, number=1, place=PLACES // 2)
+    flip = fault("damage", 0.5, 1.0, number=1, place=BIT_POSITIONS // 2)
     claim = simulate(tmp_path, flip, time_limit_s=1.2, rate=100, keys=0).results.claims["damage"]
     assert claim.valid is False
     assert "did not detect" in claim.why
@@ -165,7 +165,7 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     assert not healed.what.effective
 
 
-@pytest.mark.parametrize("place", [0, PLACES - 1])
+@pytest.mark.parametrize("place", [0, BIT_POSITIONS - 1])
 def test_damage_of_the_last_records_is_noticed(tmp_path: Path, place: int) -> None:
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, keys=0)
     arguments = {"number": 1, "place": place, "last": True}
@@ -182,7 +182,7 @@ def test_negative_damage_position_selects_the_newest_segment_tail() -> None:
     names = ["s1-meta", "s1-segment-0-9", "s1-segment-0-10", "s2-segment-0-11"]
     assert newest_segment("s1-segment-0-9", names) == "s1-segment-0-10"
     assert damaged_bit(1000, -1) == (1000 - TAIL_BYTES, 1)
-    assert damaged_bit(1 << 30, -1 / PLACES) == ((1 << 30) - 1, 128)
+    assert damaged_bit(1 << 30, -1 / BIT_POSITIONS) == ((1 << 30) - 1, 128)
     assert damaged_bit(10, -1) == (0, 1)
 
 
@@ -204,11 +204,11 @@ def test_real_processes_are_damaged_in_their_newest_segment(tmp_path: Path) -> N
     folder.mkdir(parents=True)
     for name, size in (("s1-segment-0-1", 900), ("s1-segment-0-7", 300), ("s1-segment-0-9", 0)):
         (folder / name).write_bytes(bytes(size))
-    assert Processes(tmp_path, [], lambda: 0).damage("az1", -1 / PLACES) == "s1-segment-0-7"
+    assert Processes(tmp_path, [], lambda: 0).damage("az1", -1 / BIT_POSITIONS) == "s1-segment-0-7"
     assert (folder / "s1-segment-0-7").read_bytes() == bytes(299) + b"\x80"
 
 
-def planned(folder: Path, *faults: tuple[float, str, dict, float], rate: float = 500) -> Judged:
+def planned(folder: Path, *faults: tuple[float, str, dict, float], rate: float = 500) -> CheckedRun:
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
                 nodes=1, seed=1, rate=rate)  # fmt: skip
     plan = [PlannedFault(at_s=a, fault=f, arguments=its, until_s=b) for a, f, its, b in faults]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.history.record import Plan, PlannedFault
-from harness.nemesis.move_slots import Move, resolve_migration
+from harness.nemesis.move_slots import SlotMigration, resolve_migration
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from harness.topology import slot_of
@@ -13,7 +13,7 @@ from harness.topology import slot_of
 MANY = [f"key {n}" for n in range(200)]
 
 
-def move(keys: list[str], slot: int, count: int, aimed: bool = True) -> Move:
+def move(keys: list[str], slot: int, count: int, aimed: bool = True) -> SlotMigration:
     spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
     system = assemble(spec, Path("/nonexistent")).system
     system.keys.update(dict.fromkeys(keys))
@@ -21,11 +21,11 @@ def move(keys: list[str], slot: int, count: int, aimed: bool = True) -> Move:
 
 
 def test_without_keys_the_range_is_the_one_that_was_drawn() -> None:
-    assert move([], 3000, 2000) == Move(2000, 3999, "s1", "s2")
+    assert move([], 3000, 2000) == SlotMigration(2000, 3999, "s1", "s2")
 
 
 def test_a_plan_that_names_slots_gets_them(tmp_path: Path) -> None:
-    assert move(MANY, 3000, 2000, aimed=False) == Move(2000, 3999, "s1", "s2")
+    assert move(MANY, 3000, 2000, aimed=False) == SlotMigration(2000, 3999, "s1", "s2")
     spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
     for given in ({"slot": 1, "count": 9, "to": 0}, {"slot": 1}):
         plan = Plan(faults=(PlannedFault(fault="move-slots", at_s=1, until_s=2, arguments=given),))
@@ -34,9 +34,9 @@ def test_a_plan_that_names_slots_gets_them(tmp_path: Path) -> None:
 
 def test_a_range_begins_and_ends_with_slots_that_have_keys() -> None:
     inside = sorted(slot for slot in map(slot_of, MANY) if 2000 <= slot <= 3999)
-    assert move(MANY, 3000, 2000) == Move(inside[0], inside[-1], "s1", "s2")
+    assert move(MANY, 3000, 2000) == SlotMigration(inside[0], inside[-1], "s1", "s2")
 
 
 def test_a_range_goes_where_the_only_key_is_and_keeps_its_size() -> None:
     assert slot_of("foo") == 12182
-    assert move(["foo"], 3000, 2000) == Move(11182, 13181, "s2", "s1")
+    assert move(["foo"], 3000, 2000) == SlotMigration(11182, 13181, "s2", "s1")

@@ -18,13 +18,13 @@ from harness.nemesis.compound import PauseAndKill
 from harness.nemesis.process import Pause, PauseAtLease
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
+from tests.support.check_history import judge
 from tests.support.claims import record
-from tests.support.judged import judge
 
 BEGIN, STOPPED, HEAL = 100, 110, 200  # the injection takes from BEGIN until STOPPED
 
 
-def paused_with(*requests: tuple[int, int, str, str]) -> Recorded:
+def history_with_pause(*requests: tuple[int, int, str, str]) -> Recorded:
     """Return a history with a pause of n1, and requests: (sent, replied, node, type)."""
     began = operations(FaultBegan(fault="pause", did={"node": "n1"}), None, 0, BEGIN)
     began[1].time = STOPPED
@@ -49,7 +49,7 @@ def test_only_a_reply_of_the_node_within_the_pause_refutes_it() -> None:
             (node, type) == ("n1", "ok") and sent > STOPPED and done < HEAL
             for sent, done, node, type in requests
         )
-        ((_, ended),) = paused_with(*requests).events.faults()
+        ((_, ended),) = history_with_pause(*requests).events.faults()
         assert ended is not None
         assert ended.what.effective is not replied, requests
         seen.add(replied)
@@ -58,13 +58,13 @@ def test_only_a_reply_of_the_node_within_the_pause_refutes_it() -> None:
 
 def test_the_verdict_names_the_node_that_replied() -> None:
     run = replace(record(workload="register", nemesis="pause"), faults=["pause"])
-    results = judge(paused_with((120, 121, "n1", "ok")), run)
+    results = judge(history_with_pause((120, 121, "n1", "ok")), run)
     assert results.valid == "unknown"
     assert "pause had no effect (1 injected): n1 replied during the pause" in results.why
     assert "the pause fault at 0.0 s had no effect: n1 replied during the pause" in results.warnings
 
 
-class Launchers:
+class LauncherEnvironment:
     """An environment in which signals stop only the launchers of servers, unless `stops`."""
 
     simulated = False
@@ -109,7 +109,7 @@ class Launchers:
 )
 def test_paused_nodes_are_probed(fault: Any, arguments: Any, node: str, stops: bool) -> None:
     async def main() -> None:
-        env = Launchers(stops=stops)
+        env = LauncherEnvironment(stops=stops)
         topology = Topology((Shard(nodes=env.nodes, primary="n1"),))
         target = SimpleNamespace(
             topology=lambda: topology,

@@ -19,7 +19,7 @@ from tests.conftest import server
 from tests.environments.test_recorded import ClientOf, encoded, of_cluster, of_sentinel, recorded
 from tests.support import external_servers
 from tests.support.exploration import soak
-from tests.support.external_servers import addresses, ask
+from tests.support.external_servers import addresses, send_command
 
 PUBLIC = ("127.0.0.1", 7)
 
@@ -159,13 +159,13 @@ def cluster_with_host_names(folder: Path) -> Iterator[list[int]]:
                 port, "--cluster-enabled", "yes", "--cluster-announce-hostname", "localhost",
                 "--cluster-preferred-endpoint-type", "hostname",
             )  # fmt: skip
-            ask(port, "CLUSTER", "SET-CONFIG-EPOCH", half + 1)
-            ask(port, "CLUSTER", "ADDSLOTSRANGE", 8192 * half, 8192 * half + 8191)
-        ask(ports[0], "CLUSTER", "MEET", "127.0.0.1", ports[1])
+            send_command(port, "CLUSTER", "SET-CONFIG-EPOCH", half + 1)
+            send_command(port, "CLUSTER", "ADDSLOTSRANGE", 8192 * half, 8192 * half + 8191)
+        send_command(ports[0], "CLUSTER", "MEET", "127.0.0.1", ports[1])
 
         def is_ready(port: int) -> bool:
-            names = str(ask(port, "CLUSTER", "SLOTS")).count("localhost")
-            return names == 2 and "cluster_state:ok" in str(ask(port, "CLUSTER", "INFO"))
+            names = str(send_command(port, "CLUSTER", "SLOTS")).count("localhost")
+            return names == 2 and "cluster_state:ok" in str(send_command(port, "CLUSTER", "INFO"))
 
         for port in ports:
             servers.wait(is_ready, port, "the cluster is not ready")
@@ -184,7 +184,7 @@ def test_a_cluster_that_announces_host_names(tmp_path: Path, late: bool) -> None
             application=f"{sys.executable} {program}", seed=1,
         )  # fmt: skip
         pipeline.execute(spec, folder := plan_run(tmp_path / "results", "names"))
-        assert ask(ports[1], "GET", "a") == "1"
+        assert send_command(ports[1], "GET", "a") == "1"
     results = pipeline.judge(folder).results
     assert results.valid == ("unknown" if late else True)
     assert ("to LOCALHOST:" in str(results.claims)) is late

@@ -32,7 +32,7 @@ for (const name of ["range", "jump"])
 """
 
 
-def made(count: int, every: int = 10 * MS) -> History:
+def make_write_history(count: int, every: int = 10 * MS) -> History:
     """Return writes of 1 ms each at n1, which fail from 3 s to 4 s, and are lost from 2 s on."""
     history = History()
 
@@ -66,7 +66,7 @@ def results(history: History, lost: list[int]) -> Results:
     return Results(valid=True, why="", expect="valid", claims=claims)
 
 
-def written(
+def write_report(
     history: History, folder: Path, lost: list[int], lanes: list[Lane] | None = None
 ) -> Path:
     record = RunRecord(
@@ -91,7 +91,7 @@ def lanes(told: Axis) -> dict[str, list[tuple[float, float, str]]]:
 
 
 def test_lanes_show_losses_outages_faults_and_roles() -> None:
-    history = made(600)
+    history = make_write_history(600)
     told = axis(Recorded(history), ["n1", "n2", "n3"], results(history, [402, 2]))
     assert lanes(told) == {
         "lost writes": [(2.001, 2.011, "2 acknowledged writes were lost")],
@@ -105,11 +105,11 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
     assert told.end == 6_000_000
 
 
-def seen(*said: tuple[str | None, str]) -> list[tuple[str, float, float]]:
+def lane_for_roles(*said: tuple[str | None, str]) -> list[tuple[str, float, float]]:
     """Return n1's lane, given the roles that it reported each second. It is primary until 4 s."""
     changes = [NodeRole(since=i * SECOND, node="n1", role=role, history=history)
                for i, (role, history) in enumerate(said)]  # fmt: skip
-    history = made(800)
+    history = make_write_history(800)
     for op in operations(RolesSeen(changes=changes), None, len(history), 8 * SECOND):
         history.append(op)
     told = axis(Recorded(history), [], results(history, []))
@@ -134,34 +134,38 @@ def test_a_live_run_infers_the_primary_from_replies() -> None:
 
 def test_a_restart_of_the_primary_is_shown() -> None:
     """A promotion or a missing reply is not shown as a restart."""
-    shown = seen(("primary", "a"), (None, ""), ("primary", "a"), ("primary", "b"), ("replica", "c"))
+    shown = lane_for_roles(
+        ("primary", "a"), (None, ""), ("primary", "a"), ("primary", "b"), ("replica", "c")
+    )
     assert shown == [("primary", 0, 4), ("restart", 3, 3)]
 
 
 def test_a_stale_primary_is_shown() -> None:
-    shown = seen(("primary", "a"), *[("primary", "a")] * 4, ("primary", "a"), ("replica", "c"))
+    shown = lane_for_roles(
+        ("primary", "a"), *[("primary", "a")] * 4, ("primary", "a"), ("replica", "c")
+    )
     assert shown == [("primary", 0, 4), ("claims", 4, 6)]
 
 
 @pytest.fixture(scope="module")
 def run(page: Page, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return written(made(600), tmp_path_factory.mktemp("axis"), [402, 2])
+    return write_report(make_write_history(600), tmp_path_factory.mktemp("axis"), [402, 2])
 
 
 @pytest.fixture
 def drawn(page: Page, run: Path) -> Page:
     """The page of a run of 6 s, whose axis has been drawn."""
-    return opened(page, run)
+    return open_report(page, run)
 
 
-def opened(page: Page, run: Path, width: int = 1280) -> Page:
+def open_report(page: Page, run: Path, width: int = 1280) -> Page:
     page.open(run, width=width)
     page.until("return document.querySelector('.axis-range')?.textContent")
     page.run(SPIED)
     return page
 
 
-def heard(page: Page, name: str) -> list[dict[str, float]]:
+def new_events(page: Page, name: str) -> list[dict[str, float]]:
     """Return the details of the events since the last call."""
     page.settle()
     found = page.run("return window.heard.splice(0)")
@@ -170,11 +174,11 @@ def heard(page: Page, name: str) -> list[dict[str, float]]:
 
 def seconds(page: Page) -> tuple[float, float]:
     """Return the visible range, from the event that the axis sent."""
-    detail = heard(page, "range")[-1]
+    detail = new_events(page, "range")[-1]
     return round(detail["from"] / 1e6, 2), round(detail["to"] / 1e6, 2)
 
 
-def place(page: Page, time_s: float, row: str) -> tuple[int, int]:
+def offset_of_time(page: Page, time_s: float, row: str) -> tuple[int, int]:
     """Return where a time of the whole run is in a row, from the middle of the axis."""
     return tuple(page.run("""
         const plot = document.querySelector(".axis-plot"), [time, row] = arguments;
@@ -187,7 +191,7 @@ def place(page: Page, time_s: float, row: str) -> tuple[int, int]:
     """, time_s, row))  # fmt: skip
 
 
-def told(page: Page) -> str:
+def axis_status_text(page: Page) -> str:
     return page.run("return document.querySelector('.axis-said').textContent")
 
 
@@ -196,7 +200,10 @@ def plot(page: Page):
 
 
 def test_dragging_selects_times(drawn: Page) -> None:
-    (x, y), (until, _) = place(drawn, 1.5, "partition"), place(drawn, 4.5, "partition")
+    (x, y), (until, _) = (
+        offset_of_time(drawn, 1.5, "partition"),
+        offset_of_time(drawn, 4.5, "partition"),
+    )
     mouse = ActionChains(drawn.browser)
     mouse.move_to_element_with_offset(plot(drawn), x, y).click_and_hold()
     mouse.move_by_offset(until - x, 5).release().perform()
@@ -225,7 +232,7 @@ def test_keys_and_buttons_zoom(drawn: Page) -> None:
     assert seconds(drawn) == (2.25, 3.75)
     drawn.press(Keys.ARROW_RIGHT)
     assert seconds(drawn) == (2.4, 3.9)
-    assert told(drawn).endswith("n1 was partitioned from n2; n1 is the primary")
+    assert axis_status_text(drawn).endswith("n1 was partitioned from n2; n1 is the primary")
     drawn.press("-")
     assert seconds(drawn) == (1.65, 4.65)
     drawn.press(Keys.HOME)
@@ -237,9 +244,9 @@ def test_keys_and_buttons_zoom(drawn: Page) -> None:
 
 def test_hovering_describes_the_item_under_the_pointer(drawn: Page) -> None:
     def point(time_s: float, row: str) -> str:
-        x, y = place(drawn, time_s, row)
+        x, y = offset_of_time(drawn, time_s, row)
         ActionChains(drawn.browser).move_to_element_with_offset(plot(drawn), x, y).perform()
-        return told(drawn)
+        return axis_status_text(drawn)
 
     assert point(3.0, "partition") == "2.000 s to 4.000 s: n1 was partitioned from n2"
     assert point(5.0, "n2").endswith("n2 is the primary")
@@ -249,17 +256,17 @@ def test_hovering_describes_the_item_under_the_pointer(drawn: Page) -> None:
 def test_an_operation_is_reached_by_keys_and_a_click(drawn: Page) -> None:
     drawn.run("document.querySelector('.axis-plot').focus()")
     drawn.press("+", Keys.ARROW_DOWN, Keys.ARROW_DOWN)
-    assert told(drawn) == "3.011 s: write 301, key 1, client 1, failed at n1 after 1 ms"
+    assert axis_status_text(drawn) == "3.011 s: write 301, key 1, client 1, failed at n1 after 1 ms"
     drawn.press(Keys.ARROW_UP, Keys.ENTER)
-    index = heard(drawn, "jump")[-1]["index"]
+    index = new_events(drawn, "jump")[-1]["index"]
     assert index == 2 * 300 + 2
     y = drawn.run("return document.querySelector('circle.axis-mark').getAttribute('cy')")
-    x, _ = place(drawn, 3.0, "latency")
+    x, _ = offset_of_time(drawn, 3.0, "latency")
     height = plot(drawn).size["height"]
     mouse = ActionChains(drawn.browser)
     mouse.move_to_element_with_offset(plot(drawn), x, round(float(y) - height / 2)).click()
     mouse.perform()
-    assert abs(heard(drawn, "jump")[-1]["index"] - index) <= 10
+    assert abs(new_events(drawn, "jump")[-1]["index"] - index) <= 10
 
 
 def test_a_jump_centres_and_marks(drawn: Page) -> None:
@@ -327,14 +334,14 @@ def test_a_bad_fragment_is_ignored(page: Page, run: Path, fragment: str) -> None
     page.open("about:blank")
     page.open(f"{run.as_uri()}#{fragment}")
     page.until(f"return {RANGE} === '0.00 s to 6.00 s' && {COUNT} === '600 operations'")
-    assert page.complaints() == []
+    assert page.console_messages() == []
 
 
 def test_all_rows_are_there_on_a_narrow_screen(page: Page, run: Path) -> None:
     names = "return [...document.querySelectorAll('.axis-name')].map(each => each.textContent)"
-    opened(page, run)
+    open_report(page, run)
     wide = page.run(names)
-    opened(page, run, NARROW)
+    open_report(page, run, NARROW)
     assert page.run(names) == wide
     assert {"latency", "lost writes", "partition", "n1", "n2"} <= set(wide)
 
@@ -358,12 +365,12 @@ def cpu_s(page: Page) -> float:
 
 def test_frames_of_1e5_operations_are_short(page: Page, tmp_path: Path) -> None:
     page.tell("Performance.enable", timeDomain="threadTicks")
-    opened(page, written(made(100_000, MS // 10), tmp_path, [402, 2]))
+    open_report(page, write_report(make_write_history(100_000, MS // 10), tmp_path, [402, 2]))
     before = cpu_s(page)
     page.browser.execute_async_script(FRAMES)
     took = (cpu_s(page) - before) / 20
     page.tell("Performance.disable")
-    shown = heard(page, "range")
+    shown = new_events(page, "range")
     assert len(shown) == 20
     assert shown[9]["to"] - shown[9]["from"] == pytest.approx(10e6 / 1024, rel=0.01)
     assert 0 < took < 0.05
@@ -376,7 +383,7 @@ def test_a_static_chart_is_shown_in_print_and_without_scripts(page: Page, run: P
               .filter(each => each.checkVisibility()).map(each => each.className);
         """)
 
-    opened(page, run)
+    open_report(page, run)
     assert visible() == ["axis-view"]
     page.look(media="print")
     assert visible() == ["axis-still"]
@@ -407,7 +414,12 @@ def random_lane(rng: random.Random, name: str) -> Lane:
 
 def test_labels_of_a_lane_never_overlap(page: Page, tmp_path: Path) -> None:
     rng = random.Random(1)
-    opened(page, written(made(600), tmp_path, [], [random_lane(rng, f"n{i}") for i in range(60)]))
+    open_report(
+        page,
+        write_report(
+            make_write_history(600), tmp_path, [], [random_lane(rng, f"n{i}") for i in range(60)]
+        ),
+    )
     boxes = page.run("""
         return [...document.querySelectorAll(".axis-plot text")]
           .filter(each => /primary$|behind$|^n1$/.test(each.textContent))

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import Phase, given, settings
 
 from harness.cli import run_command
-from harness.printing import as_shown
+from harness.printing import escape_unprintable
 from harness.redis.bench.page import render
 from harness.report.overview import write_overview
 from harness.results.listing import entries
@@ -40,14 +40,14 @@ def run(results: Path) -> Path:
     return found
 
 
-def look(page: Page, address: Path | str, text: str) -> None:
+def assert_text_is_escaped(page: Page, address: Path | str, text: str) -> None:
     """Open a page, and check that it displays a text without interpreting it."""
     page.open(address)
     page.unfold()
     assert page.run(HAPPENED) == []
-    assert page.complaints() == []
+    assert page.console_messages() == []
     assert len(page.requests()) == 1
-    shown = "\n".join(map(as_shown, text.split("\n")))
+    shown = "\n".join(map(escape_unprintable, text.split("\n")))
     assert " ".join(shown.split()) in " ".join(page.run(TOLD).split())
 
 
@@ -57,19 +57,21 @@ def test_untrusted_text_is_shown_and_never_executed(
     page: Page, run: Path, tmp_path_factory: pytest.TempPathFactory, text: str
 ) -> None:
     folder = tmp_path_factory.mktemp("hostile")
-    hostile.spoil(run, folder / "register" / "run01", text)
+    hostile.inject_text(run, folder / "register" / "run01", text)
     assert run_command(["report", str(folder / "register" / "run01")]) == 0
     write_overview(folder / "index.html", entries(folder), title=f"runs {text}")
     bench = benchmarks(machine=text, versions={"redis": text})
     (folder / "bench.html").write_text(render(bench))
     write_hunt(folder / "hunt", headline=text)
     for name in ("register/run01/report.html", "index.html", "bench.html", "hunt/index.html"):
-        look(page, folder / name, text)
+        assert_text_is_escaped(page, folder / name, text)
     with serving(folder) as address:
-        look(page, address, text)
-        look(page, f"{address}?q={quote(text)}", text)
-        look(page, f"{address}runs/register/run01/report.html", text)
-        look(page, f"{address}compare?run=register/run01&run=register/run01", "register")
+        assert_text_is_escaped(page, address, text)
+        assert_text_is_escaped(page, f"{address}?q={quote(text)}", text)
+        assert_text_is_escaped(page, f"{address}runs/register/run01/report.html", text)
+        assert_text_is_escaped(
+            page, f"{address}compare?run=register/run01&run=register/run01", "register"
+        )
 
 
 def test_files_may_have_any_name_and_any_text(page: Page, tmp_path: Path) -> None:
@@ -85,14 +87,14 @@ def test_files_may_have_any_name_and_any_text(page: Page, tmp_path: Path) -> Non
     report = tmp_path / "report.html"
     files = [str(tmp_path / name), str(tmp_path / "half.edn")]
     assert run_command(["check", "--model", "register", "--report", str(report), *files]) == 1
-    look(page, report, name)
+    assert_text_is_escaped(page, report, name)
 
 
 def test_a_value_of_a_megabyte_and_ten_thousand_clients(
     page: Page, run: Path, tmp_path: Path
 ) -> None:
-    hostile.crowd(run, tmp_path / "run", 10_000, "<x-evil>" * 125_000)
+    hostile.write_many_clients_run(run, tmp_path / "run", 10_000, "<x-evil>" * 125_000)
     assert run_command(["report", str(tmp_path / "run")]) == 0
     report = tmp_path / "run" / "report.html"
     print(report.stat().st_size)
-    look(page, report, "client 9999")
+    assert_text_is_escaped(page, report, "client 9999")

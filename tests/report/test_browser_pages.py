@@ -62,15 +62,15 @@ def shown(request: pytest.FixtureRequest, page: Page, results: Path, served: str
 
 
 def test_a_page_makes_no_requests_and_logs_nothing(page: Page, shown: str) -> None:
-    assert page.complaints() == []
+    assert page.console_messages() == []
     assert len(page.requests()) == 1, "the page itself"
 
 
 def test_a_page_is_accessible(page: Page, shown: str) -> None:
     page.unfold()
-    found = page.barriers()
+    found = page.accessibility_violations()
     page.look(width=NARROW, dark=True)
-    found += page.barriers()
+    found += page.accessibility_violations()
     assert not found, "\n".join(map(str, found))
 
 

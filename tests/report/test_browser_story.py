@@ -106,4 +106,4 @@ def test_from_a_violation_to_its_operations_and_back(report: Page) -> None:
     assert report.value("location.hash")
     report.browser.back()
     assert report.value(COUNT) != every, "as it was"
-    assert report.complaints() == []
+    assert report.console_messages() == []

@@ -16,7 +16,7 @@ from harness.models.register import Register
 from harness.report.history_page import CheckedHistory, shortened, write_histories
 
 
-def shown(name: str, reads: int, wrong: bool = False) -> CheckedHistory:
+def checked_history(name: str, reads: int, wrong: bool = False) -> CheckedHistory:
     """Return a checked history of a write and some reads, the last of which may be wrong."""
     rows = [("write", 1), *[("read", 1)] * (reads - 1), ("read", 9 if wrong else 1)]
     history = History()
@@ -33,12 +33,12 @@ def page(folder: Path, histories: list[CheckedHistory]) -> str:
     return path.as_uri()
 
 
-def some() -> list[CheckedHistory]:
+def sample_files() -> list[CheckedHistory]:
     broken = Verdict(valid=UNKNOWN, why="/data/c.edn: not a history")
     return [
-        shown("/data/deep/a.edn", 30), shown("/data/b.edn", 4, wrong=True),
+        checked_history("/data/deep/a.edn", 30), checked_history("/data/b.edn", 4, wrong=True),
         CheckedHistory("/data/c.edn", broken, Recorded(History()), failed=True),
-        shown("/data/d.edn", 5),
+        checked_history("/data/d.edn", 5),
     ]  # fmt: skip
 
 
@@ -53,7 +53,7 @@ def heading(browser: Chrome, name: str) -> None:
 
 
 def test_files_are_sorted_searched_and_filtered(browser: Chrome, tmp_path: Path) -> None:
-    browser.get(page(tmp_path, some()))
+    browser.get(page(tmp_path, sample_files()))
     assert names(browser) == ["c.edn", "b.edn", "deep/a.edn", "d.edn"], "the worst first"
     heading(browser, "operations")
     assert names(browser) == ["deep/a.edn", "d.edn", "b.edn", "c.edn"], "by number, the most first"
@@ -70,7 +70,7 @@ def test_files_are_sorted_searched_and_filtered(browser: Chrome, tmp_path: Path)
 
 
 def test_the_table_works_by_keyboard(browser: Chrome, tmp_path: Path) -> None:
-    browser.get(page(tmp_path, some()))
+    browser.get(page(tmp_path, sample_files()))
     browser.find_element(By.CSS_SELECTOR, "[type=search]").send_keys("b.edn", Keys.TAB, Keys.TAB)
     browser.switch_to.active_element.send_keys(Keys.TAB)  # the second heading
     browser.switch_to.active_element.send_keys(Keys.ENTER)
@@ -82,14 +82,16 @@ def test_the_table_works_by_keyboard(browser: Chrome, tmp_path: Path) -> None:
 
 
 def test_a_link_to_a_file_opens_it(browser: Chrome, tmp_path: Path) -> None:
-    browser.get(f"{page(tmp_path, some())}#history-2")
+    browser.get(f"{page(tmp_path, sample_files())}#history-2")
     assert browser.find_element(By.CSS_SELECTOR, "#history-2 .list-part").text
 
 
 def test_many_files_fit(browser: Chrome, tmp_path: Path) -> None:
     """A line each, and never wider than the page, however long their names are."""
     name = "/data/{}/{}.edn"
-    browser.get(page(tmp_path, [shown(name.format("long" * 40, i), 3, i > 90) for i in range(99)]))
+    browser.get(
+        page(tmp_path, [checked_history(name.format("long" * 40, i), 3, i > 90) for i in range(99)])
+    )
     high, wide, room = browser.execute_script(
         "const page = document.documentElement;"
         "return [page.scrollHeight, page.scrollWidth, page.clientWidth]"

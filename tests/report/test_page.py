@@ -198,7 +198,7 @@ def test_the_page_renders_in_a_browser(browser: Chrome, tmp_path: Path) -> None:
 
 
 def test_the_viewer_is_checked_with_the_types_of_the_document() -> None:
-    assert viewer_types.FILE.read_text() == viewer_types.written(), (
+    assert viewer_types.FILE.read_text() == viewer_types.typescript_declarations(), (
         "run python -m tests.support.viewer_types"
     )
 

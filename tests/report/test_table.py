@@ -80,7 +80,9 @@ RECORD = RunRecord(
 )  # fmt: skip
 
 
-def logged(folder: Path, began: str = RECORD.clients_began, **files: str) -> tuple[Logs, list[str]]:
+def logs_and_page_lines(
+    folder: Path, began: str = RECORD.clients_began, **files: str
+) -> tuple[Logs, list[str]]:
     """Return the logs of a run of a second, and their lines as the page has them."""
     for name, text in files.items():
         (folder / "logs" / name).mkdir(parents=True, exist_ok=True)
@@ -102,7 +104,9 @@ def logged(folder: Path, began: str = RECORD.clients_began, **files: str) -> tup
     ],
 )
 def test_log_lines_are_aligned_with_the_history(tmp_path, time) -> None:
-    found, lines = logged(tmp_path, n1=f"{time} here\n  and there\n", guard="nothing with a time\n")
+    found, lines = logs_and_page_lines(
+        tmp_path, n1=f"{time} here\n  and there\n", guard="nothing with a time\n"
+    )
     assert lines == [f"750000\t1\t{time} here", "750000\t1\t  and there"]
     assert [(f.name, f.lines, f.told) for f in found.files] == [
         ("guard/guard.log", 1, 0), ("n1/n1.log", 2, 2),
@@ -110,18 +114,20 @@ def test_log_lines_are_aligned_with_the_history(tmp_path, time) -> None:
 
 
 def test_logs_of_a_simulation_begin_before_its_clients(tmp_path) -> None:
-    _, lines = logged(tmp_path, "1970-01-01T00:00:02+00:00", n1="0.5 n1#1 a\n2.5 n1#1 b\n")
+    _, lines = logs_and_page_lines(
+        tmp_path, "1970-01-01T00:00:02+00:00", n1="0.5 n1#1 a\n2.5 n1#1 b\n"
+    )
     assert lines == ["-1500000\t0\t0.5 n1#1 a", "500000\t0\t2.5 n1#1 b"]
 
 
 def test_logs_of_earlier_releases_are_only_named(tmp_path) -> None:
-    found, lines = logged(tmp_path, "", n1="1797998401.25 n1 a\n")
+    found, lines = logs_and_page_lines(tmp_path, "", n1="1797998401.25 n1 a\n")
     assert (found.files[0].told, lines) == (0, [])
 
 
 def test_long_logs_keep_the_lines_closest_to_events(tmp_path) -> None:
     """The history has no events, so all lines are equally far, and the page has the first ones."""
-    found, lines = logged(
+    found, lines = logs_and_page_lines(
         tmp_path, n1="".join(f"1797998401.{i:06} n1 {'x' * 90}\n" for i in range(20000))
     )
     assert found.files[0].lines == 20000
@@ -140,13 +146,13 @@ def table(browser: Chrome, tmp_path: Path):
         shown = document(RECORD, results, recorded, lambda op: [f"h:k{op.value[0]}"], tmp_path)
         page.write_text(render(shown, tmp_path), encoding="utf-8")
         browser.get(page.as_uri())
-        settled(browser)
+        wait_for_table(browser)
         return browser
 
     return opened
 
 
-def settled(browser: Chrome) -> None:
+def wait_for_table(browser: Chrome) -> None:
     """Wait until the table has applied the filters and has been drawn."""
     browser.set_script_timeout(20)
     browser.execute_async_script("""
@@ -166,7 +172,7 @@ def column(browser: Chrome, name: str) -> list[str]:
     return browser.execute_script(f"return {cells}.map((cell) => cell.textContent)")
 
 
-def ask(browser: Chrome, name: str, text: str) -> None:
+def set_filter(browser: Chrome, name: str, text: str) -> None:
     """Set or clear one of the filter controls."""
     control = browser.find_element(By.XPATH, f"//label[contains(., '{name}')]/*[1]")
     if control.tag_name == "select":
@@ -175,7 +181,7 @@ def ask(browser: Chrome, name: str, text: str) -> None:
         control.send_keys(text)
     else:
         control.send_keys(Keys.CONTROL + "a", Keys.DELETE)
-    settled(browser)
+    wait_for_table(browser)
 
 
 def test_the_table_describes_each_operation(table) -> None:
@@ -235,11 +241,11 @@ def test_filters_and_a_search_choose_operations(table) -> None:
         ("outcome", "failed or unknown", ["write 17"]),
         ("type", "read", ["read order-7"]),
     ]:
-        ask(browser, name, typed)
+        set_filter(browser, name, typed)
         assert column(browser, "what") == expected, (name, typed)
         assert f"{len(expected)} of 41 operations" in browser.page_source
-        ask(browser, name, "")
-    ask(browser, "slowest first", Keys.SPACE)
+        set_filter(browser, name, "")
+    set_filter(browser, "slowest first", Keys.SPACE)
     assert column(browser, "what")[:2] == ["read order-7", "write 39"]
 
 
@@ -249,13 +255,13 @@ def test_the_keyboard_reaches_every_row_of_many(table) -> None:
     assert grid.get_dom_attribute("aria-rowcount") == "3001"
     assert len(column(browser, "what")) < 50
     grid.send_keys(Keys.END, Keys.ARROW_UP)
-    settled(browser)
+    wait_for_table(browser)
     assert column(browser, "what")[-1] == "write 2999"
     marked = browser.find_element(By.CSS_SELECTOR, "[aria-selected=true]")
     assert marked.get_dom_attribute("id") == grid.get_dom_attribute("aria-activedescendant")
     assert marked.get_dom_attribute("aria-rowindex") == "3000"
     grid.send_keys(Keys.ENTER)
-    settled(browser)
+    wait_for_table(browser)
     details = browser.find_element(By.CLASS_NAME, "table-details").text
     assert "line 5997 of history.jsonl" in details
     assert "key\n1\nkey on the server\nh:k1" in details
@@ -263,19 +269,19 @@ def test_the_keyboard_reaches_every_row_of_many(table) -> None:
 
 def test_a_type_is_chosen_by_its_whole_name(table) -> None:
     browser = table(history(*[(f, [1, [1, 2]], "info", None) for f in ("cas", "cas-watch")]))
-    ask(browser, "type", "cas-watch")
+    set_filter(browser, "type", "cas-watch")
     assert column(browser, "kind") == ["cas-watch"]
 
 
 def test_a_jump_marks_the_operation(table) -> None:
     browser = table(history(*[write(n) for n in range(3000)]))
-    ask(browser, "value or error", "5")
+    set_filter(browser, "value or error", "5")
     browser.execute_script("emit('jump', {index: 4000})")
-    settled(browser)
+    wait_for_table(browser)
     marked = browser.find_element(By.CSS_SELECTOR, "[aria-selected=true] .what")
     assert marked.text == "write 2000"
     browser.execute_script("emit('jump', {time: 0})")
-    settled(browser)
+    wait_for_table(browser)
     assert browser.find_element(By.CSS_SELECTOR, "[aria-selected=true] .what").text == "write 0"
 
 
@@ -295,7 +301,7 @@ def test_ten_thousand_clients(table) -> None:
     made = History(Op(n, 0, "invoke", n, "write", [1, n]) for n in range(10_000))
     browser = table(made)
     assert column(browser, "took")[0] == "no reply"
-    ask(browser, "client", "9876")
+    set_filter(browser, "client", "9876")
     assert column(browser, "what") == ["write 9876"]
 
 
@@ -308,13 +314,13 @@ def test_a_table_with_at_most_one_row(table, count) -> None:
 
 def test_details_show_the_nearby_log_lines(table, tmp_path) -> None:
     lines = [f"7:M 23 Dec 2026 05:00:00.{500 + n} * <i>{n}</i>" for n in range(0, 400, 10)]
-    logged(tmp_path, n1="\n".join(lines) + "\n")
+    logs_and_page_lines(tmp_path, n1="\n".join(lines) + "\n")
     browser = table(history(*[write(n) for n in range(20)]))
     browser.execute_script("emit('jump', {index: 30})")  # at 120 ms
     browser.find_element(By.CLASS_NAME, "table-grid").send_keys(Keys.ENTER)
-    settled(browser)
+    wait_for_table(browser)
     browser.find_element(By.CSS_SELECTOR, ".table-details summary").click()
-    settled(browser)
+    wait_for_table(browser)
     text = browser.find_element(By.CLASS_NAME, "table-logs").text
     assert text.startswith(f"−80.0 ms n1\n{lines[4]}\n")
     assert f"\n+0.0 ms n1\n{lines[12]}\n" in text

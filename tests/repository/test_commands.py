@@ -40,7 +40,7 @@ from tests.repository.pages import (
     prose,
 )
 from tests.support.daemon import Daemon
-from tests.support.external_servers import addresses, ask, cluster, sentinels
+from tests.support.external_servers import addresses, cluster, send_command, sentinels
 from tests.support.live import redis_server
 
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
@@ -198,7 +198,7 @@ class Reader:
         ports = [stack.enter_context(redis_server(folder / "0"))]
         for number in range(1, count):
             ports.append(stack.enter_context(redis_server(folder / str(number))))
-            ask(ports[-1], "REPLICAOF", LOOPBACK, ports[0])
+            send_command(ports[-1], "REPLICAOF", LOOPBACK, ports[0])
         return ports
 
     def _serve(self) -> int:
@@ -224,7 +224,7 @@ def printed_verdict(output: str) -> str | None:
     return None
 
 
-def follow(reader: Reader, block: Block, time_limit: str) -> bool:
+def run_shell_block(reader: Reader, block: Block, time_limit: str) -> bool:
     """Run a shell block. Return whether its runs were long enough for the page's promises."""
     verdicts = " ".join(block.values("verdicts")).split()
     commands = [block.replaced(each) for each in block.commands() if block.is_run(each)]
@@ -278,7 +278,7 @@ def save_files(page: str, folder: Path) -> None:
     (folder / "node_modules").symlink_to(ROOT / "node_modules")
 
 
-def promising(page: str) -> set[str]:
+def blocks_with_expected_results(page: str) -> set[str]:
     """Return the places of the shell blocks whose verdicts or output a page promises."""
     found, last = set(), ""
     for block in blocks(page):
@@ -312,7 +312,9 @@ def test_a_page_runs(page: str, in_full: set[str], nothing_left: Path) -> None:
         for block in blocks(page):
             if block.is_shell:
                 (limit,) = block.values("time limit") or [TIME_LIMIT_S]
-                binding = follow(reader, block, "full" if block.where in in_full else limit)
+                binding = run_shell_block(
+                    reader, block, "full" if block.where in in_full else limit
+                )
             if block.language == "console":
                 assert_printed(block, block.text.partition("\n")[2], reader.output)
             elif block.values("output") and binding:
@@ -333,7 +335,7 @@ def assert_program_exists(command: str) -> None:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_no_command_of_a_page_escapes_the_tests(page: str) -> None:
-    text, with_promise = prose(page), promising(page)
+    text, with_promise = prose(page), blocks_with_expected_results(page)
     assert "```" not in text.replace("````", ""), "a fence is indented or not closed"
     assert not re.findall(r"^ {4,}(?:\$ )?(?:harness|python|make) .*", text, re.MULTILINE)
     assert not re.findall(rf"<!-- (?:{'|'.join(MARKS)}).*", text), "a mark is not above a block"
@@ -371,7 +373,7 @@ def test_the_readme_runs_the_application_of_the_tour() -> None:
     assert (readme.values("time limit"), readme.values("verdicts")) == (["full"], ["invalid"])
 
 
-def not_run() -> Iterator[object]:
+def skipped_commands() -> Iterator[object]:
     for page in PAGES:
         for block in shell_blocks(page):
             for number, command in enumerate(block.commands(), 1):
@@ -383,7 +385,7 @@ def not_run() -> Iterator[object]:
             yield pytest.param(harness_arguments(complete), id=f"{page}: {command}")
 
 
-@pytest.mark.parametrize("arguments", [*not_run()])
+@pytest.mark.parametrize("arguments", [*skipped_commands()])
 def test_a_command_that_is_not_run_is_resolved(
     arguments: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -407,7 +409,11 @@ def test_a_command_that_is_not_run_is_resolved(
         return
     with command.make_context(name, options, parent=group) as context:
         if name == "run":
-            given = {key: value for key, value in context.params.items() if key not in hunt.OWN}
+            given = {
+                key: value
+                for key, value in context.params.items()
+                if key not in hunt.EXCLUDED_RUN_OPTIONS
+            }
             given |= {key: context.params[key] for key in ("repeat_s", "expect")}
             run.read_login(given)
             run.read_faults(given)
@@ -415,7 +421,7 @@ def test_a_command_that_is_not_run_is_resolved(
             resolve(run.make_spec(1, **given))
         else:
             given = {p.name: context.params[p.name] for p in run.command.params
-                     if p.expose_value and p.name not in hunt.OWN}  # fmt: skip
+                     if p.expose_value and p.name not in hunt.EXCLUDED_RUN_OPTIONS}  # fmt: skip
             resolve(hunt._hunt_options(seed=1, **given).spec)
 
 

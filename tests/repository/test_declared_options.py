@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.inputs.placement import DECLARED
+from harness.inputs.placement import DECLARED_OPTIONS
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -16,7 +16,7 @@ def named_in(text: str) -> set[str]:
     """Return the declared options that a source names: a flag, a name of several words, or any name
     where it can only be that of the option."""
     found = set()
-    for option in DECLARED:
+    for option in DECLARED_OPTIONS:
         if option.flag not in text and option.name not in text:  # much faster than the patterns
             continue
         patterns = [rf"{option.flag}(?![\w-])", rf"\bplace\.{option.name}\b",

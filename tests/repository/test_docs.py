@@ -22,7 +22,7 @@ from harness.checkers.consistency.sessions import GUARANTEES
 from harness.checkers.isolation import LEVELS, facts
 from harness.environments.ports import LOOPBACK
 from harness.history import History, HistoryWriter, Op
-from harness.points import listening
+from harness.points import collect_marks
 from tests.conftest import server
 from tests.extensions.highest import Highest
 from tests.extensions.live_rate import LiveRate
@@ -94,7 +94,7 @@ def test_the_example_server_echoes_in_a_simulation() -> None:
 
 
 def test_the_example_mark_is_reached() -> None:
-    with listening() as reached:
+    with collect_marks() as reached:
         execute("hunting.md")
     assert list(reached) == ["a primary handed over"]
 
@@ -235,7 +235,7 @@ def test_importing_the_library_loads_nothing_else() -> None:
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == str(
         ["harness", "harness.compat"]
-        + [f"harness.compat.{hook}" for hook in ("imports", "members", "old_names")]
+        + [f"harness.compat.{hook}" for hook in ("imports", "members", "old_members", "old_names")]
     )
 
 

@@ -30,14 +30,14 @@ def test_missing_prerequisite_gives_a_one_line_error(word: str, said: str, tmp_p
     lame = tmp_path / "python"
     lame.write_text(FAILS.format(word=word, python=sys.executable))
     lame.chmod(0o755)
-    assert said in refused(tmp_path, f"PYTHON={lame}")
+    assert said in make_error_line(tmp_path, f"PYTHON={lame}")
 
 
 def test_missing_compiler_gives_a_one_line_error(tmp_path: Path) -> None:
-    assert refused(tmp_path, "CXX=none") == "a C++ compiler is missing: apt install g++"
+    assert make_error_line(tmp_path, "CXX=none") == "a C++ compiler is missing: apt install g++"
 
 
-def refused(folder: Path, *variables: str) -> str:
+def make_error_line(folder: Path, *variables: str) -> str:
     """Run `make` in a copy, whose path has a space, and return its only line but make's own."""
     copy = folder / "a copy"
     copy.mkdir()

@@ -9,8 +9,8 @@ import pytest
 
 from harness.history.record import Results
 from tests.support import surface
-from tests.support.compatibility import missing, split, unfit
-from tests.support.surface import GONE, Lines, fields, losses, read, renewed
+from tests.support.compatibility import missing, signature_incompatibility, split
+from tests.support.surface import GONE, Lines, breaking_changes, fields, read, updated_surface
 
 LISTED = read(surface.LIST.read_text())
 HOW = "keep it working (see harness/compat), or list it under [gone] in surface.txt"
@@ -20,9 +20,11 @@ RELEASES = {"d120ed1": "f8641cadf076", "8f14c01": "2452d4bde74f", "c9740fa9": "8
 
 
 def test_nothing_that_users_rely_on_is_gone() -> None:
-    now = surface.today()
-    lists = surface.releases() | {"any commit": surface.accumulated()}
-    lost = [f"{name}: {each}" for name, lines in lists.items() for each in losses(lines, now)]
+    now = surface.current_surface()
+    lists = surface.releases() | {"any commit": surface.accumulated_surface()}
+    lost = [
+        f"{name}: {each}" for name, lines in lists.items() for each in breaking_changes(lines, now)
+    ]
     assert not lost, "\n".join([*lost, HOW])
 
 
@@ -38,9 +40,11 @@ def test_the_loss_of_any_kind_of_item_is_reported() -> None:
     for section, lines in released.items():
         if section != "names":  # which are looked up in the code
             name = split(lines[0])[0]
-            assert f"[{section}] {name} is gone" in losses({section: lines}, {section: lines[1:]})
+            assert f"[{section}] {name} is gone" in breaking_changes(
+                {section: lines}, {section: lines[1:]}
+            )
     for name in ("harness.Missing", "harness.Spec.missing"):
-        assert losses({"names": [name]}, {}) == [f"[names] {name} is gone"]
+        assert breaking_changes({"names": [name]}, {}) == [f"[names] {name} is gone"]
 
 
 def test_the_type_of_a_fixture_is_public() -> None:
@@ -78,7 +82,7 @@ def test_accepted_removals_have_a_reason_and_are_not_listed_as_present() -> None
 def test_signature_is_compatible_unless_arguments_are_removed_or_required(
     old: str, new: str, problems: list[str]
 ) -> None:
-    assert unfit(old, new) == problems
+    assert signature_incompatibility(old, new) == problems
 
 
 def test_additions_are_compatible_unless_required() -> None:
@@ -118,5 +122,5 @@ def test_a_field_that_is_renamed_or_required_is_noticed() -> None:
 def test_renewing_the_list_adds_and_never_drops() -> None:
     old: Lines = {"commands": ["run", "run --old", "run --seed"], GONE: ["x: why"]}
     less: Lines = {"commands": ["new", "run", "run --seed (required)", "run RUN (required)"]}
-    assert renewed(old, less) == {"commands": ["new", "run", "run --old", "run --seed"],
+    assert updated_surface(old, less) == {"commands": ["new", "run", "run --old", "run --seed"],
                                   GONE: ["x: why"]}  # fmt: skip

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from tests.conftest import ROOT
-from tests.support.clean_system import CleanSystem, lacking
+from tests.support.clean_system import CleanSystem, unavailable_reason
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
 
@@ -22,7 +22,7 @@ def wheel(built: Path) -> Path:
 
 
 def system(folder: Path, wheel: Path, *packages: str) -> CleanSystem:
-    if reason := lacking():
+    if reason := unavailable_reason():
         pytest.skip(reason)
     made = CleanSystem(folder, packages)
     made.provide(wheel)

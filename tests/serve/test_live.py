@@ -18,10 +18,10 @@ from harness import pipeline
 from harness.results import Run
 from harness.serve.app import application
 from harness.spec import Spec
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 from tests.serve.test_serve import EVIL
 from tests.stored.make_runs import ARCHIVE
-from tests.stored.test_runs import SAMPLES, unpacked
+from tests.stored.test_runs import SAMPLES, unpack_archive
 
 
 @pytest.fixture(scope="module")
@@ -127,12 +127,12 @@ def test_a_regenerated_report_has_the_same_content(whole: Run) -> None:
 
 
 def test_reports_of_all_releases_are_shown_with_their_verdicts(tmp_path: Path) -> None:
-    root = unpacked(ARCHIVE, tmp_path)
+    root = unpack_archive(ARCHIVE, tmp_path)
     client = TestClient(application(root, ["127.0.0.1"]), base_url="http://127.0.0.1")
     for name in SAMPLES:
         before = Run(root / name).results.read_bytes()
         page = client.get(f"/runs/{name}/report.html").text
-        verdict = WORDS[msgspec.json.decode(before)["valid"]]
+        verdict = VERDICT_NAMES[msgspec.json.decode(before)["valid"]]
         assert f"<title>{verdict}: " in page, name
         assert Run(root / name).results.read_bytes() == before, "it is not judged again"
 

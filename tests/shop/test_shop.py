@@ -20,9 +20,9 @@ pytestmark = pytest.mark.skipif(
 ARTICLES = ("tea", "coffee", "cocoa")
 STOCK = 100_000
 DAY_S = float(os.environ.get("SHOP_DAY_S", "2"))
-REST_S = 0.01  # between two actions of a customer or packer
-AWAY = (RedisError, RedisClusterException)
-EVENING_S = 20.0
+THINK_TIME_S = 0.01  # between two actions of a customer or packer
+TRANSIENT_ERRORS = (RedisError, RedisClusterException)
+RECOVERY_TIMEOUT_S = 20.0
 
 
 @pytest.fixture(scope="module")
@@ -30,13 +30,13 @@ def shop() -> Shop:
     return Shop(connect())
 
 
-def patiently(query):
+def with_retries(query):
     """Return the result of a query, retrying while the database is unavailable."""
-    deadline = time.monotonic() + EVENING_S
+    deadline = time.monotonic() + RECOVERY_TIMEOUT_S
     while True:
         try:
             return query()
-        except AWAY:
+        except TRANSIENT_ERRORS:
             if time.monotonic() > deadline:
                 raise
         time.sleep(0.2)
@@ -53,23 +53,23 @@ def buy(shop: Shop, customer: str, deadline: float) -> tuple[dict[str, list[str]
             try:
                 token = token or shop.log_in(customer)
                 confirmed[article].append(shop.order(article, customer))
-            except AWAY:
+            except TRANSIENT_ERRORS:
                 failed += 1
-            time.sleep(REST_S)
+            time.sleep(THINK_TIME_S)
     return confirmed, failed, token
 
 
 def pack(shop: Shop, deadline: float) -> None:
     while time.monotonic() < deadline:
         for article in ARTICLES:
-            with suppress(*AWAY):
+            with suppress(*TRANSIENT_ERRORS):
                 shop.pack(article)
-            time.sleep(REST_S)
+            time.sleep(THINK_TIME_S)
 
 
 def test_what_customers_were_told_holds(shop: Shop) -> None:
     for article in ARTICLES:
-        patiently(lambda article=article: shop.stock_up(article, STOCK))
+        with_retries(lambda article=article: shop.stock_up(article, STOCK))
     deadline = time.monotonic() + DAY_S
     customers = [f"customer {n}" for n in range(4)]
     with ThreadPoolExecutor() as people:
@@ -78,12 +78,14 @@ def test_what_customers_were_told_holds(shop: Shop) -> None:
         packing.result()
     orders = [(a, number) for confirmed, _, _ in days for a in ARTICLES for number in confirmed[a]]
     assert orders, "nobody could buy anything"
-    lost = [order for order in orders if patiently(lambda order=order: shop.state(*order)) is None]
+    lost = [
+        order for order in orders if with_retries(lambda order=order: shop.state(*order)) is None
+    ]
     gone = [who for who, (_, _, token) in zip(customers, days, strict=True)
-            if token and patiently(lambda token=token: shop.customer(token)) != who]  # fmt: skip
+            if token and with_retries(lambda token=token: shop.customer(token)) != who]  # fmt: skip
     failed = sum(failures for _, failures, _ in days)
     sold = sum(
-        STOCK - patiently(lambda article=article: shop.left(article)) for article in ARTICLES
+        STOCK - with_retries(lambda article=article: shop.left(article)) for article in ARTICLES
     )
     confirmed = len(orders)  # pytest explains a name in one line, an expression in several
     assert not lost, f"{len(lost)} of {confirmed} confirmed orders are lost: {lost[:3]}"

@@ -24,7 +24,9 @@ def contents(disk: SimulatedDisk) -> Files:
     return {name: disk.read(name) for name in disk.names()}
 
 
-def outcomes(pattern: Callable[[SimulatedDisk], Awaitable[None]], cuts: int = CUTS) -> Counter:
+def power_cut_outcomes(
+    pattern: Callable[[SimulatedDisk], Awaitable[None]], cuts: int = CUTS
+) -> Counter:
     """Count the contents that a power cut leaves after a pattern, over `cuts` seeds."""
     w = world()
     seen: Counter = Counter()
@@ -40,7 +42,7 @@ def outcomes(pattern: Callable[[SimulatedDisk], Awaitable[None]], cuts: int = CU
     return seen
 
 
-async def durable(disk: SimulatedDisk, name: str, data: bytes) -> None:
+async def write_durably(disk: SimulatedDisk, name: str, data: bytes) -> None:
     disk.append(name, data)
     await disk.fsync(name)
     await disk.fsync_dir()
@@ -51,7 +53,7 @@ async def nothing_synced(disk: SimulatedDisk) -> None:
 
 
 def test_unsynced_data_may_be_kept_torn_zeroed_or_lost() -> None:
-    seen = outcomes(nothing_synced)
+    seen = power_cut_outcomes(nothing_synced)
     assert set(seen) == {
         (),
         (("f", b""),),
@@ -68,25 +70,25 @@ async def synced_without_its_name(disk: SimulatedDisk) -> None:
 
 
 def test_a_synced_file_may_lose_its_name_until_the_folder_is_synced() -> None:
-    assert set(outcomes(synced_without_its_name)) == {(), (("f", b"ab"),)}
+    assert set(power_cut_outcomes(synced_without_its_name)) == {(), (("f", b"ab"),)}
 
 
 async def all_synced(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"ab")
+    await write_durably(disk, "f", b"ab")
 
 
 def test_a_file_synced_with_its_name_survives() -> None:
-    assert set(outcomes(all_synced)) == {(("f", b"ab"),)}
+    assert set(power_cut_outcomes(all_synced)) == {(("f", b"ab"),)}
 
 
-async def appended_after(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"ab")
+async def append_after_sync(disk: SimulatedDisk) -> None:
+    await write_durably(disk, "f", b"ab")
     disk.append("f", b"cd")
     disk.append("f", b"ef")
 
 
 def test_later_appends_survive_in_order_the_last_one_torn() -> None:
-    seen = {dict(files)["f"] for files in outcomes(appended_after)}
+    seen = {dict(files)["f"] for files in power_cut_outcomes(append_after_sync)}
     assert seen == {
         b"ab", b"abc", b"abc\0", b"ab\0\0", b"abcd",
         b"abcde", b"abcde\0", b"abcd\0\0", b"abcdef",
@@ -94,7 +96,7 @@ def test_later_appends_survive_in_order_the_last_one_torn() -> None:
 
 
 async def cut_during_the_fsync(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"ab")
+    await write_durably(disk, "f", b"ab")
     disk.append("f", b"c")
     pending = asyncio.ensure_future(disk.fsync("f"))
     await asyncio.sleep(0)
@@ -105,12 +107,12 @@ async def cut_during_the_fsync(disk: SimulatedDisk) -> None:
 
 
 def test_an_fsync_that_has_not_ended_promises_nothing() -> None:
-    seen = {dict(files)["f"] for files in outcomes(cut_during_the_fsync)}
+    seen = {dict(files)["f"] for files in power_cut_outcomes(cut_during_the_fsync)}
     assert seen == {b"ab", b"ab\0", b"abc", b"abc\0", b"abcd"}
 
 
 async def written_during_the_fsync(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"ab")
+    await write_durably(disk, "f", b"ab")
     disk.append("f", b"c")
     pending = asyncio.ensure_future(disk.fsync("f"))
     await asyncio.sleep(0)
@@ -119,19 +121,19 @@ async def written_during_the_fsync(disk: SimulatedDisk) -> None:
 
 
 def test_an_fsync_covers_what_was_written_before_it_began() -> None:
-    seen = {dict(files)["f"] for files in outcomes(written_during_the_fsync)}
+    seen = {dict(files)["f"] for files in power_cut_outcomes(written_during_the_fsync)}
     assert seen == {b"abc", b"abc\0", b"abcd"}
 
 
-async def replaced(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"old")
+async def replace_by_rename(disk: SimulatedDisk) -> None:
+    await write_durably(disk, "f", b"old")
     disk.append("tmp", b"new")
     await disk.fsync("tmp")
     disk.rename("tmp", "f")
 
 
 def test_a_rename_is_atomic() -> None:
-    seen = outcomes(replaced)
+    seen = power_cut_outcomes(replace_by_rename)
     assert set(seen) == {
         (("f", b"old"),),
         (("f", b"old"), ("tmp", b"new")),
@@ -139,55 +141,55 @@ def test_a_rename_is_atomic() -> None:
     }
 
 
-async def replaced_for_good(disk: SimulatedDisk) -> None:
-    await replaced(disk)
+async def replace_and_sync_directory(disk: SimulatedDisk) -> None:
+    await replace_by_rename(disk)
     await disk.fsync_dir()
 
 
 def test_a_rename_survives_the_fsync_of_the_folder() -> None:
-    assert set(outcomes(replaced_for_good)) == {(("f", b"new"),)}
+    assert set(power_cut_outcomes(replace_and_sync_directory)) == {(("f", b"new"),)}
 
 
-async def replaced_carelessly(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"old")
+async def rename_unsynced_file(disk: SimulatedDisk) -> None:
+    await write_durably(disk, "f", b"old")
     disk.append("tmp", b"n")
     disk.rename("tmp", "f")
     await disk.fsync_dir()
 
 
 def test_a_rename_of_unsynced_contents_may_lose_the_old_and_the_new() -> None:
-    seen = {dict(files)["f"] for files in outcomes(replaced_carelessly)}
+    seen = {dict(files)["f"] for files in power_cut_outcomes(rename_unsynced_file)}
     assert seen == {b"", b"\0", b"n"}
 
 
-async def truncated(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"abcd")
+async def truncate_then_append(disk: SimulatedDisk) -> None:
+    await write_durably(disk, "f", b"abcd")
     disk.truncate("f", 2)
     disk.append("f", b"x")
 
 
 def test_a_truncation_comes_before_what_is_appended_after_it() -> None:
-    seen = {dict(files)["f"] for files in outcomes(truncated)}
+    seen = {dict(files)["f"] for files in power_cut_outcomes(truncate_then_append)}
     assert seen == {b"abcd", b"ab", b"ab\0", b"abx"}
 
 
-async def removed(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"ab")
-    await durable(disk, "g", b"cd")
+async def remove_two_files(disk: SimulatedDisk) -> None:
+    await write_durably(disk, "f", b"ab")
+    await write_durably(disk, "g", b"cd")
     disk.remove("f")
     disk.remove("g")
 
 
 def test_a_removal_may_be_undone_until_the_folder_is_synced() -> None:
-    assert set(outcomes(removed)) == {
+    assert set(power_cut_outcomes(remove_two_files)) == {
         (("f", b"ab"), ("g", b"cd")),
         (("g", b"cd"),),
         (),
     }
 
 
-async def failed(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"ab")
+async def sync_after_failed_fsync(disk: SimulatedDisk) -> None:
+    await write_durably(disk, "f", b"ab")
     disk.append("f", b"cd")
     disk.failing_fsyncs = 1
     with pytest.raises(OSError, match="Input/output error") as e:
@@ -199,11 +201,11 @@ async def failed(disk: SimulatedDisk) -> None:
 
 
 def test_an_fsync_after_a_failed_one_saves_only_later_writes() -> None:
-    assert set(outcomes(failed)) == {(("f", b"ab\0\0ef"),)}
+    assert set(power_cut_outcomes(sync_after_failed_fsync)) == {(("f", b"ab\0\0ef"),)}
 
 
-async def two_at_once(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"a")
+async def overlap_two_fsyncs(disk: SimulatedDisk) -> None:
+    await write_durably(disk, "f", b"a")
     disk.append("f", b"b")
     first = asyncio.ensure_future(disk.fsync("f"))
     await asyncio.sleep(0)
@@ -214,7 +216,7 @@ async def two_at_once(disk: SimulatedDisk) -> None:
 
 
 def test_overlapping_fsyncs_save_all_that_each_covers() -> None:
-    seen = {dict(files)["f"] for files in outcomes(two_at_once)}
+    seen = {dict(files)["f"] for files in power_cut_outcomes(overlap_two_fsyncs)}
     assert seen == {b"abc", b"abc\0", b"abcd"}
 
 
@@ -301,7 +303,7 @@ def test_bit_rot_flips_one_bit_permanently() -> None:
 
     async def main() -> None:
         assert disk.flip_bit() is None
-        await durable(disk, "f", bytes(100))
+        await write_durably(disk, "f", bytes(100))
         assert disk.flip_bit() == "f"
         disk.power_cut()
         assert sum(byte.bit_count() for byte in disk.read("f")) == 1
@@ -309,8 +311,8 @@ def test_bit_rot_flips_one_bit_permanently() -> None:
     w.run(main())
 
 
-async def one_of_two_fails(disk: SimulatedDisk) -> None:
-    await durable(disk, "f", b"a")
+async def fail_one_of_two_fsyncs(disk: SimulatedDisk) -> None:
+    await write_durably(disk, "f", b"a")
     disk.fsync_ns = (5_000_000, 5_000_000)
     disk.append("f", b"b")
     slow = asyncio.ensure_future(disk.fsync("f"))
@@ -324,13 +326,13 @@ async def one_of_two_fails(disk: SimulatedDisk) -> None:
 
 
 def test_fsync_that_overlaps_a_failed_fsync_also_fails() -> None:
-    assert set(outcomes(one_of_two_fails, 100)) == {
+    assert set(power_cut_outcomes(fail_one_of_two_fsyncs, 100)) == {
         (("f", b"a"),),
         (("f", b"a\0"),),
     }
 
 
-async def named_during_the_fsync(disk: SimulatedDisk) -> None:
+async def create_file_during_fsync(disk: SimulatedDisk) -> None:
     disk.append("f", b"")
     await disk.fsync("f")
     pending = asyncio.ensure_future(disk.fsync_dir())
@@ -340,13 +342,15 @@ async def named_during_the_fsync(disk: SimulatedDisk) -> None:
 
 
 def test_an_fsync_of_the_folder_covers_the_names_that_were_there_when_it_began() -> None:
-    assert {tuple(n for n, _ in files) for files in outcomes(named_during_the_fsync, 100)} == {
+    assert {
+        tuple(n for n, _ in files) for files in power_cut_outcomes(create_file_during_fsync, 100)
+    } == {
         ("f",),
         ("f", "g"),
     }
 
 
-async def folder_failed(disk: SimulatedDisk) -> None:
+async def fail_directory_fsync(disk: SimulatedDisk) -> None:
     disk.append("f", b"")
     disk.failing_fsyncs = 1
     with pytest.raises(OSError, match="Input/output"):
@@ -354,7 +358,7 @@ async def folder_failed(disk: SimulatedDisk) -> None:
 
 
 def test_an_fsync_of_the_folder_that_failed_promises_nothing() -> None:
-    assert set(outcomes(folder_failed, 100)) == {(), (("f", b""),)}
+    assert set(power_cut_outcomes(fail_directory_fsync, 100)) == {(), (("f", b""),)}
 
 
 def test_durations_and_losses_of_disks_depend_on_the_seed() -> None:
@@ -363,7 +367,7 @@ def test_durations_and_losses_of_disks_depend_on_the_seed() -> None:
         disk = w.disk("a")
 
         async def main() -> None:
-            await durable(disk, "f", b"")
+            await write_durably(disk, "f", b"")
             disk.append("f", bytes(range(1, 200)))
             disk.power_cut()
 

@@ -24,7 +24,7 @@ Main = Callable[[Host], Coroutine[Any, Any, None]]
 Run = Callable[[Main], None]
 
 
-def simulated(main: Main) -> None:
+def run_on_simulated_host(main: Main) -> None:
     w = world("self", "other")
     errors: list[BaseException] = []
 
@@ -49,7 +49,7 @@ def simulated(main: Main) -> None:
         raise errors[0]
 
 
-def real(folder: Path, main: Main) -> None:
+def run_on_real_host(folder: Path, main: Main) -> None:
     port = Ports().take()
     peers = {"self": ("127.0.0.1", port), "other": ("127.0.0.1", 1)}
     host = RealHost("self", peers["self"], peers, folder)
@@ -62,12 +62,12 @@ def real(folder: Path, main: Main) -> None:
 @pytest.fixture(params=["simulated", "real on uvloop", "real on asyncio"])
 def run(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     if request.param == "simulated":
-        return simulated
+        return run_on_simulated_host
     if request.param == "real on asyncio":
         monkeypatch.setitem(sys.modules, "uvloop", None)
     else:
         pytest.importorskip("uvloop")
-    return lambda main: real(tmp_path, main)
+    return lambda main: run_on_real_host(tmp_path, main)
 
 
 def test_a_host_has_a_name_and_the_addresses_of_the_others(run: Run) -> None:

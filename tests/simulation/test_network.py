@@ -634,7 +634,7 @@ def test_connections_that_a_process_may_open() -> None:
     assert errors == ["ConnectionRefusedError", "gaierror", "10.0.0.2"]
 
 
-def arrivals(seed: int, count: int = 300, **given: int) -> list[int]:
+def sample_latencies(seed: int, count: int = 300, **given: int) -> list[int]:
     """Return the latencies of `count` segments on a link, in nanoseconds."""
     w = world(seed=seed, delays=Delays(low_ns=1000, high_ns=2000, **given))
     link = w.network.link("a", "b")
@@ -642,11 +642,11 @@ def arrivals(seed: int, count: int = 300, **given: int) -> list[int]:
 
 
 def test_latency_is_drawn_from_the_seed_and_sometimes_long() -> None:
-    assert arrivals(1) == arrivals(1) != arrivals(2)
-    plain = arrivals(1, slow_per_1024=0)
+    assert sample_latencies(1) == sample_latencies(1) != sample_latencies(2)
+    plain = sample_latencies(1, slow_per_1024=0)
     assert all(1000 <= took < 2000 for took in plain)
     assert len(set(plain)) > 100
-    slow = [took for took in arrivals(1, 2000, slow_per_1024=100) if took >= 2000]
+    slow = [took for took in sample_latencies(1, 2000, slow_per_1024=100) if took >= 2000]
     assert 100 < len(slow) < 300
     assert max(slow) > 15_000
 

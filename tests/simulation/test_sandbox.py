@@ -19,7 +19,7 @@ from harness.simulation.loop import SimulationEscape
 from tests.simulation.worlds import start, world
 
 
-def draws(seed: int) -> list:
+def sample_randomness_and_time(seed: int) -> list:
     """Return what a process and the harness get from every source of randomness and time."""
     w = world(seed=seed)
     drawn: list = []
@@ -47,8 +47,8 @@ def draws(seed: int) -> list:
 
 
 def test_randomness_and_time_depend_on_the_seed() -> None:
-    assert draws(1) == draws(1)
-    one, other = draws(1), draws(2)
+    assert sample_randomness_and_time(1) == sample_randomness_and_time(1)
+    one, other = sample_randomness_and_time(1), sample_randomness_and_time(2)
     assert one[0] != other[0]
     half = len(one) // 2
     assert one[half] != other[half], "the host's own stream"
@@ -118,7 +118,7 @@ def make_socket() -> None:
     socket.socket()
 
 
-def look_up() -> None:
+def resolve_hostname() -> None:
     socket.gethostbyname("localhost")
 
 
@@ -136,7 +136,15 @@ def ask_for_the_name() -> None:
 
 @pytest.mark.parametrize(
     "call",
-    [start_thread, sleep, make_socket, look_up, run_program, wait_for_a_thread, ask_for_the_name],
+    [
+        start_thread,
+        sleep,
+        make_socket,
+        resolve_hostname,
+        run_program,
+        wait_for_a_thread,
+        ask_for_the_name,
+    ],
 )
 def test_calls_to_the_outside_raise(call) -> None:
     async def main() -> None:

@@ -14,7 +14,7 @@ NO_LARGE_SAMPLES = f"no larger samples in {LARGE_SAMPLES}: set HARNESS_STORED_SA
 SAFELY = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
 
 
-def anonymous(info: tarfile.TarInfo) -> tarfile.TarInfo:
+def strip_owner_and_mtime(info: tarfile.TarInfo) -> tarfile.TarInfo:
     """Remove the owner and the time from a member of an archive."""
     info.uid = info.gid = info.mtime = 0
     info.uname = info.gname = ""

@@ -3,8 +3,8 @@
     cd TREE && its/bin/python path/to/command_lines.py RELEASE
 
 TREE is a checkout of the release, and its Python has that release installed. The result goes to
-`command-lines-RELEASE.json`, beside this file. `meaning` works with every release and with today's
-code, and never runs a command.
+`command-lines-RELEASE.json`, beside this file. `resolve_command_line` works with every release and
+with today's code, and never runs a command.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ FOLDERS = ("results/matrix/BEFORE", "results/matrix/AFTER", "A", "B", "RUN")
 CALL = re.compile(r"(?:^|[ /(])harness ([a-z]+\b(?:[^)'\"`|;>&#]|'[^']*'|\"[^\"]*\")*)")
 
 
-class Reached(BaseException):
+class LaunchIntercepted(BaseException):
     """Stops a command where it would start something. The argument is what it would start."""
 
 
-def documented(root: Path) -> Iterator[str]:
+def documented_commands(root: Path) -> Iterator[str]:
     """Yield the arguments of each `harness` command in shell blocks and in inline code."""
     for path in sorted(root.rglob("*.md")):
         text = path.read_text()
@@ -64,7 +64,7 @@ def documented(root: Path) -> Iterator[str]:
                 yield shlex.join(shlex.split(complete))
 
 
-def meaning(arguments: list[str]) -> dict[str, Any]:
+def resolve_command_line(arguments: list[str]) -> dict[str, Any]:
     """Return the specifications of the runs that a command line starts, under "specs", and the
     values of its other options, by flag. The working directory needs `write_files`."""
     name, *options = arguments
@@ -81,16 +81,18 @@ def meaning(arguments: list[str]) -> dict[str, Any]:
         if name in ("run", "hunt", "up", "matrix") and values.get("resume") is None:
             own = ("test-count", "repeat", "junit", "baseline", "results", "jobs", "at-once",
                    "scheduler", "name", "reuse", "json", "allow-unknown", "trace")  # fmt: skip
-            values = {flag: values[flag] for flag in own if flag in values} | _started(context)
+            values = {flag: values[flag] for flag in own if flag in values} | _intercept_launch(
+                context
+            )
     found: dict[str, Any] = json.loads(json.dumps(values, default=str))
     return found
 
 
-def _started(context: click.Context) -> dict[str, Any]:
+def _intercept_launch(context: click.Context) -> dict[str, Any]:
     """Run a command up to the call that would start something, and return what that is."""
 
     def stop(*arguments: Any, **_: Any) -> NoReturn:
-        raise Reached(arguments)
+        raise LaunchIntercepted(arguments)
 
     def refuse(*_: object, **__: object) -> NoReturn:
         raise AssertionError("resolving a command must not start or contact anything")
@@ -109,13 +111,15 @@ def _started(context: click.Context) -> dict[str, Any]:
             stack.enter_context(mock.patch.object(module, "workers"))
         try:
             context.command.invoke(context)
-        except Reached as reached:
+        except LaunchIntercepted as reached:
             first, second, *_ = reached.args[0]
         else:
             raise AssertionError(f"harness {name} started nothing")
     if name == "matrix":
         runs = [cell.argv(Path("results")) for cell in getattr(first, "cells", first)]
-        return {"specs": [meaning(argv[argv.index("run") :])["specs"][0] for argv in runs]}
+        return {
+            "specs": [resolve_command_line(argv[argv.index("run") :])["specs"][0] for argv in runs]
+        }
     if name == "hunt":
         asked = msgspec.to_builtins(first.asked)
         return {"specs": [asked.pop("spec")], **asked}
@@ -134,10 +138,10 @@ def main(release: str) -> None:
     rows = {}
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
         write_files(Path(folder))
-        (default,) = meaning(["run"])["specs"]
-        for line in sorted(set(documented(root))):
+        (default,) = resolve_command_line(["run"])["specs"]
+        for line in sorted(set(documented_commands(root))):
             try:
-                rows[line] = found = meaning(shlex.split(line))
+                rows[line] = found = resolve_command_line(shlex.split(line))
             except Exception as e:  # a fragment, or a line with placeholders
                 print(f"the release itself rejects: harness {line}: {e!r}")
                 continue

@@ -16,7 +16,7 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.stored import SAFELY, anonymous
+from tests.stored import SAFELY, strip_owner_and_mtime
 
 ARCHIVE = Path(__file__).with_name("runs.tar.xz")
 KEPT = ("test.json", "history.jsonl", "results.json", "hashes.json")
@@ -63,7 +63,7 @@ def execute(folder: Path, *command: str) -> None:
 def pack(archive: Path, root: Path, files: Iterable[Path]) -> None:
     with tarfile.open(archive, "w:xz", preset=9) as packed:
         for file in sorted(files):
-            packed.add(file, file.relative_to(root), filter=anonymous)
+            packed.add(file, file.relative_to(root), filter=strip_owner_and_mtime)
 
 
 def make_runs(commit: str, harness: str) -> None:

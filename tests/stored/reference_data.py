@@ -30,12 +30,12 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from harness.environments.ports import Ports
-from tests.stored import SAFELY, anonymous
+from tests.stored import SAFELY, strip_owner_and_mtime
 
 HERE = Path(__file__).parent
 RELEASES = ("d120ed1", "8f14c01", "c9740fa9")
 AZS = ("az1", "az2", "az3")
-EVERY = 40  # entries between snapshots
+SNAPSHOT_INTERVAL = 40  # entries between snapshots
 LIBRARY = "#!lua name=stored\nredis.register_function('answer', function() return 42 end)"
 YEAR_2100_MS = 4_102_444_800_000
 READS: dict[bytes, tuple[str, ...]] = {  # by type; the key comes after the first word
@@ -45,7 +45,7 @@ READS: dict[bytes, tuple[str, ...]] = {  # by type; the key comes after the firs
 }  # fmt: skip
 
 
-def unpacked(release: str, to: Path) -> Path:
+def unpack_release_data(release: str, to: Path) -> Path:
     """Unpack the data of a release into a folder; return it."""
     with tarfile.open(HERE / f"reference-{release}.tar.xz") as archive:
         archive.extractall(to, **SAFELY)
@@ -81,7 +81,7 @@ class Cluster:
     Their data is in the folders `az1` to `az3` and `objects`, and their output in `NAME.log`.
     """
 
-    def __init__(self, folder: Path, python: str, every: int = EVERY) -> None:
+    def __init__(self, folder: Path, python: str, every: int = SNAPSHOT_INTERVAL) -> None:
         """`every`: entries between snapshots; 0: there are none."""
         self.folder = folder
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -186,10 +186,14 @@ def is_trimmed(folder: Path) -> bool:
     return not list(folder.glob(f"az?/*segment-000000-{1:020}"))
 
 
-def make(python: str, archive: Path) -> None:
+def make_release_archive(python: str, archive: Path) -> None:
     """Write sample data with an installed release, and archive it."""
     with tempfile.TemporaryDirectory() as where, tarfile.open(archive, "w:xz", preset=9) as out:
-        for state, every in (("whole", 0), ("trimmed", EVERY), ("functions", EVERY)):
+        for state, every in (
+            ("whole", 0),
+            ("trimmed", SNAPSHOT_INTERVAL),
+            ("functions", SNAPSHOT_INTERVAL),
+        ):
             if state == "functions" and any(old in archive.name for old in RELEASES[:2]):
                 continue
             folder = Path(where, state)
@@ -213,8 +217,8 @@ def make(python: str, archive: Path) -> None:
             (folder / "digests.json").write_text(json.dumps(found, sort_keys=True))
             for name in (*AZS, "objects", "digests.json"):
                 if (folder / name).exists():
-                    out.add(folder / name, f"{state}/{name}", filter=anonymous)
+                    out.add(folder / name, f"{state}/{name}", filter=strip_owner_and_mtime)
 
 
 if __name__ == "__main__":
-    make(sys.argv[1], Path(sys.argv[2]))
+    make_release_archive(sys.argv[1], Path(sys.argv[2]))

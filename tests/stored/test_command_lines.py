@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from harness.spec import Spec
-from tests.stored.command_lines import meaning, write_files
+from tests.stored.command_lines import resolve_command_line, write_files
 
 COUNTS = {"d120ed1": 20, "8f14c01": 70, "c9740fa9": 126}
 SWARM = "run --target memorydb --env simulated --workload transactions --nemesis all --seed 7"
@@ -52,7 +52,10 @@ def test_documented_command_lines_keep_their_meaning(
     for line, old in frozen["lines"].items():
         if "specs" in old:
             old["specs"] = [default | spec for spec in old["specs"]]
-        expected, today = with_known_changes(release, line, old), meaning(shlex.split(line))
+        expected, today = (
+            with_known_changes(release, line, old),
+            resolve_command_line(shlex.split(line)),
+        )
         for before, now in zip(expected.pop("specs", ()), today.get("specs", ()), strict=True):
             assert {field: now[field] for field in before} == before, line
         assert {flag: today[flag] for flag in expected} == expected, line

@@ -17,7 +17,7 @@ from harness.results.listing import entries
 from harness.running.plan import read_plan
 
 
-def written(path: Path, **data: object) -> Run:
+def write_run_record(path: Path, **data: object) -> Run:
     path.mkdir(parents=True)
     (path / "test.json").write_text(json.dumps(data))
     (path / "history.jsonl").write_text("")
@@ -28,7 +28,7 @@ def written(path: Path, **data: object) -> Run:
 def test_run_in_a_newer_format_is_rejected(
     command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    run = written(tmp_path / "run", format=FORMAT + 1, spec="of another shape")
+    run = write_run_record(tmp_path / "run", format=FORMAT + 1, spec="of another shape")
     assert run_command([command, str(run.path)]) == 254
     (line,) = capsys.readouterr().err.splitlines()
     assert line.endswith(
@@ -38,7 +38,7 @@ def test_run_in_a_newer_format_is_rejected(
 
 
 def test_run_in_a_newer_format_is_marked_in_the_listing(tmp_path: Path) -> None:
-    written(tmp_path / "a" / "run", format=FORMAT + 1, spec="of another shape")
+    write_run_record(tmp_path / "a" / "run", format=FORMAT + 1, spec="of another shape")
     (entry,) = entries(tmp_path)
     assert (entry.path, entry.verdict) == ("a/run", "error")
     assert "update harness" in entry.why
@@ -70,7 +70,7 @@ def test_baseline_may_have_a_format_version(tmp_path: Path) -> None:
     {"format": 1, "spec": {"target": "redis", "workload": "set"}}, {"format": FORMAT, "spec": {}},
 ])  # fmt: skip
 def test_malformed_record_is_rejected_with_its_location(content: dict, tmp_path: Path) -> None:
-    run = written(tmp_path / "run", **content)
+    run = write_run_record(tmp_path / "run", **content)
     with pytest.raises(UsageError, match=r"run/test\.json does not describe a run"):
         run.read_record()
 
@@ -80,7 +80,7 @@ def test_verdict_inputs_are_read_from_legacy_fields(tmp_path: Path) -> None:
     spec = {"target": "no:Such", "workload": "no:Such"}
     info = {"target": {"target": "such", "version": "1"}, "environment": {"environment": "local"}}
     wrote = {"promises": ["log"], "minimum": {"read": 5}, "harms": {"no:Fault": ["disks"]}}
-    run = written(tmp_path / "run", format=2, command="", spec=spec, **info, **wrote)
+    run = write_run_record(tmp_path / "run", format=2, command="", spec=spec, **info, **wrote)
     asked = run.read_record().asked
     assert asked is not None
     assert (asked.promises, asked.minimum, asked.harms) == tuple(wrote.values())

@@ -17,12 +17,12 @@ from redis.asyncio import Redis
 
 from harness.host import Disk
 from targets.engine.serialization.rdb_file import Loader
-from targets.memorydb_py.log.earlier import take_over
-from targets.memorydb_py.log.share import Share
+from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
+from targets.memorydb_py.log.scoped_host import LogScopedHost
 from targets.memorydb_py.log.store import Meta, Store
-from targets.memorydb_py.snapshots.objects import ObjectsOf
+from targets.memorydb_py.snapshots.objects import ShardObjectStore
 from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFELY
-from tests.stored.reference_data import AZS, RELEASES, digests, unpacked
+from tests.stored.reference_data import AZS, RELEASES, digests, unpack_release_data
 from tests.support.exploration import seeds, soak
 from tests.targets.memorydb_py.logs import Logs
 from tests.targets.memorydb_py.memory_store import MemoryStore
@@ -43,12 +43,12 @@ async def write(disk: Any, files: Mapping[str, bytes]) -> None:
     await disk.fsync_dir()
 
 
-class Stored(Shards):
+class PreloadedShard(Shards):
     """A shard in the simulation whose disks have the data of a folder."""
 
     def __init__(self, seed: object, folder: Path, **given: Any) -> None:
         self.store = MemoryStore()
-        super().__init__(seed, options=SHORT, objects=ObjectsOf(self.store, "s1"), **given)
+        super().__init__(seed, options=SHORT, objects=ShardObjectStore(self.store, "s1"), **given)
         self.folder = folder
         if (folder / "objects").exists():
             self.store.objects |= files_in(folder / "objects")
@@ -86,11 +86,11 @@ def test_data_of_an_earlier_release_loads_completely(
     release: str, state: str, tmp_path: Path
 ) -> None:
     """Every key is there, in every node; the log goes on, and newer snapshots replace the old."""
-    folder = unpacked(release, tmp_path) / state
+    folder = unpack_release_data(release, tmp_path) / state
     expected = json.loads((folder / "digests.json").read_text())
     assert len(expected) > 90
 
-    async def scenario(shards: Stored) -> None:
+    async def scenario(shards: PreloadedShard) -> None:
         await shards.copy()
         for name in shards.names:
             shards.start_node(name)
@@ -113,16 +113,16 @@ def test_data_of_an_earlier_release_loads_completely(
         assert len(found) == len(expected) + 10
         assert not shards.exits
 
-    Stored(0, folder).run(scenario, begin=False)
+    PreloadedShard(0, folder).run(scenario, begin=False)
 
 
 def test_functions_are_restored_from_a_released_snapshot(tmp_path: Path) -> None:
-    folder = unpacked("c9740fa9", tmp_path) / "functions"
+    folder = unpack_release_data("c9740fa9", tmp_path) / "functions"
     assert not any(b"register_function" in file.read_bytes() for file in folder.glob("az?/*"))
     for file in files_in(folder / "objects").values():
         assert Loader(file).auxiliary[b"memorydb-format"] == b"3"
 
-    async def scenario(shards: Stored) -> None:
+    async def scenario(shards: PreloadedShard) -> None:
         await shards.copy()
         for az in AZS:
             shards.start(az)
@@ -131,14 +131,14 @@ def test_functions_are_restored_from_a_released_snapshot(tmp_path: Path) -> None
         assert await shards.digests() == json.loads((folder / "digests.json").read_text())
         assert await (await shards.to_primary()).ask("FCALL answer 0") == 42
 
-    Stored(0, folder).run(scenario, begin=False)
+    PreloadedShard(0, folder).run(scenario, begin=False)
 
 
 class Crash(BaseException):
     """The machine stops."""
 
 
-class Stopping:
+class CrashingDisk:
     """A disk that crashes the machine after a set number of changes or syncs."""
 
     def __init__(self, disk: Disk, steps: int) -> None:
@@ -176,22 +176,22 @@ class Stopping:
         self._step()
 
 
-async def opened(host: Any, disk: Any) -> tuple[Meta, list[Any]]:
+async def open_log_store(host: Any, disk: Any) -> tuple[Meta, list[Any]]:
     """Open the data on a disk as an AZ does; return its metadata and records."""
     was, host.disk = host.disk, disk
     try:
-        await take_over(host, ["s1"], create=False)
-        store = Store(Share(host, "s1"), AZS, lambda: None)
+        await upgrade_data_directory(host, ["s1"], create=False)
+        store = Store(LogScopedHost(host, "s1"), AZS, lambda: None)
         await store.open(create=False)
     finally:
         host.disk = was
     return store.meta, [store.record(i) for i in range(store.base.index + 1, store.last + 1)]
 
 
-async def crashes(host: Any, after: int, *, power: bool) -> bool:
+async def open_and_crash(host: Any, after: int, *, power: bool) -> bool:
     """Open the data and crash after `after` steps. Return whether the crash was reached."""
     try:
-        await opened(host, Stopping(host.disk, after))
+        await open_log_store(host, CrashingDisk(host.disk, after))
     except Crash:
         if power:
             host.disk.power_cut()
@@ -199,20 +199,20 @@ async def crashes(host: Any, after: int, *, power: bool) -> bool:
     return False
 
 
-async def crash_everywhere(host: Any, files: Mapping[str, bytes], *, power: bool) -> int:
+async def crash_at_every_step(host: Any, files: Mapping[str, bytes], *, power: bool) -> int:
     """Crash after each step of opening some files, and after each step of opening what is left;
     return the number of steps."""
     await write(host.disk, files)
-    expected = await opened(host, host.disk)
+    expected = await open_log_store(host, host.disk)
     assert len(expected[1]) > 30
     for first in itertools.count(1):
         for second in itertools.count(1):
             host.disk.wipe()
             await write(host.disk, files)
-            if not await crashes(host, first, power=power):
+            if not await open_and_crash(host, first, power=power):
                 return first - 1
-            again = await crashes(host, second, power=power)
-            assert await opened(host, host.disk) == expected, (first, second)
+            again = await open_and_crash(host, second, power=power)
+            assert await open_log_store(host, host.disk) == expected, (first, second)
             if not again:
                 break
     raise AssertionError
@@ -224,14 +224,14 @@ async def crash_everywhere(host: Any, files: Mapping[str, bytes], *, power: bool
 def test_a_crash_after_any_step_of_opening_loses_nothing(
     release: str, state: str, power: bool, tmp_path: Path
 ) -> None:
-    files = files_in(unpacked(release, tmp_path) / state / "az2")
+    files = files_in(unpack_release_data(release, tmp_path) / state / "az2")
 
     async def scenario(logs: Logs) -> None:
         done: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
         async def main(host: Any) -> None:
             try:
-                done.set_result(await crash_everywhere(host, files, power=power))
+                done.set_result(await crash_at_every_step(host, files, power=power))
             except BaseException as e:
                 done.set_exception(e)
 
@@ -251,9 +251,9 @@ def test_machines_that_fail_while_old_data_are_opened_lose_nothing(
     """AZs are killed, or lose power, at any moment of their first starts, so that one may have
     today's files when another has not."""
     rng = random.Random(seed)
-    folder = unpacked("d120ed1", tmp_path) / rng.choice(["whole", "trimmed"])
+    folder = unpack_release_data("d120ed1", tmp_path) / rng.choice(["whole", "trimmed"])
 
-    async def scenario(shards: Stored) -> None:
+    async def scenario(shards: PreloadedShard) -> None:
         await shards.copy()
         for _ in range(20):
             az = rng.choice(AZS)
@@ -273,7 +273,7 @@ def test_machines_that_fail_while_old_data_are_opened_lose_nothing(
         assert not shards.exits
         assert not any("wiped" in line for line in shards.lines)
 
-    Stored(seed, folder).run(scenario, begin=False)
+    PreloadedShard(seed, folder).run(scenario, begin=False)
 
 
 async def value_of(client: Redis, key: bytes, kind: str) -> Any:
@@ -301,7 +301,7 @@ def test_large_database_of_the_first_release_loads_completely(tmp_path: Path) ->
         packed.extractall(tmp_path, **SAFELY)
     expected = json.loads((tmp_path / "data" / "digest-old.json").read_text())
 
-    async def scenario(shards: Stored) -> None:
+    async def scenario(shards: PreloadedShard) -> None:
         await shards.copy()
         for az in AZS:
             shards.start(az)
@@ -317,4 +317,4 @@ def test_large_database_of_the_first_release_loads_completely(tmp_path: Path) ->
                 found[key.decode("latin1")] = hashlib.sha1(text).hexdigest()[:12]
         assert found == expected
 
-    Stored(0, tmp_path / "data", nodes=1).run(scenario, begin=False)
+    PreloadedShard(0, tmp_path / "data", nodes=1).run(scenario, begin=False)

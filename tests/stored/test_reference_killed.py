@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 import redis.exceptions as rx
 
-from tests.stored.reference_data import AZS, Cluster, unpacked
+from tests.stored.reference_data import AZS, Cluster, unpack_release_data
 from tests.support.exploration import seeds
 
 pytestmark = pytest.mark.real
@@ -73,7 +73,7 @@ def test_azs_are_killed_while_they_open_old_data(tmp_path: Path) -> None:
     for round in ROUNDS:
         rng = random.Random(round)
         state = ["trimmed", "whole"][round % 2]
-        folder = unpacked("d120ed1", tmp_path / str(round)) / state
+        folder = unpack_release_data("d120ed1", tmp_path / str(round)) / state
         cluster = Cluster(folder, sys.executable)
         writer = Writer(cluster)
         try:

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from targets.engine.serialization.rdb_file import Loader, assemble
-from tests.stored.reference_data import Cluster, unpacked
+from tests.stored.reference_data import Cluster, unpack_release_data
 
 pytestmark = pytest.mark.real
 
 
-def newer(file: bytes) -> bytes:
+def with_newer_format(file: bytes) -> bytes:
     """Return a snapshot as a later release may write it."""
     loader = Loader(file)
     return assemble(loader.body, loader.auxiliary | {b"memorydb-format": b"4"})
@@ -33,9 +33,9 @@ def ended(cluster: Cluster, name: str, within_s: float = 30.0) -> tuple[int | No
 
 def test_node_exits_on_snapshots_of_a_newer_release(tmp_path: Path) -> None:
     """It does not start empty, although it could follow the rest of the log."""
-    folder = unpacked("8f14c01", tmp_path) / "trimmed"
+    folder = unpack_release_data("8f14c01", tmp_path) / "trimmed"
     for file in (folder / "objects").iterdir():
-        file.write_bytes(newer(file.read_bytes()))
+        file.write_bytes(with_newer_format(file.read_bytes()))
     cluster = Cluster(folder, sys.executable)
     try:
         cluster.start("az1", "az2", "az3", "n1")
@@ -47,7 +47,7 @@ def test_node_exits_on_snapshots_of_a_newer_release(tmp_path: Path) -> None:
 
 
 def test_an_az_names_the_folder_that_it_cannot_open(tmp_path: Path) -> None:
-    folder = unpacked("d120ed1", tmp_path) / "whole"
+    folder = unpack_release_data("d120ed1", tmp_path) / "whole"
     shutil.copy(folder / "digests.json", folder / "az1" / "meta")
     cluster = Cluster(folder, sys.executable)
     try:

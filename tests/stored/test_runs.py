@@ -34,7 +34,7 @@ from harness.verdicts import UNKNOWN
 from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFELY
 from tests.stored.make_runs import ARCHIVE, WORKLOADS
 from tests.support.exploration import SEED, amount, soak
-from tests.support.headlines import faults_of
+from tests.support.headlines import headline_problems
 from tests.support.surface import keys
 
 LARGE = LARGE_SAMPLES / "runs-d120ed1.tar.xz"
@@ -49,16 +49,16 @@ MENDED = {
 }
 
 
-def names(archive: Path) -> list[str]:
+def archived_run_names(archive: Path) -> list[str]:
     """Return the folders of the runs in an archive."""
     with tarfile.open(archive) as packed:
         return [str(Path(n).parent) for n in packed.getnames() if n.endswith("/test.json")]
 
 
-SAMPLES = names(ARCHIVE)
+SAMPLES = archived_run_names(ARCHIVE)
 
 
-def unpacked(archive: Path, into: Path) -> Path:
+def unpack_archive(archive: Path, into: Path) -> Path:
     with tarfile.open(archive) as packed:
         packed.extractall(into, **SAFELY)
     return into
@@ -66,7 +66,7 @@ def unpacked(archive: Path, into: Path) -> Path:
 
 @pytest.fixture(scope="module")
 def samples(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpacked(ARCHIVE, tmp_path_factory.mktemp("samples"))
+    return unpack_archive(ARCHIVE, tmp_path_factory.mktemp("samples"))
 
 
 def sample(samples: Path, begin: str) -> Path:
@@ -74,7 +74,7 @@ def sample(samples: Path, begin: str) -> Path:
     return samples / next(name for name in SAMPLES if name.startswith(begin))
 
 
-def judged_claims(results: Results) -> dict[str, object]:
+def property_verdicts(results: Results) -> dict[str, object]:
     """Return the verdict of each checked property, keyed by its current name."""
     now = {"absent-for-ever": "ttl"}
     return {now.get(name, name): c.valid for name, c in results.claims.items() if c.judged}
@@ -84,12 +84,12 @@ def check_again(run: Run, mended: Mapping[str, tuple[bool, str]] | None = None) 
     """Recheck and report a run. Assert that its verdicts are unchanged, except for `mended`."""
     before, changed = run.read_results(), {name: v for name, (v, _) in (mended or {}).items()}
     fields = set(keys("", json.loads(run.results.read_text())["claims"]))
-    judged = pipeline.judge_again(run)
+    judged = pipeline.recheck_run(run)
     claims = msgspec.to_builtins(judged.results.claims)
     if json.loads(run.test.read_text()).get("format"):  # for d120ed1 see [gone] in surface.txt
         assert fields - set(keys("", claims)) == set(), "released fields of the evidence"
     now = {name: claim.valid for name, claim in judged.results.claims.items()}
-    assert now.items() >= (judged_claims(before) | changed).items()
+    assert now.items() >= (property_verdicts(before) | changed).items()
     assert judged.results.valid == worst([before.valid, *changed.values()]), judged.results.why
     pipeline.report(judged)
     assert f"{judged.record.spec.target} {judged.record.spec.workload}" in run.report.read_text()
@@ -106,14 +106,14 @@ def is_routine(name: str) -> bool:
 def test_a_stored_run_has_the_verdict_that_it_had(name: str, samples: Path) -> None:
     results = check_again(Run(samples / name), MENDED.get(name.rpartition("/")[0]))
     if results.valid is False:  # of almost every workload
-        assert faults_of(results.headline or "") == [], results.headline
+        assert headline_problems(results.headline or "") == [], results.headline
 
 
 @pytest.mark.soak
 @pytest.mark.skipif(not LARGE.exists(), reason=NO_LARGE_SAMPLES)
 def test_larger_runs_have_the_verdicts_that_they_had(tmp_path: Path) -> None:
-    unpacked(LARGE, tmp_path)
-    for name in names(LARGE):
+    unpack_archive(LARGE, tmp_path)
+    for name in archived_run_names(LARGE):
         check_again(Run(tmp_path / name))
 
 
@@ -122,12 +122,12 @@ def test_run_killed_at_any_moment_can_be_checked(samples: Path, tmp_path: Path) 
     rng = random.Random(SEED or 1)
     for name in rng.sample(SAMPLES, amount(6, len(SAMPLES))):
         run = Run(shutil.copytree(samples / name, tmp_path / name))
-        whole = pipeline.judge_again(run).results
+        whole = pipeline.recheck_run(run).results
         written = run.history.read_bytes()
         notes = written.index(b'"f":"end"')  # what is written last is what is there only in parts
         for end in (rng.randrange(len(written)), rng.randrange(notes * 9 // 10, notes)):
             run.history.write_bytes(written[:end])
-            valid = pipeline.judge_again(run).results.valid
+            valid = pipeline.recheck_run(run).results.valid
             assert valid == UNKNOWN or (valid is whole.valid is False), (name, end)
 
 
@@ -173,7 +173,7 @@ def test_a_history_alone_is_read_as_well(samples: Path, tmp_path: Path) -> None:
     moved = tmp_path / "old.jsonl"
     shutil.copy(ours.history, moved)
     assert read_history(moved) == read_history(ours.history)
-    began = pipeline.judge_again(ours).recorded.events.of(FaultBegan)
+    began = pipeline.recheck_run(ours).recorded.events.of(FaultBegan)
     assert began
     assert all(event.what.did for event in began if event.happened)
 
@@ -224,8 +224,8 @@ def test_verdict_uses_recorded_settings_instead_of_current_classes(
     before, record = run.read_results(), run.read_record()
     spec = msgspec.structs.replace(record.spec, target="no:Such")
     monkeypatch.setattr(Run, "read_record", lambda _: msgspec.structs.replace(record, spec=spec))
-    now = judged_claims(pipeline.judge_again(run).results)
-    assert now.items() >= judged_claims(before).items()
+    now = property_verdicts(pipeline.recheck_run(run).results)
+    assert now.items() >= property_verdicts(before).items()
     assert "log-audit" in now
 
 

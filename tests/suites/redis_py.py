@@ -34,7 +34,7 @@ sys.exit(pytest.main(sys.argv[1:], plugins=[Plain()]))
 """
 
 
-def outcomes(given, file, server, name):
+def run_test_file(given, file, server, name):
     """Run a file against a server; return the error of each test, "" if it passed."""
     report = given.out.absolute() / f"{name}-{file.replace('/', '-')}.xml"
     with server as port, report.with_suffix(".log").open("wb") as log:
@@ -52,10 +52,10 @@ def outcomes(given, file, server, name):
     }
 
 
-def compared(given, file):
+def compare_with_redis(given, file):
     """Return how many tests pass on Redis, and the errors of those that fail here."""
-    theirs = outcomes(given, file, cluster_of_one(find_server("redis")), "redis")
-    ours = outcomes(given, file, reference(), "reference")
+    theirs = run_test_file(given, file, cluster_of_one(find_server("redis")), "redis")
+    ours = run_test_file(given, file, reference(), "reference")
     passing = [name for name, error in theirs.items() if not error]
     return len(passing), {name: ours.get(name, "not run") for name in passing if ours.get(name, 1)}
 
@@ -73,7 +73,7 @@ def main():
         sys.exit("port 6379 is in use, and some tests would write there: stop its server")
     given.out.mkdir(parents=True, exist_ok=True)
     with ThreadPoolExecutor(3) as pool:
-        found = list(pool.map(lambda file: compared(given, file), given.only or FILES))
+        found = list(pool.map(lambda file: compare_with_redis(given, file), given.only or FILES))
     failed = {name: error for _, errors in found for name, error in errors.items()}
     for name, error in failed.items():
         print(f"{name}: {error[:200]!r}")

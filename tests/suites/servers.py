@@ -37,7 +37,7 @@ def cluster_of_one(program):
             [Path(program).absolute(), *words], cwd=folder, stdout=subprocess.DEVNULL
         )
         try:
-            while not servers.serves(port):
+            while not servers.is_primary_serving(port):
                 assert process.poll() is None, f"{program} has ended"
                 time.sleep(0.05)
             with redis.Redis(port=port) as client:

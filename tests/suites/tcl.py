@@ -37,12 +37,12 @@ RESTRICTED = (
 )  # fmt: skip
 # The suite's own marks of tests that need DEBUG, SYNC, SAVE, or CONFIG SET maxmemory.
 TAGS = "-needs:debug -needs:repl -needs:save -needs:config-maxmemory"
-BEGINS = b"### Starting test "
+TEST_START_MARKER = b"### Starting test "
 WANTED = 0.98
 PORTS = itertools.count(12_000, 32)  # the suite also uses each port + 10,000
 
 
-def files_of(source):
+def suite_files(source):
     listed = subprocess.run(
         ["tclsh", "tests/test_helper.tcl", "--list-tests"],
         cwd=source, capture_output=True, text=True, check=True,
@@ -70,7 +70,7 @@ def run_file(source, file, port, log, patience_s):
     return Counter(re.findall(r"^\[ok\]: (.*) \(\d+ ms\)$", text, re.MULTILINE))
 
 
-class Listener:
+class RecordingProxy:
     """A proxy that records in `tests` each test's name and the restricted commands it sent."""
 
     def __init__(self, port):
@@ -93,19 +93,19 @@ class Listener:
         writer.close()
 
     def _note(self, command):
-        if command[-1].startswith(BEGINS):
-            name = command[-1].removeprefix(BEGINS).decode(errors="replace")
+        if command[-1].startswith(TEST_START_MARKER):
+            name = command[-1].removeprefix(TEST_START_MARKER).decode(errors="replace")
             self.tests.append((name.rpartition(" in ")[0], set()))
         elif self.tests:
             words = [word[:20].decode("latin-1").upper() for word in command[:2]]
             self.tests[-1][1].update({words[0], " ".join(words)}.intersection(RESTRICTED))
 
 
-def listed(source, file, out):
+def list_suite_tests(source, file, out):
     """Return [name, why it does not apply or ""] for each test of a file."""
 
     async def listen(port):
-        listener = Listener(port)
+        listener = RecordingProxy(port)
         async with await asyncio.start_server(listener.relay, "127.0.0.1", 0) as proxy:
             front = proxy.sockets[0].getsockname()[1]
             log = out / f"own-{file.replace('/', '-')}.log"
@@ -128,7 +128,7 @@ def is_valkey(source):
     return (source / "src" / "valkey-server").exists()
 
 
-def judged(given, file, tests):
+def find_failed_tests(given, file, tests):
     """Return the names of the tests that failed: those that apply, and the others."""
     with reference(given.option) as port:
         log = given.out / f"{file.replace('/', '-')}.log"
@@ -159,8 +159,8 @@ def main():
     kept = given.out / "tests.json"
     with ThreadPoolExecutor(given.jobs) as pool:
         files = json.loads(kept.read_text()) if kept.exists() else {}
-        missing = [file for file in given.only or files_of(given.source) if file not in files]
-        found = pool.map(lambda file: listed(given.source, file, given.out), missing)
+        missing = [file for file in given.only or suite_files(given.source) if file not in files]
+        found = pool.map(lambda file: list_suite_tests(given.source, file, given.out), missing)
         files.update(zip(missing, found, strict=True))
         kept.write_text(json.dumps(files, indent=1))
         files = {f: t for f, t in files.items() if t and (not given.only or f in given.only)}
@@ -169,7 +169,7 @@ def main():
         print(f"{applying} tests apply; {whys.total()} do not: {dict(whys.most_common())}")
         if given.list:
             return 0
-        failed = list(pool.map(lambda file: judged(given, file, files[file]), files))
+        failed = list(pool.map(lambda file: find_failed_tests(given, file, files[file]), files))
     passed = applying - sum(len(names) for names, _ in failed)
     others = whys.total() - sum(len(names) for _, names in failed)
     print(f"{passed} of the {applying} that apply passed: {passed / max(applying, 1):.1%}")

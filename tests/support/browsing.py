@@ -112,7 +112,7 @@ class Page:
         self.run("for (const each of document.querySelectorAll('details')) each.open = true")
         self.settle()
 
-    def complaints(self) -> list[str]:
+    def console_messages(self) -> list[str]:
         """Return what the browser has written into its console since the page was opened."""
         return [entry["message"] for entry in self.browser.get_log("browser")]
 
@@ -126,7 +126,7 @@ class Page:
         ]
         return [url for url in urls if not url.startswith("data:")]
 
-    def barriers(self, *rules: str) -> list[Any]:
+    def accessibility_violations(self, *rules: str) -> list[Any]:
         """Return the accessibility violations that axe-core finds, optionally only for `rules`."""
         require(AXE.exists(), "no axe-core: make node_modules/installed")
         if not self.run("return Boolean(window.axe)"):

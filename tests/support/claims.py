@@ -29,7 +29,7 @@ class Row(NamedTuple):
     role: str | None = None
 
 
-def one_by_one(*rows: tuple, final: Sequence[tuple] | None = None) -> Recorded:
+def sequential_history(*rows: tuple, final: Sequence[tuple] | None = None) -> Recorded:
     """Return a sequential history from rows (f, type, request, reply[, error]), 1 ms apart,
     followed by final reads (key, value).
     """

@@ -13,7 +13,7 @@ from pathlib import Path
 PYTHON = "3.11"  # Debian 12 has it
 
 
-def lacking() -> str | None:
+def unavailable_reason() -> str | None:
     """Return why this machine cannot create a fresh Debian system, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "a fresh system needs root on Linux"

@@ -98,7 +98,7 @@ LEFT_OUT = {"SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "RANDOMKEY", "TI
             "OBJECT|HELP", "MEMORY|HELP", "SCRIPT|HELP", "XGROUP|HELP", "XINFO|HELP"}  # fmt: skip
 
 
-class Shapes:
+class RandomCommands:
     """Draws commands from a random stream; `now_ms` returns the time."""
 
     def __init__(self, rng: random.Random, now_ms: Callable[[], int]) -> None:

@@ -36,23 +36,23 @@ def missing(listed: Iterable[str], now: Mapping[str, str]) -> list[str]:
         if must_now and not must:
             wrong.append(f"{name} is required")
         if call:
-            wrong += [f"{name}: {each}" for each in unfit(call, today)]
-    return wrong + [f"{name} is new, and required" for name in demanded(known, now)]
+            wrong += [f"{name}: {each}" for each in signature_incompatibility(call, today)]
+    return wrong + [f"{name} is new, and required" for name in newly_required(known, now)]
 
 
-def demanded(known: Collection[str], now: Mapping[str, str]) -> list[str]:
+def newly_required(known: Collection[str], now: Mapping[str, str]) -> list[str]:
     """Return the required members that were added to an existing interface."""
-    holders = {_holder(name) for name in known}
+    holders = {_parent_name(name) for name in known}
     return [name for name, each in now.items()
-            if split(each)[2] and name not in known and _holder(name) in holders]  # fmt: skip
+            if split(each)[2] and name not in known and _parent_name(name) in holders]  # fmt: skip
 
 
-def _holder(name: str) -> str:
+def _parent_name(name: str) -> str:
     """Return the protocol, command, struct or file that a name belongs to."""
     return re.sub(r"[. ][^. ]+$", "", name)
 
 
-def unfit(old: str, new: str) -> list[str]:
+def signature_incompatibility(old: str, new: str) -> list[str]:
     """Return why a call that matches the old signature may not match the new signature."""
     if not new:
         return ["it can't be called"]
@@ -73,7 +73,7 @@ def unfit(old: str, new: str) -> list[str]:
     return wrong
 
 
-class _Call(msgspec.Struct):
+class _CallSignature(msgspec.Struct):
     """The arguments that a call accepts. `rest` stands for `*args`, and `others` for `**kwargs`."""
 
     by_place: list[str]
@@ -83,7 +83,7 @@ class _Call(msgspec.Struct):
     others: bool
 
 
-def _arguments(call: str) -> _Call:
+def _arguments(call: str) -> _CallSignature:
     (made,) = ast.parse(f"def f{call}: ...").body
     assert isinstance(made, ast.FunctionDef)
     given = made.args
@@ -91,7 +91,7 @@ def _arguments(call: str) -> _Call:
     necessary = places[: len(places) - len(given.defaults)]
     necessary += [a for a, d in zip(given.kwonlyargs, given.kw_defaults, strict=True) if d is None]
     hidden = {a.arg for a in given.posonlyargs}
-    return _Call(
+    return _CallSignature(
         by_place=[a.arg for a in places],
         by_name=[a.arg for a in (*given.args, *given.kwonlyargs)],
         # An argument that callers cannot name is identified by its position.

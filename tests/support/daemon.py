@@ -44,7 +44,7 @@ class Daemon:
             argv, stdin=subprocess.DEVNULL, stdout=self._output, stderr=self._output, **options
         )
 
-    def said(self) -> str:
+    def recent_output(self) -> str:
         """Return the last lines of its output."""
         size = os.fstat(self._output.fileno()).st_size
         # Use `pread`, because seeking would move the offset at which the process writes.
@@ -52,7 +52,7 @@ class Daemon:
         lines = [line.strip() for line in end.decode(errors="replace").splitlines()]
         return "\n".join([line for line in lines if line][-LAST_LINES:]) or "(no output)"
 
-    def all_said(self) -> str:
+    def full_output(self) -> str:
         """Return its whole output."""
         size = os.fstat(self._output.fileno()).st_size
         return os.pread(self._output.fileno(), size, 0).decode(errors="replace")
@@ -61,7 +61,7 @@ class Daemon:
         """Fail if it has ended."""
         code = self.process.poll()
         if code is not None:
-            raise AssertionError(f"{self._name} has ended with {code}: {self.said()}")
+            raise AssertionError(f"{self._name} has ended with {code}: {self.recent_output()}")
 
     def until(self, condition: Callable[[], object], what: str, timeout_s: float = 30) -> None:
         """Wait until a condition holds, treating connection errors as false. `what` describes the
@@ -74,7 +74,9 @@ class Daemon:
                 if condition():
                     return
             if time.monotonic() > deadline:
-                raise AssertionError(f"{self._name}: {what} after {timeout_s:g} s: {self.said()}")
+                raise AssertionError(
+                    f"{self._name}: {what} after {timeout_s:g} s: {self.recent_output()}"
+                )
             time.sleep(0.02)
 
     def until_it_listens(self, port: int, host: str = LOOPBACK) -> None:

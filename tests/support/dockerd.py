@@ -22,7 +22,7 @@ NEEDED = {"dockerd": "docker.io", "containerd": "docker.io", "ip": "iproute2",
           "nsenter": "util-linux", "nft": "nftables"}  # fmt: skip
 
 
-def lacking() -> str | None:
+def unavailable_reason() -> str | None:
     """Return why this machine cannot run a private Docker engine, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "a Docker engine in a namespace needs root on Linux"

@@ -32,7 +32,7 @@ def certificate(folder: Path) -> tuple[Path, Path]:
     return cert, key
 
 
-def ask(port: int, *command: Any) -> Any:
+def send_command(port: int, *command: Any) -> Any:
     with redis.Redis(LOOPBACK, port, decode_responses=True, socket_timeout=5) as client:
         return client.execute_command(*command)
 
@@ -103,7 +103,7 @@ def sentinels(folder: Path, binary: Path, *, tls: bool = False) -> Iterator[list
             follow = ["--replicaof", LOOPBACK, str(servers.public(primary))]
             more = follow if port in replicas else []
             servers.start(port, *more)
-        servers.wait(_both_follow, primary, "the replicas do not follow")
+        servers.wait(_has_two_replicas, primary, "the replicas do not follow")
         watching = [servers.ports.take() for _ in range(3)]
         for port in watching:
             file = folder / f"{port}.conf"
@@ -113,27 +113,27 @@ def sentinels(folder: Path, binary: Path, *, tls: bool = False) -> Iterator[list
             )
             servers.start_sentinel(port, file)
         for port in watching:
-            servers.wait(_ready, port, "a Sentinel does not know the others")
+            servers.wait(_sentinel_is_ready, port, "a Sentinel does not know the others")
         yield [servers.public(port) for port in watching]
     finally:
         servers.close()
 
 
-def _both_follow(port: int) -> bool:
-    return len(ask(port, "ROLE")[2]) == 2
+def _has_two_replicas(port: int) -> bool:
+    return len(send_command(port, "ROLE")[2]) == 2
 
 
-def _ready(port: int) -> bool:
-    reply = ask(port, "SENTINEL", "MASTER", "own")
+def _sentinel_is_ready(port: int) -> bool:
+    reply = send_command(port, "SENTINEL", "MASTER", "own")
     return int(reply["num-slaves"]) == 2 and int(reply["num-other-sentinels"]) == 2
 
 
-def _follow(port: int, primary: str) -> object:
-    return ask(port, "CLUSTER", "REPLICATE", primary)
+def _start_replicating(port: int, primary: str) -> object:
+    return send_command(port, "CLUSTER", "REPLICATE", primary)
 
 
-def _whole(port: int) -> bool:
-    return "cluster_state:ok" in str(ask(port, "CLUSTER", "INFO"))
+def _cluster_is_ok(port: int) -> bool:
+    return "cluster_state:ok" in str(send_command(port, "CLUSTER", "INFO"))
 
 
 @contextlib.contextmanager
@@ -145,18 +145,18 @@ def cluster(folder: Path, binary: Path, *, tls: bool = False) -> Iterator[list[i
         for port in nodes:
             servers.start(port, "--cluster-enabled", "yes", "--cluster-node-timeout", "1500")
         for port in nodes:
-            servers.wait(lambda port: ask(port, "PING"), port, "a node does not answer")
+            servers.wait(lambda port: send_command(port, "PING"), port, "a node does not answer")
         for i, port in enumerate(nodes[:3]):
             first, last = 16384 * i // 3, 16384 * (i + 1) // 3
-            ask(port, "CLUSTER", "SET-CONFIG-EPOCH", i + 1)
-            ask(port, "CLUSTER", "ADDSLOTS", *range(first, last))
+            send_command(port, "CLUSTER", "SET-CONFIG-EPOCH", i + 1)
+            send_command(port, "CLUSTER", "ADDSLOTS", *range(first, last))
         for port in nodes[1:]:
-            ask(nodes[0], "CLUSTER", "MEET", LOOPBACK, servers.public(port))
+            send_command(nodes[0], "CLUSTER", "MEET", LOOPBACK, servers.public(port))
         for i, port in enumerate(nodes[3:]):
-            follow = partial(_follow, primary=ask(nodes[i], "CLUSTER", "MYID"))
+            follow = partial(_start_replicating, primary=send_command(nodes[i], "CLUSTER", "MYID"))
             servers.wait(follow, port, "a replica does not know its primary")
         for port in nodes:
-            servers.wait(_whole, port, "the cluster is not whole")
+            servers.wait(_cluster_is_ok, port, "the cluster is not whole")
         yield [servers.public(port) for port in nodes]
     finally:
         servers.close()

@@ -56,7 +56,7 @@ HASH_TAG = re.compile(r"(?<=\S)\{\w+\}")  # in the name of a key
 TWICE = re.compile(r"\b(\w+) \1\b")
 
 
-def faults_of(headline: str) -> list[str]:
+def headline_problems(headline: str) -> list[str]:
     """Return what is wrong with the headline of a violation; nothing if it is fine."""
     words = re.findall(r"\w+", headline)
     checks = {

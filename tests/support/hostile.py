@@ -26,7 +26,7 @@ CHARACTERS = (
 texts = st.lists(st.sampled_from(MARKUP + CHARACTERS), min_size=1, max_size=5).map("".join)
 
 
-def spoil(run: Path, to: Path, text: str) -> None:
+def inject_text(run: Path, to: Path, text: str) -> None:
     """Copy the files of a register run, inserting the text into its keys, values, node names and
     errors.
     """
@@ -37,7 +37,7 @@ def spoil(run: Path, to: Path, text: str) -> None:
         return re.sub(r"\bn[1-3]\b", lambda found: nodes[found[0]], name)
 
     lines = (run / "history.jsonl").read_text().splitlines()
-    record = _mapped(json.loads((run / "test.json").read_text()), renamed, lambda number: number)
+    record = _map_json(json.loads((run / "test.json").read_text()), renamed, lambda number: number)
     record["prefix"] += text
     record["target"]["version"] += text
     (to / "test.json").write_text(json.dumps(record))
@@ -45,27 +45,27 @@ def spoil(run: Path, to: Path, text: str) -> None:
         for line in lines:
             op = json.loads(line)
             if op["process"] == "nemesis":
-                op = _mapped(op, renamed, lambda number: number)
+                op = _map_json(op, renamed, lambda number: number)
             else:
                 key, value = op["value"]
-                op["value"] = [key, _mapped(value, renamed, lambda number: f"{number}{text}")]
+                op["value"] = [key, _map_json(value, renamed, lambda number: f"{number}{text}")]
                 op |= {"node": renamed(op["node"])} if "node" in op else {}
                 op |= {"error": op["error"] + text} if "error" in op else {}
             file.write(json.dumps(op) + "\n")
 
 
-def _mapped(data: Any, texts: Callable[[str], str], numbers: Callable[[int], Any]) -> Any:
+def _map_json(data: Any, texts: Callable[[str], str], numbers: Callable[[int], Any]) -> Any:
     """Return JSON data with its strings, keys and numbers replaced."""
     if isinstance(data, dict):
-        return {texts(name): _mapped(each, texts, numbers) for name, each in data.items()}
+        return {texts(name): _map_json(each, texts, numbers) for name, each in data.items()}
     if isinstance(data, list):
-        return [_mapped(each, texts, numbers) for each in data]
+        return [_map_json(each, texts, numbers) for each in data]
     if isinstance(data, str):
         return texts(data)
     return numbers(data) if type(data) is int else data
 
 
-def crowd(run: Path, to: Path, clients: int, huge: str) -> None:
+def write_many_clients_run(run: Path, to: Path, clients: int, huge: str) -> None:
     """Write a run on a register in which each client does one thing: they write, one of them a huge
     value, until the last one reads what the first had written."""
     to.mkdir(parents=True)

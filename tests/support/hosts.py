@@ -26,7 +26,7 @@ NEEDED = {"ip": "iproute2", "sshd": "openssh-server", "ssh-keygen": "openssh-cli
           "nft": "nftables"}  # fmt: skip
 
 
-def lacking() -> str | None:
+def unavailable_reason() -> str | None:
     """Return why this machine cannot create the SSH hosts, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "hosts in network namespaces need root on Linux"

@@ -15,7 +15,7 @@ from harness.environments.guard import journals
 GUARD = journals.__module__
 
 
-def _out(*argv: str) -> str:
+def _command_output(*argv: str) -> str:
     return subprocess.run(argv, capture_output=True, text=True, check=False).stdout
 
 
@@ -26,7 +26,7 @@ def snapshot(
     devices count, too. `client`: of a Docker engine. `folders`: whose files count."""
     processes = _processes(namespaces)
     state: dict[str, object] = {
-        "rules": _out("nft", "list", "ruleset"),
+        "rules": _command_output("nft", "list", "ruleset"),
         "journals": [text for text in _journals() if any(str(f) in text for f in folders)],
         "processes": sorted(text for text in processes.values() if GUARD not in text),
         "guards": {pid for pid, text in processes.items() if GUARD in text},
@@ -35,12 +35,14 @@ def snapshot(
         "uploads": sorted(p.name for p in Path(tempfile.gettempdir()).glob("tmp*.tar*")),
     }  # fmt: skip
     for name in namespaces:
-        state[f"rules of {name}"] = _out("ip", "netns", "exec", name, "nft", "list", "ruleset")
-        state[f"routing of {name}"] = _out("ip", "-n", name, "rule")
-        state[f"queues of {name}"] = _out("tc", "-n", name, "qdisc")
+        state[f"rules of {name}"] = _command_output(
+            "ip", "netns", "exec", name, "nft", "list", "ruleset"
+        )
+        state[f"routing of {name}"] = _command_output("ip", "-n", name, "rule")
+        state[f"queues of {name}"] = _command_output("tc", "-n", name, "qdisc")
     if client is None:  # containers have the namespaces and devices of their engine
-        state["namespaces"] = sorted(_out("ip", "netns", "list").split("\n"))
-        links = _out("ip", "-o", "link").splitlines()
+        state["namespaces"] = sorted(_command_output("ip", "netns", "list").split("\n"))
+        links = _command_output("ip", "-o", "link").splitlines()
         state["devices"] = sorted(line.split(":")[1].split("@")[0] for line in links)
     else:
         containers = client.containers.list(all=True, ignore_removed=True)  # type: ignore[attr-defined]
@@ -48,10 +50,12 @@ def snapshot(
         state["networks"] = sorted(n.name for n in client.networks.list())  # type: ignore[attr-defined]
         for container in containers:
             pid = str(container.attrs["State"]["Pid"])
-            rules = _out("nsenter", "-t", pid, "-n", "nft", "list", "ruleset")
+            rules = _command_output("nsenter", "-t", pid, "-n", "nft", "list", "ruleset")
             # Docker's own rules for names have other ports after each start, and counters.
             state[f"rules of {container.name}"] = re.sub(r"\d+", "", rules)
-            state[f"routing of {container.name}"] = _out("nsenter", "-t", pid, "-n", "ip", "rule")
+            state[f"routing of {container.name}"] = _command_output(
+                "nsenter", "-t", pid, "-n", "ip", "rule"
+            )
             networks = container.attrs["NetworkSettings"]["Networks"]
             state[f"networks of {container.name}"] = {
                 name: sorted(set(each["Aliases"] or ()) - {container.short_id})
@@ -77,7 +81,9 @@ def _journals() -> list[str]:
 def _processes(namespaces: Sequence[str]) -> dict[str, str]:
     """Return the command lines, by pid, of the servers, proxies, guards and watchdogs that these
     tests have started or that run in the namespaces."""
-    there = {pid for name in namespaces for pid in _out("ip", "netns", "pids", name).split()}
+    there = {
+        pid for name in namespaces for pid in _command_output("ip", "netns", "pids", name).split()
+    }
     mark = f"HARNESS_TESTS={os.getpid()}".encode()
     found = {}
     for path in Path("/proc").glob("[0-9]*"):

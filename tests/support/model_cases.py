@@ -22,43 +22,43 @@ from harness.models.unique_ids import UniqueIds
 from harness.models.unordered_queue import UnorderedQueue
 
 
-def ask_register(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_register_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("read", None) if rng.random() < 0.5 else ("write", rng.randrange(3))
 
 
-def ask_unique_register(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_unique_register_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("read", None) if rng.random() < 0.5 else ("write", i + 1)
 
 
-def ask_cas(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_cas_op(rng: random.Random, i: int) -> tuple[str, Any]:
     if rng.random() < 0.4:
         return "cas", (rng.choice([None, 0, 1, 2]), rng.randrange(3))
-    return ask_register(rng, i)
+    return random_register_op(rng, i)
 
 
-def ask_unique_cas(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_unique_cas_op(rng: random.Random, i: int) -> tuple[str, Any]:
     if rng.random() < 0.4:
         return "cas", (rng.choice([None, *range(1, i + 1)]), i + 1)
-    return ask_unique_register(rng, i)
+    return random_unique_register_op(rng, i)
 
 
-def ask_list(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_list_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("read", None) if rng.random() < 0.5 else ("append", i)
 
 
-def ask_set(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("read", None) if rng.random() < 0.5 else ("add", rng.randrange(4))
 
 
-def ask_counter(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_counter_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("read", None) if rng.random() < 0.4 else ("add", rng.choice([1, 1, 2, -1]))
 
 
-def ask_unit_counter(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_unit_counter_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("read", None) if rng.random() < 0.3 else ("add", -2)
 
 
-def ask_transaction(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_register_txn(rng: random.Random, i: int) -> tuple[str, Any]:
     """Draw a transaction, often a read or write of all registers."""
     if rng.random() < 0.4:
         return "read", (("r", 0, None), ("r", 1, None))
@@ -69,73 +69,73 @@ def ask_transaction(rng: random.Random, i: int) -> tuple[str, Any]:
     return "txn", tuple((w, k, v if w == "w" else None) for w, k, v in steps)
 
 
-def ask_queue(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_queue_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("dequeue", None) if rng.random() < 0.5 else ("enqueue", rng.randrange(3))
 
 
-def ask_unique_queue(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_unique_queue_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("dequeue", None) if rng.random() < 0.5 else ("enqueue", i + 1)
 
 
-def answer_queue(f: str, value: Any, before: Any, after: Any) -> Any:
+def queue_result(f: str, value: Any, before: Any, after: Any) -> Any:
     return (before[0] if before else None) if f == "dequeue" else value
 
 
-def ask_list_queue(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_list_queue_op(rng: random.Random, i: int) -> tuple[str, Any]:
     """Draw a push of a unique value, a pop or a read."""
     return rng.choice([("pop", None), ("push", i + 1), ("push", i + 1), ("read", None)])
 
 
-def ask_repeating_list_queue(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_repeating_list_queue_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return rng.choice([("pop", None), ("push", rng.randrange(2)), ("read", None)])
 
 
-def answer_list_queue(f: str, value: Any, before: Any, after: Any) -> Any:
+def list_queue_result(f: str, value: Any, before: Any, after: Any) -> Any:
     if f == "push":
         return (value, len(after))
     return after if f == "read" else before[0] if before else None
 
 
-def ask_stack(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_stack_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("pop", None) if rng.random() < 0.5 else ("push", rng.randrange(3))
 
 
-def ask_unique_stack(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_unique_stack_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("pop", None) if rng.random() < 0.5 else ("push", i + 1)
 
 
-def answer_stack(f: str, value: Any, before: Any, after: Any) -> Any:
+def stack_result(f: str, value: Any, before: Any, after: Any) -> Any:
     return (before[-1] if before else None) if f == "pop" else value
 
 
-def ask_priority_queue(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_priority_queue_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("remove-min", None) if rng.random() < 0.5 else ("insert", rng.randrange(3))
 
 
-def ask_unique_priority_queue(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_unique_priority_queue_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("remove-min", None) if rng.random() < 0.5 else ("insert", (rng.randrange(3), i))
 
 
-def answer_priority_queue(f: str, value: Any, before: Any, after: Any) -> Any:
+def priority_queue_result(f: str, value: Any, before: Any, after: Any) -> Any:
     return (before[0] if before else None) if f == "remove-min" else value
 
 
-def ask_full_set(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_full_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
     f = rng.choice(["add", "remove", "contains", "contains", "read"])
     return f, None if f == "read" else rng.randrange(2)
 
 
-def ask_members(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_membership_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return rng.choice(["add", "remove", "contains", "contains"]), rng.randrange(2)
 
 
-def answer_set(f: str, value: Any, before: Any, after: Any) -> Any:
+def set_op_result(f: str, value: Any, before: Any, after: Any) -> Any:
     if f == "read":
         return tuple(sorted(after))
     return (value, value in before if f == "contains" else before != after)
 
 
-def ask_presence(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_unique_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
     """Draw an operation on a set to which each element is added, and from which it is removed, at
     most once."""
     often = ["add"] * 5 + ["read"] * 4 + ["size"] * 2
@@ -144,30 +144,30 @@ def ask_presence(rng: random.Random, i: int) -> tuple[str, Any]:
     return f, element if f in ("add", "remove", "contains") else None
 
 
-def ask_growing(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_growing_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
     """Draw an operation on a set to which each element is added at most once."""
     f = rng.choice(["add", "add", "read", "contains"])
     return f, None if f == "read" else i if f == "add" else rng.randrange(i + 1)
 
 
-def answer_presence(f: str, value: Any, before: Any, after: Any) -> Any:
+def unique_set_result(f: str, value: Any, before: Any, after: Any) -> Any:
     if f in ("size", "any"):
         return len(after) if f == "size" else max(after, default=None)
-    return answer_set(f, value, before, after)
+    return set_op_result(f, value, before, after)
 
 
-def ask_hash(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_hash_op(rng: random.Random, i: int) -> tuple[str, Any]:
     f = rng.choice(["set", "get", "get", "delete", "read"])
     field = rng.choice("ab")
     return f, None if f == "read" else (field, rng.randrange(2)) if f == "set" else field
 
 
-def ask_fields(rng: random.Random, i: int) -> tuple[str, Any]:
-    f, value = ask_hash(rng, i)
+def random_hash_field_op(rng: random.Random, i: int) -> tuple[str, Any]:
+    f, value = random_hash_op(rng, i)
     return ("get", "a") if f == "read" else (f, value)
 
 
-def answer_hash(f: str, value: Any, before: Any, after: Any) -> Any:
+def hash_result(f: str, value: Any, before: Any, after: Any) -> Any:
     if f == "read":
         return tuple(sorted(after))
     if f in ("get", "score"):
@@ -179,7 +179,7 @@ def answer_hash(f: str, value: Any, before: Any, after: Any) -> Any:
     return (*value, not was) if f in ("set", "add") else (value, was)
 
 
-def ask_sorted_set(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_sorted_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
     f = rng.choice(["add", "add", "score", "remove", "pop-min", "read"])
     member = rng.choice("ab")
     if f in ("pop-min", "read"):
@@ -187,7 +187,7 @@ def ask_sorted_set(rng: random.Random, i: int) -> tuple[str, Any]:
     return f, (member, rng.randrange(2)) if f == "add" else member
 
 
-def ask_lists(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_list_txn(rng: random.Random, i: int) -> tuple[str, Any]:
     """Draw a transaction on two lists and a register."""
     steps = []
     for step in range(rng.randint(1, 3)):
@@ -197,7 +197,7 @@ def ask_lists(rng: random.Random, i: int) -> tuple[str, Any]:
     return ("read" if all(what == "r" for what, _, _ in steps) else "txn"), tuple(steps)
 
 
-def answer_lists(f: str, value: Any, before: Any, after: Any) -> Any:
+def list_txn_result(f: str, value: Any, before: Any, after: Any) -> Any:
     contents, seen = dict(before), []
     for what, key, each in value:
         if what == "append":
@@ -208,14 +208,14 @@ def answer_lists(f: str, value: Any, before: Any, after: Any) -> Any:
     return tuple(seen)
 
 
-def ask_bank(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_bank_op(rng: random.Random, i: int) -> tuple[str, Any]:
     if rng.random() < 0.5:
         return "read", None
     start = rng.randrange(2)
     return "transfer", (("amount", rng.randint(1, 3)), ("from", start), ("to", 1 - start))
 
 
-def answer_bank(f: str, value: Any, before: Any, after: Any) -> Any:
+def bank_result(f: str, value: Any, before: Any, after: Any) -> Any:
     if f != "read":
         return value
     known, accounts = before
@@ -225,20 +225,20 @@ def answer_bank(f: str, value: Any, before: Any, after: Any) -> Any:
     return tuple((a, 3 + changed.get(a, 0)) for a in "01")
 
 
-def ask_lock(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_lock_op(rng: random.Random, i: int) -> tuple[str, Any]:
     """Draw an operation of one of three owners; its result is its value."""
     return rng.choice(["acquire", "release"]), rng.randrange(3)
 
 
-def ask_permits(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_semaphore_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return rng.choice(["acquire", "acquire", "release"]), rng.choice([None, 1, 2])
 
 
-def ask_id(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_id_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return "generate", rng.randrange(20)
 
 
-def answer_unordered(f: str, value: Any, before: Any, after: Any) -> Any:
+def unordered_queue_result(f: str, value: Any, before: Any, after: Any) -> Any:
     """Return an element for a `dequeue`: each one takes the least that is left, of which the state
     has only the number."""
     if f == "enqueue":
@@ -248,11 +248,11 @@ def answer_unordered(f: str, value: Any, before: Any, after: Any) -> Any:
     return elements[removed] if removed < len(elements) else None
 
 
-def ask_text(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_string_op(rng: random.Random, i: int) -> tuple[str, Any]:
     return rng.choice([("get", None), ("put", f"{i % 3}"), ("append", f"{i % 2}")])
 
 
-def answer_text(f: str, value: Any, before: Any, after: Any) -> Any:
+def string_result(f: str, value: Any, before: Any, after: Any) -> Any:
     return before if f == "get" else value
 
 
@@ -275,7 +275,7 @@ def answer(f: str, value: Any, before: Any, after: Any) -> Any:
     return value
 
 
-def answer_differing(f: str, value: Any, before: Any, after: Any) -> Any:
+def result_without_cas_value(f: str, value: Any, before: Any, after: Any) -> Any:
     """Return the result, without the value that a failed compare-and-set saw."""
     if f == "cas" and before != value[0]:
         return (*value, DIFFERED)
@@ -283,41 +283,49 @@ def answer_differing(f: str, value: Any, before: Any, after: Any) -> Any:
 
 
 CASES = {
-    "register": (Register(), ask_register, answer),
-    "unique-register": (Register(), ask_unique_register, answer),
-    "cas-register": (CasRegister(), ask_cas, answer),
-    "cas-register-that-keeps-to-itself": (CasRegister(), ask_cas, answer_differing),
-    "unique-cas-register": (CasRegister(), ask_unique_cas, answer),
-    "unique-cas-register-that-keeps-to-itself": (CasRegister(), ask_unique_cas, answer_differing),
-    "list": (ListAppend(), ask_list, answer),
-    "growing-set": (GrowSet(), ask_set, answer),
-    "growing-set-of-unique-elements": (Set(), ask_growing, answer_set),
-    "set": (Set(), ask_full_set, answer_set),
-    "set-that-is-added-to": (Set(), ask_set, answer_set),
-    "set-of-members": (Set(), ask_members, answer_set),
-    "set-of-unique-elements": (Set(), ask_presence, answer_presence),
-    "hash": (Hash(), ask_hash, answer_hash),
-    "hash-of-fields": (Hash(), ask_fields, answer_hash),
-    "sorted-set": (SortedSet(), ask_sorted_set, answer_hash),
-    "counter": (Counter(), ask_counter, answer),
-    "unit-counter": (Counter(), ask_unit_counter, answer),
-    "multi-register": (Transactions(registers=range(2)), ask_transaction, answer),
-    "fifo-queue": (FifoQueue(), ask_queue, answer_queue),
-    "unique-fifo-queue": (FifoQueue(), ask_unique_queue, answer_queue),
-    "list-queue": (ListQueue(), ask_list_queue, answer_list_queue),
-    "repeating-list-queue": (ListQueue(), ask_repeating_list_queue, answer_list_queue),
-    "stack": (Stack(), ask_stack, answer_stack),
-    "unique-stack": (Stack(), ask_unique_stack, answer_stack),
-    "priority-queue": (PriorityQueue(), ask_priority_queue, answer_priority_queue),
-    "unique-priority-queue": (PriorityQueue(), ask_unique_priority_queue, answer_priority_queue),
-    "transactions": (Transactions(), ask_lists, answer_lists),
-    "bank": (Bank(), ask_bank, answer_bank),
-    "mutex": (Mutex(), ask_lock, answer),
-    "lock": (OwnedLock(), ask_lock, answer),
-    "reentrant-lock": (ReentrantLock(), ask_lock, answer),
-    "semaphore": (Semaphore(2), ask_permits, answer),
-    "unique-ids": (UniqueIds(), ask_id, answer),
-    "unordered-queue": (UnorderedQueue(), ask_unique_queue, answer_unordered),
-    "repeating-unordered-queue": (UnorderedQueue(), ask_queue, answer_unordered),
-    "text": (Text(), ask_text, answer_text),
+    "register": (Register(), random_register_op, answer),
+    "unique-register": (Register(), random_unique_register_op, answer),
+    "cas-register": (CasRegister(), random_cas_op, answer),
+    "cas-register-that-keeps-to-itself": (CasRegister(), random_cas_op, result_without_cas_value),
+    "unique-cas-register": (CasRegister(), random_unique_cas_op, answer),
+    "unique-cas-register-that-keeps-to-itself": (
+        CasRegister(),
+        random_unique_cas_op,
+        result_without_cas_value,
+    ),
+    "list": (ListAppend(), random_list_op, answer),
+    "growing-set": (GrowSet(), random_set_op, answer),
+    "growing-set-of-unique-elements": (Set(), random_growing_set_op, set_op_result),
+    "set": (Set(), random_full_set_op, set_op_result),
+    "set-that-is-added-to": (Set(), random_set_op, set_op_result),
+    "set-of-members": (Set(), random_membership_op, set_op_result),
+    "set-of-unique-elements": (Set(), random_unique_set_op, unique_set_result),
+    "hash": (Hash(), random_hash_op, hash_result),
+    "hash-of-fields": (Hash(), random_hash_field_op, hash_result),
+    "sorted-set": (SortedSet(), random_sorted_set_op, hash_result),
+    "counter": (Counter(), random_counter_op, answer),
+    "unit-counter": (Counter(), random_unit_counter_op, answer),
+    "multi-register": (Transactions(registers=range(2)), random_register_txn, answer),
+    "fifo-queue": (FifoQueue(), random_queue_op, queue_result),
+    "unique-fifo-queue": (FifoQueue(), random_unique_queue_op, queue_result),
+    "list-queue": (ListQueue(), random_list_queue_op, list_queue_result),
+    "repeating-list-queue": (ListQueue(), random_repeating_list_queue_op, list_queue_result),
+    "stack": (Stack(), random_stack_op, stack_result),
+    "unique-stack": (Stack(), random_unique_stack_op, stack_result),
+    "priority-queue": (PriorityQueue(), random_priority_queue_op, priority_queue_result),
+    "unique-priority-queue": (
+        PriorityQueue(),
+        random_unique_priority_queue_op,
+        priority_queue_result,
+    ),
+    "transactions": (Transactions(), random_list_txn, list_txn_result),
+    "bank": (Bank(), random_bank_op, bank_result),
+    "mutex": (Mutex(), random_lock_op, answer),
+    "lock": (OwnedLock(), random_lock_op, answer),
+    "reentrant-lock": (ReentrantLock(), random_lock_op, answer),
+    "semaphore": (Semaphore(2), random_semaphore_op, answer),
+    "unique-ids": (UniqueIds(), random_id_op, answer),
+    "unordered-queue": (UnorderedQueue(), random_unique_queue_op, unordered_queue_result),
+    "repeating-unordered-queue": (UnorderedQueue(), random_queue_op, unordered_queue_result),
+    "text": (Text(), random_string_op, string_result),
 }

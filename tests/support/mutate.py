@@ -40,15 +40,15 @@ def mutants(source: bytes) -> Iterator[Mutant]:
     starts = [0]
     for line in source.splitlines(keepends=True):
         starts.append(starts[-1] + len(line))
-    for node in _run(ast.parse(source)):
-        for place, new in _faults(node):
+    for node in _executable_nodes(ast.parse(source)):
+        for place, new in _replacements(node):
             start = starts[place.lineno - 1] + place.col_offset
             end = starts[(place.end_lineno or 0) - 1] + (place.end_col_offset or 0)
             old = source[start:end].decode()
             yield Mutant(place.lineno, start, end, old, new)
 
 
-def _run(tree: ast.AST) -> Iterator[ast.AST]:
+def _executable_nodes(tree: ast.AST) -> Iterator[ast.AST]:
     """Yield the nodes that matter at run time, skipping annotations and type-checking blocks.
     F-strings are skipped because Python 3.11 lacks the positions of their parts.
     """
@@ -60,14 +60,14 @@ def _run(tree: ast.AST) -> Iterator[ast.AST]:
         for child in field if isinstance(field, list) else [field]:
             if isinstance(child, ast.AST) and not _is_for_type_checkers(child):
                 yield child
-                yield from _run(child)
+                yield from _executable_nodes(child)
 
 
 def _is_for_type_checkers(node: ast.AST) -> bool:
     return isinstance(node, ast.If) and "TYPE_CHECKING" in ast.unparse(node.test)
 
 
-def _faults(node: ast.AST) -> Iterator[tuple[ast.expr | ast.stmt, str]]:
+def _replacements(node: ast.AST) -> Iterator[tuple[ast.expr | ast.stmt, str]]:
     """Yield what may be replaced in a node, and by what."""
     match node:
         case ast.Compare(left, [op], [right]):

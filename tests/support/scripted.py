@@ -37,7 +37,7 @@ def simulate(
     operations: Sequence[PlannedOperation] | None = None,
     target: str = "memorydb",
     **options: Any,
-) -> pipeline.Judged:
+) -> pipeline.CheckedRun:
     """Run a plan in the simulator and check its history. Without `operations`, the workload
     generates them. `options` are fields of `Spec`."""
     spec = Spec(target=target, environment="simulated", **options)

@@ -39,7 +39,7 @@ import msgspec
 
 from harness.compat.old_names import ENTRY_POINTS, MODULES, NAMES
 from harness.registry import load, names
-from tests.support.compatibility import REQUIRED, demanded, missing, split
+from tests.support.compatibility import REQUIRED, missing, newly_required, split
 
 ROOT = Path(__file__).resolve().parents[2]
 LIST = ROOT / "tests" / "repository" / "surface.txt"
@@ -70,7 +70,7 @@ IMPOSSIBLE_READ = """
 Lines = dict[str, list[str]]  # by section
 
 
-class _Some:
+class _AnyDefault:
     """Stands for any default value."""
 
     def __repr__(self) -> str:
@@ -80,7 +80,7 @@ class _Some:
 # --- names
 
 
-def shown(texts: Iterable[str]) -> list[str]:
+def imported_names(texts: Iterable[str]) -> list[str]:
     """Return the names of the product that Python snippets import or access through modules."""
     found: dict[str, None] = {}
     bound: dict[str, str] = {}
@@ -94,7 +94,7 @@ def shown(texts: Iterable[str]) -> list[str]:
         for node in ast.walk(tree):
             if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
                 whole = bound.get(node.value.id)
-                if whole not in (None, *OURS) and inspect.ismodule(resolved(whole)):
+                if whole not in (None, *OURS) and inspect.ismodule(resolve_dotted_name(whole)):
                     found.setdefault(f"{whole}.{node.attr}")
             if isinstance(node, ast.ClassDef):
                 found |= dict.fromkeys(_inherited(node, bound))
@@ -110,8 +110,11 @@ def _inherited(made: ast.ClassDef, bound: Mapping[str, str]) -> Iterator[str]:
               if isinstance(n, ast.Attribute) and ast.unparse(n.value) == "self"}  # fmt: skip
     for base in (bound.get(ast.unparse(b)) for b in made.bases):
         if base is not None:
-            yield from (f"{base}.{n}" for n in sorted(names)
-                        if hasattr(resolved(base), n) and not n.startswith("_"))  # fmt: skip
+            yield from (
+                f"{base}.{n}"
+                for n in sorted(names)
+                if hasattr(resolve_dotted_name(base), n) and not n.startswith("_")
+            )
 
 
 def documents(root: Path) -> Iterator[str]:
@@ -120,17 +123,17 @@ def documents(root: Path) -> Iterator[str]:
         yield from re.findall(r"```python\n(.*?)```", path.read_text(), re.DOTALL)
 
 
-def mentioned(root: Path) -> Iterator[str]:
+def names_in_prose(root: Path) -> Iterator[str]:
     """Yield the names that the text of the documents has in full, as `harness.db.Hunting`."""
     for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
         for name in re.findall(r"`((?:harness|targets)[\w.]*[.:][A-Z]\w*)", path.read_text()):
             with contextlib.suppress(ImportError, AttributeError):  # the name of a file
-                resolved(name.replace(":", "."))
+                resolve_dotted_name(name.replace(":", "."))
                 yield name.replace(":", ".")
 
 
 @functools.cache
-def resolved(name: str) -> Any:
+def resolve_dotted_name(name: str) -> Any:
     """Return what a dotted name stands for. Raises ImportError or AttributeError."""
     parts = name.split(".")
     with warnings.catch_warnings():
@@ -150,7 +153,7 @@ def resolved(name: str) -> Any:
 def line(name: str) -> str:
     """Return the line of a name. Raises ImportError or AttributeError."""
     holder, _, last = name.rpartition(".")
-    within = resolved(holder) if holder else None
+    within = resolve_dotted_name(holder) if holder else None
     if inspect.isclass(within):
         if last not in _members(within):
             raise AttributeError(f"{name} is gone")
@@ -161,7 +164,7 @@ def line(name: str) -> str:
         if inspect.isfunction(it) or isinstance(it, classmethod | staticmethod):
             call = _signature(getattr(within, last), method=inspect.isfunction(it))
         return f"{name}{call}{REQUIRED if protocol else ''}"
-    found = resolved(name)
+    found = resolve_dotted_name(name)
     ours = msgspec.Struct in getattr(found, "__mro__", ()) or (
         inspect.isfunction(getattr(found, "__init__", None))
         and found.__init__.__module__.split(".")[0] in OURS
@@ -176,11 +179,13 @@ def _members(kind: type) -> list[str]:
     found: dict[str, None] = {}
     for each in kind.__mro__:
         if each.__module__.split(".")[0] in OURS:
-            found |= dict.fromkeys([*vars(each), *inspect.get_annotations(each), *_assigned(each)])
+            found |= dict.fromkeys(
+                [*vars(each), *inspect.get_annotations(each), *_instance_attributes(each)]
+            )
     return [name for name in found if not name.startswith("_")]
 
 
-def _assigned(kind: type) -> list[str]:
+def _instance_attributes(kind: type) -> list[str]:
     """Return the attributes that the methods of a class set on `self`."""
     definition = _classes(kind.__module__).get(kind.__name__)
     return [node.attr for node in (ast.walk(definition) if definition else ())
@@ -196,10 +201,10 @@ def _classes(module: str) -> dict[str, ast.ClassDef]:
 
 def fixture_types() -> list[str]:
     """Return our classes in the return annotations of fixtures. Users never import them."""
-    source = inspect.getsource(resolved(PLUGIN))
+    source = inspect.getsource(resolve_dotted_name(PLUGIN))
     annotations = re.findall(r"^def harness_.*?-> (.*?):$", source, re.MULTILINE | re.DOTALL)
     returned = re.findall(r"\w+", " ".join(annotations))
-    return [name for name in shown([source]) if name.rpartition(".")[2] in returned]
+    return [name for name in imported_names([source]) if name.rpartition(".")[2] in returned]
 
 
 def public_names(root: Path) -> Iterator[str]:
@@ -207,11 +212,18 @@ def public_names(root: Path) -> Iterator[str]:
     import harness
 
     exported = [f"harness.{name}" for name in getattr(harness, "__all__", ())]
-    for name in [*exported, *shown(documents(root)), *mentioned(root), *fixture_types()]:
+    for name in [
+        *exported,
+        *imported_names(documents(root)),
+        *names_in_prose(root),
+        *fixture_types(),
+    ]:
         yield name
-        if inspect.isclass(found := resolved(name)):
+        if inspect.isclass(found := resolve_dotted_name(name)):
             yield from (f"{name}.{member}" for member in _members(found))
-    yield from shown(path.read_text() for path in sorted(root.glob("tests/extensions/*.py")))
+    yield from imported_names(
+        path.read_text() for path in sorted(root.glob("tests/extensions/*.py"))
+    )
 
 
 def _signature(of: Any, *, method: bool = False) -> str:
@@ -220,7 +232,7 @@ def _signature(of: Any, *, method: bool = False) -> str:
     except (TypeError, ValueError):  # of a type alias, or in C
         return ""
     parameters = [
-        p.replace(annotation=p.empty, default=p.empty if p.default is p.empty else _Some())
+        p.replace(annotation=p.empty, default=p.empty if p.default is p.empty else _AnyDefault())
         for p in found.parameters.values()
     ]
     return str(inspect.Signature(parameters[method:])).replace(" = ", "=")
@@ -250,7 +262,7 @@ def commands(group: click.Group) -> Iterator[str]:
 
 def server_options(module: str) -> Iterator[str]:
     """Yield the arguments of a server that is started with `python -m`."""
-    main = resolved(f"{module}.__main__.main")
+    main = resolve_dotted_name(f"{module}.__main__.main")
     stop = mock.patch.object(
         argparse.ArgumentParser, "parse_args", autospec=True, side_effect=SystemExit
     )
@@ -263,7 +275,7 @@ def server_options(module: str) -> Iterator[str]:
             yield from (f"{module} {flag}={choice}" for choice in each.choices or ())
 
 
-def registered(root: Path) -> Iterator[str]:
+def entry_point_names(root: Path) -> Iterator[str]:
     """Yield the names in the groups of entry points, and the installed programs."""
     project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
     for group, entries in (project["entry-points"] | {"scripts": project["scripts"]}).items():
@@ -321,7 +333,7 @@ def fields(name: str, kind: Any) -> Iterator[str]:
             yield from fields(f"{name}.{each.encode_name}", each.type)
 
 
-def stored() -> Iterator[str]:
+def stored_fields() -> Iterator[str]:
     """Yield the fields of all files of a run."""
     from harness.history import events, record
     from harness.history.operations import Op
@@ -332,7 +344,7 @@ def stored() -> Iterator[str]:
     yield from fields("history.jsonl", Op)
     for kind in (events.FaultBegan, events.FaultEnded):
         yield from fields(f"history.jsonl {kind.__name__}", kind)
-    for name, noted in events._NOTED.items():
+    for name, noted in events._EVENT_TYPES_BY_NAME.items():
         yield f"history.jsonl {name}"
         yield from fields(f"history.jsonl {name}", noted)
 
@@ -340,7 +352,7 @@ def stored() -> Iterator[str]:
 def documents_in_json() -> Iterator[str]:
     """Yield the fields of the other JSON documents that have a type."""
     for name, kind in TYPED_JSON.items():
-        yield from fields(name, resolved(kind))
+        yield from fields(name, resolve_dotted_name(kind))
 
 
 def keys(name: str, value: Any) -> Iterator[str]:
@@ -355,7 +367,7 @@ def keys(name: str, value: Any) -> Iterator[str]:
             yield from keys(path, each)
 
 
-def printed() -> Iterator[str]:
+def output_fields() -> Iterator[str]:
     """Yield the fields that `--json` prints, and the columns of `--csv`."""
     from harness.cli import run_command
 
@@ -379,7 +391,7 @@ def printed() -> Iterator[str]:
         yield from (f"check --csv {column}" for column in header.split(","))
 
 
-def today(root: Path = ROOT) -> Lines:
+def current_surface(root: Path = ROOT) -> Lines:
     """Return the surface of the imported code, in sections. `root`: the checkout of that code."""
     from harness import verdicts
     from harness.checkers import consistency, convergence
@@ -396,31 +408,35 @@ def today(root: Path = ROOT) -> Lines:
     codes = {{True: "valid", False: "invalid"}.get(v, "unknown"): c
              for v, c in verdicts.CODES.items()} | known  # fmt: skip
     return {
-        "names": _once(map(line, [*public_names(root), *moved])),
-        "commands": _once(commands(cli)),
-        "options of servers": _once(each for name in SERVERS for each in server_options(name)),
-        "entry points": _once(registered(root)),
-        "pytest plugin": _once(pytest_names(resolved(PLUGIN))),
-        "inputs of the action": _once(action_inputs(root)),
-        "deliberate bugs": _once(bugs()),
-        "types of violations": _once(TYPES),
-        "options of targets": _once(options()),
-        "levels of harness check --model": _once(
+        "names": _sorted_unique(map(line, [*public_names(root), *moved])),
+        "commands": _sorted_unique(commands(cli)),
+        "options of servers": _sorted_unique(
+            each for name in SERVERS for each in server_options(name)
+        ),
+        "entry points": _sorted_unique(entry_point_names(root)),
+        "pytest plugin": _sorted_unique(pytest_names(resolve_dotted_name(PLUGIN))),
+        "inputs of the action": _sorted_unique(action_inputs(root)),
+        "deliberate bugs": _sorted_unique(bugs()),
+        "types of violations": _sorted_unique(TYPES),
+        "options of targets": _sorted_unique(options()),
+        "levels of harness check --model": _sorted_unique(
             [*LEVELS, *consistency.MODELS, *convergence.MODELS]
         ),
-        "files of a run": _once(stored()),
-        "other JSON documents": _once(documents_in_json()),
-        "output of commands": _once(printed()),
-        "routes of harness serve": _once(routes(application(root, ()))),
-        "routes of harness up": _once(routes(http_api.application(mock.Mock(), "", print))),
-        "exit codes": _once(f"{code} {what}" for what, code in codes.items()),
-        "environment variables": _once(
+        "files of a run": _sorted_unique(stored_fields()),
+        "other JSON documents": _sorted_unique(documents_in_json()),
+        "output of commands": _sorted_unique(output_fields()),
+        "routes of harness serve": _sorted_unique(routes(application(root, ()))),
+        "routes of harness up": _sorted_unique(
+            routes(http_api.application(mock.Mock(), "", print))
+        ),
+        "exit codes": _sorted_unique(f"{code} {what}" for what, code in codes.items()),
+        "environment variables": _sorted_unique(
             "".join(found) for path in sources for found in VARIABLE.findall(path.read_text())
         ),
     }
 
 
-def _once(lines: Iterable[str]) -> list[str]:
+def _sorted_unique(lines: Iterable[str]) -> list[str]:
     return sorted(set(lines))
 
 
@@ -438,7 +454,7 @@ def read(text: str) -> Lines:
     return found
 
 
-def written(lines: Lines, head: str) -> str:
+def format_surface(lines: Lines, head: str) -> str:
     """Return the text of a list."""
     return head + "".join(f"\n[{name}]\n" + "".join(f"{x}\n" for x in its)
                           for name, its in lines.items())  # fmt: skip
@@ -462,7 +478,7 @@ def by_name(section: str, listed: Iterable[str], now: Iterable[str]) -> dict[str
     return found
 
 
-def renewed(listed: Lines, now: Lines) -> Lines:
+def updated_surface(listed: Lines, now: Lines) -> Lines:
     """Return the list with new items added. Broken items stay, so that the test keeps failing."""
     made: Lines = {}
     for section in {**now, **listed}:
@@ -472,7 +488,7 @@ def renewed(listed: Lines, now: Lines) -> Lines:
         new = by_name(section, old.values(), now.get(section, []))
         kept = {n: new[n] if n in new and not missing([each], {n: new[n]}) else each
                 for n, each in old.items()}  # fmt: skip
-        more = {n: each for n, each in new.items() if n not in demanded(old, new)}
+        more = {n: each for n, each in new.items() if n not in newly_required(old, new)}
         made[section] = sorted({**more, **kept}.values())
     return made | ({GONE: listed[GONE]} if GONE in listed else {})
 
@@ -482,7 +498,7 @@ def releases() -> dict[str, Lines]:
     return {path.stem: read(path.read_text()) for path in sorted(RELEASED.glob("*.txt"))}
 
 
-def accumulated() -> Lines:
+def accumulated_surface() -> Lines:
     """Return the surface of all releases together with what was added since."""
     found: dict[str, dict[str, str]] = {}
     for lines in [*releases().values(), read(LIST.read_text())]:
@@ -491,7 +507,7 @@ def accumulated() -> Lines:
     return {section: list(its.values()) for section, its in found.items()}
 
 
-def losses(listed: Lines, now: Lines) -> list[str]:
+def breaking_changes(listed: Lines, now: Lines) -> list[str]:
     """Return what users of the listed surface no longer have, except for accepted removals."""
     gone = {each.partition(": ")[0] for each in read(LIST.read_text())[GONE]}
     found = []
@@ -506,21 +522,23 @@ def losses(listed: Lines, now: Lines) -> list[str]:
 def freeze(release: str, lines: Lines) -> None:
     """Write the surface of a release. Raises FileExistsError rather than replace it."""
     with (RELEASED / f"{release}.txt").open("x") as file:
-        file.write(written(lines, f"# The public surface of {release}. Never edit this file.\n"))
+        file.write(
+            format_surface(lines, f"# The public surface of {release}. Never edit this file.\n")
+        )
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Record the public surface.")
     parser.add_argument("--release", metavar="NAME", help="record it as that of a new release")
     if release := parser.parse_args().release:
-        freeze(release, today())
+        freeze(release, current_surface())
         return
     text = LIST.read_text()
-    after = renewed(accumulated(), today())
+    after = updated_surface(accumulated_surface(), current_surface())
     for released in releases().values():
         for section, lines in released.items():
             after[section] = sorted({*after[section]} - {*lines})
-    LIST.write_text(written(after, text[: text.index("\n[")]))
+    LIST.write_text(format_surface(after, text[: text.index("\n[")]))
     print(f"updated {LIST.relative_to(ROOT)}")
 
 

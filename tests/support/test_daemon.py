@@ -29,7 +29,7 @@ def test_a_server_that_ends_fails_at_once_with_its_last_line() -> None:
 def test_unresponsive_server_is_reported_with_its_last_output_line() -> None:
     made = Daemon(["sh", "-c", "echo waiting for a lock; exec sleep 60"])
     try:
-        made.until(lambda: made.said() != "(no output)", "it says nothing")
+        made.until(lambda: made.recent_output() != "(no output)", "it says nothing")
         with pytest.raises(AssertionError, match="no port after 0 s: waiting for a lock"):
             made.until(lambda: False, "no port", timeout_s=0)
     finally:

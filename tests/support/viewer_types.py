@@ -21,14 +21,14 @@ HEAD = """\
 declare namespace data {"""
 
 
-def written() -> str:
+def typescript_declarations() -> str:
     """Return the types of all structs in a document."""
     found: dict[str, str] = {}
-    _named(types.type_info(Document), found)
+    _typescript_type(types.type_info(Document), found)
     return "\n\n".join([HEAD, *found.values()]).replace("{\n\n", "{\n", 1) + "\n}\n"
 
 
-def _named(type: types.Type, found: dict[str, str]) -> str:
+def _typescript_type(type: types.Type, found: dict[str, str]) -> str:
     """Return a type in TypeScript, and add the structs that it names."""
     match type:
         case types.StrType() | types.DateTimeType():
@@ -42,17 +42,17 @@ def _named(type: types.Type, found: dict[str, str]) -> str:
         case types.LiteralType(values=values):
             return " | ".join(msgspec.json.encode(each).decode() for each in values)
         case types.ListType(item_type=item) | types.VarTupleType(item_type=item):
-            return f"Array<{_named(item, found)}>"
+            return f"Array<{_typescript_type(item, found)}>"
         case types.TupleType(item_types=items):
-            return f"[{', '.join(_named(each, found) for each in items)}]"
+            return f"[{', '.join(_typescript_type(each, found) for each in items)}]"
         case types.DictType(value_type=value):
-            return f"Record<string, {_named(value, found)}>"
+            return f"Record<string, {_typescript_type(value, found)}>"
         case types.UnionType(types=several):
-            return " | ".join(dict.fromkeys(_named(each, found) for each in several))
+            return " | ".join(dict.fromkeys(_typescript_type(each, found) for each in several))
         case types.StructType(cls=cls, fields=fields):
             if cls.__name__ not in found:
                 found[cls.__name__] = ""  # it may contain itself
-                lines = [f"    {f.encode_name}: {_named(f.type, found)};" for f in fields]
+                lines = [f"    {f.encode_name}: {_typescript_type(f.type, found)};" for f in fields]
                 told = (inspect.getdoc(cls) or "").split("\n")
                 doc = "\n".join(f"   * {line}".rstrip() for line in told)
                 found[cls.__name__] = "\n".join(
@@ -64,4 +64,4 @@ def _named(type: types.Type, found: dict[str, str]) -> str:
 
 
 if __name__ == "__main__":
-    FILE.write_text(written(), encoding="utf-8")
+    FILE.write_text(typescript_declarations(), encoding="utf-8")

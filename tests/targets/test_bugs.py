@@ -9,13 +9,13 @@ import msgspec
 import pytest
 
 from harness.campaigns.hunt.generator import SpecGenerator
-from harness.campaigns.selftest import Search, find_bug
+from harness.campaigns.selftest import BugSearch, find_bug
 from harness.cli.commands import run_command
 from harness.cli.selftest import row
 from harness.errors import UsageError
-from harness.pipeline import Judged
+from harness.pipeline import CheckedRun
 from harness.spec import Spec
-from targets.bugs import Bug, Logged, Planted, plant
+from targets.bugs import ActiveBug, Bug, BugHitLogger, plant
 from targets.memorydb_py.bugs import BUGS as OF_MEMORYDB
 from targets.replicated.redis_model.bugs import BUGS as OF_REDIS_MODEL
 from tests.support.exploration import seeds
@@ -47,7 +47,7 @@ UNCOMMITTED_WRITE = (
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_write_that_was_answered_too_early_is_found_lost(tmp_path: Path, seed: int) -> None:
-    def outcomes_of_writes(judged: Judged) -> list[str]:
+    def outcomes_of_writes(judged: CheckedRun) -> list[str]:
         return [p.type for p in judged.recorded.pairs if p.invoke.f == "write"]
 
     given = {"operations": UNCOMMITTED_WRITE, "time_limit_s": 2.5, "keys": 0, "seed": seed}
@@ -123,11 +123,11 @@ def test_bugs_that_break_redis_guarantees_are_detected(tmp_path: Path, bug: str,
 
 def test_a_process_logs_its_hits_ever_more_rarely() -> None:
     lines: list[str] = []
-    hit = Logged("some-bug", lines.append)
+    hit = BugHitLogger("some-bug", lines.append)
     for _ in range(1000):
         hit()
     assert len(lines) < 20
-    told = Planted(OF_MEMORYDB, "reads-not-held", simulated=False)
+    told = ActiveBug(OF_MEMORYDB, "reads-not-held", simulated=False)
     assert 500 <= told.hits(["before\n" + "\n".join(lines), None]) <= 1000
     assert told.argv == ["--bug", "reads-not-held"]
 
@@ -145,7 +145,7 @@ def test_unknown_bugs_are_refused(tmp_path: Path, target: str, bug: str, said: s
 @pytest.fixture(params=seeds(1))
 def scripted_hunt(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Search:
+) -> BugSearch:
     """A hunt for reads-not-held with one run, in which the primary is partitioned and killed."""
     plan = tmp_path / "plan.json"
     plan.write_bytes(msgspec.json.encode({"plan": [CRASH], "operations": UNCOMMITTED_WRITE}))
@@ -155,11 +155,11 @@ def scripted_hunt(
     )  # fmt: skip
     specs = [spec]
     monkeypatch.setattr(SpecGenerator, "next", lambda draws: specs.pop())
-    return Search("memorydb", "reads-not-held", request.param, 60.0)
+    return BugSearch("memorydb", "reads-not-held", request.param, 60.0)
 
 
 def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
-    scripted_hunt: Search, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    scripted_hunt: BugSearch, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise an unrelated failure would count as a detection of the bug."""
     uncounted = OF_MEMORYDB["reads-not-held"]._replace(broken=lambda right, hit, *given: 0)
@@ -170,7 +170,7 @@ def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
 
 
 def test_unrelated_violation_does_not_count_as_detecting_the_bug(
-    scripted_hunt: Search, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    scripted_hunt: BugSearch, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def harmless(right, hit, *given):
         hit()

@@ -45,7 +45,7 @@ async def wait_for(replies: dict[bytes, bytes]) -> None:
     async with await asyncio.get_running_loop().create_server(Server, "127.0.0.1", 0) as server:
         env: Any = OneServer(server.sockets[0].getsockname())
         control = ControlPath(env, Credentials())
-        await control.wait("n1", control.answers, "is not ready", 0)
+        await control.wait("n1", control.is_responsive, "is not ready", 0)
 
 
 @pytest.mark.parametrize(

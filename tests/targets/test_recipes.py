@@ -14,7 +14,7 @@ from harness.environments.protocol import EnvironmentOptions
 from targets.memorydb_py.target import MemoryDB
 from targets.replicated.redis_model.target import RedisModel
 from targets.replicated.vanilla import Redis
-from tests.support.stories import STORIES, Story, play
+from tests.support.anomaly_scenarios import STORIES, Story, play
 from tests.targets.memorydb_py.recipes import (
     RECIPES,
     Recipe,

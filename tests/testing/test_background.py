@@ -22,7 +22,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.errors import Unreachable, UsageError
-from harness.testing.launcher import end
+from harness.testing.launcher import stop_background_database
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
 from tests.conftest import processes_of
 from tests.repository.test_docs import blocks
@@ -250,7 +250,7 @@ def test_a_reboot_is_distinguished_from_a_killed_process(
         entry.write(
             DatabaseState(run=str(tmp_path / "run"), url="http://127.0.0.1:1", boot=started)
         )
-        os.close(entry._held)  # as the system does
+        os.close(entry._locked_fd)  # as the system does
         with pytest.raises(Unreachable, match=why):
-            end(StateFile("shop"))
+            stop_background_database(StateFile("shop"))
     assert not (tmp_path / "run" / "data").exists()

@@ -13,9 +13,9 @@ import pytest
 from harness.db import Features
 from harness.errors import HarnessError
 from harness.history import History, Op
-from harness.history.events import FaultBegan, FaultEnded, completed, fault_of, read
+from harness.history.events import FaultBegan, FaultEnded, encode_completion, fault_of, read
 from harness.running.context import RunContext
-from harness.testing.controller import Controller
+from harness.testing.controller import FaultController
 from tests.support.exploration import seeds
 from tests.testing.test_fault_syntax import system
 
@@ -41,15 +41,17 @@ class SlowNemesis:
             return op.completed("info", error="EnvironmentFailed: the proxy did not answer")
         if kind is FaultBegan:
             self.active[number] = name
-            return op.completed("info", value=completed(FaultBegan(fault=name, number=number)))
+            return op.completed(
+                "info", value=encode_completion(FaultBegan(fault=name, number=number))
+            )
         del self.active[number]
-        return op.completed("info", value=completed(FaultEnded(fault=name, number=number)))
+        return op.completed("info", value=encode_completion(FaultEnded(fault=name, number=number)))
 
-    def healing(self) -> list[FaultEnded]:
+    def faults_to_heal(self) -> list[FaultEnded]:
         return [FaultEnded(fault=name, number=number) for number, name in self.active.items()]
 
 
-class Recorded(History):
+class FakeRecorder(History):
     """Stands in for the recorder."""
 
     @property
@@ -67,7 +69,7 @@ async def settle(timeout_s: float) -> None:
 @pytest.mark.parametrize("seed", seeds(20))
 def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: int) -> None:
     rng = random.Random(seed)
-    nemesis, recorder = SlowNemesis(rng), Recorded()
+    nemesis, recorder = SlowNemesis(rng), FakeRecorder()
     run: Any = SimpleNamespace(
         spec=SimpleNamespace(seed=seed, fault_commands={}), parts=SimpleNamespace(system=system),
         target=SimpleNamespace(settle=settle, features=Features()), faults=[], nemesis=nemesis,
@@ -75,7 +77,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
     )  # fmt: skip
     run.perform = partial(RunContext.perform, run)
 
-    async def ask(database: Controller) -> None:
+    async def ask(database: FaultController) -> None:
         await asyncio.sleep(rng.random() / 50)
         try:
             async with asyncio.timeout(rng.random() / 100):
@@ -88,7 +90,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
             pass
 
     async def play() -> None:
-        database = Controller(run)
+        database = FaultController(run)
         await asyncio.gather(*(ask(database) for _ in range(12)))
         await database.close()
         written = len(recorder)

@@ -14,7 +14,7 @@ from harness.testing.http_api import MAX_BODY_BYTES, application
 TOKEN = "secret"
 
 
-class Recorded:
+class FakeDatabase:
     """A fake database that records its requests."""
 
     def __init__(self) -> None:
@@ -34,8 +34,8 @@ class Recorded:
 
 
 @pytest.fixture
-def database() -> Recorded:
-    return Recorded()
+def database() -> FakeDatabase:
+    return FakeDatabase()
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def client(database: Any) -> TestClient:
     return TestClient(app, base_url="http://127.0.0.1", headers=headers)
 
 
-def test_faults_can_be_requested(client: TestClient, database: Recorded) -> None:
+def test_faults_can_be_requested(client: TestClient, database: FakeDatabase) -> None:
     body = {"fault": "slow n1", "delay_ms": 5, "for": "500ms"}
     assert client.post("/faults", json=body).json()["for_s"] == 0.5
     assert client.delete("/faults").json() == []
@@ -66,7 +66,7 @@ def test_faults_can_be_requested(client: TestClient, database: Recorded) -> None
     ],
 )
 def test_unauthorized_requests_are_refused(
-    client: TestClient, database: Recorded, headers: Any, status: int
+    client: TestClient, database: FakeDatabase, headers: Any, status: int
 ) -> None:
     for method, path in (
         ("GET", "/"),
@@ -96,7 +96,7 @@ def test_unauthorized_requests_are_refused(
     ],
 )
 def test_bad_requests_get_an_error_response(
-    client: TestClient, database: Recorded, body: bytes, status: int, why: str
+    client: TestClient, database: FakeDatabase, body: bytes, status: int, why: str
 ) -> None:
     answer = client.post("/faults", content=body)
     assert answer.status_code == status

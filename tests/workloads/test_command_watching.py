@@ -9,10 +9,10 @@ import pytest
 
 from harness.redis.workloads.command_watch import WATCH, send_watched
 from targets.engine.models.sequential import CommandModel
-from tests.support.drawn import Executed
+from tests.support.generated_commands import InProcessConnection
 
 
-class Interrupted(Executed):
+class Interrupted(InProcessConnection):
     """Another client sends a command just before this one watches its key."""
 
     def __init__(self, other: tuple[str, ...]) -> None:

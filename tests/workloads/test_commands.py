@@ -16,15 +16,15 @@ from harness.errors import UsageError
 from harness.generators import Context, Generator
 from harness.history import History, Op
 from harness.history.recorded import Recorded
-from harness.redis.checkers.commands import LinearizableCommands, effects_of, error_in
+from harness.redis.checkers.commands import LinearizableCommands, count_command_effects, error_in
 from harness.redis.resp import Command
 from harness.redis.workloads.command_generator import READ_COMMANDS
 from harness.redis.workloads.commands import CommandsWorkload, kind_of
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.sequential import CommandModel
 from tests.simulation.worlds import world
-from tests.support.drawn import Executed, operations, unexplained
 from tests.support.exploration import seeds
+from tests.support.generated_commands import InProcessConnection, model_mismatches, operations
 
 
 def test_a_read_that_stores_what_it_found_counts_as_a_write() -> None:
@@ -69,7 +69,7 @@ EXPOSING = {
 }
 
 
-class Timed(Executed):
+class Timed(InProcessConnection):
     """Each request takes a fixed simulated time, so that the same keys expire in every run."""
 
     async def calls(self, *commands: Sequence[Any]) -> list[Any]:
@@ -77,7 +77,7 @@ class Timed(Executed):
         return await super().calls(*commands)
 
 
-def lying(lie: str) -> Executed:
+def lying(lie: str) -> InProcessConnection:
     name, change = LIES[lie]
     return Timed(lambda c: change(c) if c[0] == name and len(c) > 3 else c)
 
@@ -89,8 +89,8 @@ def test_a_lie_of_one_command_is_found(lie: str) -> None:
         ops = [Op(0, 0, "invoke", 0, "write", [0, [line.split(), None]]) for line in EXPOSING[lie]]
         return [await workload.apply(connection, op) for op in ops]
 
-    assert not unexplained(world().run(send(Timed())), "redis 7.0")
-    ((words, _),) = unexplained(world().run(send(lying(lie))), "redis 7.0")
+    assert not model_mismatches(world().run(send(Timed())), "redis 7.0")
+    ((words, _),) = model_mismatches(world().run(send(lying(lie))), "redis 7.0")
     assert words == EXPOSING[lie][-1].split()
 
 
@@ -102,7 +102,7 @@ def test_generated_commands_find_a_lie(lie: str, seed: int) -> None:
     found in all of 5 or 6 measured sessions, so its hit rate is above 0.54 with 95% confidence, and
     ten sessions miss it less than once in 2,000 nights."""
     sessions = (world().run(operations(lying(lie), "redis 7.0", seed + n, 3000)) for n in range(10))
-    assert any(unexplained(ops, "redis 7.0") for ops in sessions)
+    assert any(model_mismatches(ops, "redis 7.0") for ops in sessions)
 
 
 @pytest.fixture(scope="module")
@@ -111,7 +111,7 @@ def honest() -> list[Op]:
 
 
 def test_the_same_engine_without_a_lie_is_explained(honest: list[Op]) -> None:
-    assert not unexplained(honest, "redis 7.0")
+    assert not model_mismatches(honest, "redis 7.0")
 
 
 def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
@@ -127,7 +127,7 @@ def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
 
 def test_commands_that_had_few_effects_are_drawn_until_they_have_more(honest: list[Op]) -> None:
     """In 2,500 operations, a sixth of a run's: without it XACK and others had none."""
-    found = effects_of(recorded(honest), CommandModel())
+    found = count_command_effects(recorded(honest), CommandModel())
     assert len(found) > 150
     assert min(found.values()) > 1
     assert sum(times < 5 for times in found.values()) < 10
@@ -187,7 +187,7 @@ def test_a_look_that_is_refused_is_not_followed_by_another_one() -> None:
     asked = []
 
     async def refused() -> None:
-        await workload.prepare(Executed())  # type: ignore[arg-type]
+        await workload.prepare(InProcessConnection())  # type: ignore[arg-type]
         generator: Generator = workload.generator()
         for i in range(200):
             context = Context(i, 0, 0, random.Random(i), 1, 1, 1)
@@ -232,7 +232,7 @@ def test_when_another_node_answers_all_that_the_keys_held_is_looked_at() -> None
     seen = []
 
     async def commands() -> None:
-        connection: Any = Executed()
+        connection: Any = InProcessConnection()
         await workload.prepare(connection)
         generator: Generator = workload.generator()
         for i in range(350):

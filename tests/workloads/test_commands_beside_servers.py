@@ -11,8 +11,8 @@ import pytest
 from harness.inputs.credentials import Credentials
 from harness.redis.client import RedisConnection, error_code
 from targets.engine.models.sequential import CommandModel
-from tests.support.drawn import operations, unexplained
 from tests.support.exploration import amount, seeds
+from tests.support.generated_commands import model_mismatches, operations
 from tests.support.live import redis_server
 
 pytestmark = pytest.mark.real
@@ -29,7 +29,7 @@ def test_the_model_explains_every_reply_of_a_server(tmp_path: Path, name: str, s
         await connection.open()
         ops = await operations(connection, VERSIONS[name], seed, OPERATIONS)
         await connection.close()
-        return unexplained(ops, VERSIONS[name])
+        return model_mismatches(ops, VERSIONS[name])
 
     with redis_server(tmp_path, version=name) as port:
         assert not asyncio.run(drawn(port))

@@ -14,15 +14,15 @@ from msgspec.structs import replace
 
 from harness import pipeline
 from harness.errors import UsageError
-from harness.history.dialogues import ANSWER, MOVE, PAUSE, Step
+from harness.history.dialogues import AWAIT_REPLY, MOVE, PAUSE, Step
 from harness.history.events import FaultEnded
 from harness.history.record import Results
-from harness.points import telling
-from harness.redis.checkers.commit_time import EARLY
-from harness.redis.checkers.dialogues import WRONG
-from harness.redis.workloads.command_server import _ahead_ms
-from harness.redis.workloads.dialogue_player import DialoguePlayer
+from harness.points import subscribe_to_marks
+from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE
+from harness.redis.checkers.dialogues import CONTRADICTION
 from harness.redis.workloads.dialogues import LOOPING, Dialogues
+from harness.redis.workloads.scenario_executor import ScenarioExecutor
+from harness.redis.workloads.server_info import _measure_clock_offset_ms
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.simulation.worlds import world
@@ -45,14 +45,15 @@ KEY = "{d}a"
 BUGS = {
     # Slow disks lose nothing, so only the time of the reply shows this bug.
     "deletions-not-tracked": (
-        EARLY, fault("slow-disk", 0.1, 1.5, fsync_ms=50),
-        [["a", [["SET", KEY, "1"]], ANSWER], ["b", [["GET", KEY]], ANSWER],
-         ["a", [["DEL", KEY]], 5], ["b", [["GET", KEY]], ANSWER]],
+        VISIBLE_BEFORE_DURABLE, fault("slow-disk", 0.1, 1.5, fsync_ms=50),
+        [["a", [["SET", KEY, "1"]], AWAIT_REPLY], ["b", [["GET", KEY]], AWAIT_REPLY],
+         ["a", [["DEL", KEY]], 5], ["b", [["GET", KEY]], AWAIT_REPLY]],
     ),
     "lease-not-checked": (
-        WRONG, partition("log", 0.3, 1.5, "primary", AZS),
-        [["a", [["SET", KEY, "1"]], ANSWER], [MOVE, [], 1500],
-         ["b", [["SET", KEY, "2"]], ANSWER], [PAUSE, [], 1], ["a", [["GET", KEY]], ANSWER]],
+        CONTRADICTION, partition("log", 0.3, 1.5, "primary", AZS),
+        [["a", [["SET", KEY, "1"]], AWAIT_REPLY], [MOVE, [], 1500],
+         ["b", [["SET", KEY, "2"]], AWAIT_REPLY], [PAUSE, [], 1],
+         ["a", [["GET", KEY]], AWAIT_REPLY]],
     ),
 }  # fmt: skip
 
@@ -109,15 +110,15 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
     lender = Mock(lend=AsyncMock(return_value=connection))
     lender.topology().of_keys.return_value = SimpleNamespace(primary="n1")
     steps = [
-        Step("a", [["MULTI"]], ANSWER),
+        Step("a", [["MULTI"]], AWAIT_REPLY),
         Step(PAUSE, [], 1000),
-        Step("a", [["DISCARD"]], ANSWER),
+        Step("a", [["DISCARD"]], AWAIT_REPLY),
     ]
 
     async def play() -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                await DialoguePlayer(lender, {KEY: "k"}, str.encode, 0).play(steps)
+                await ScenarioExecutor(lender, {KEY: "k"}, str.encode, 0).play(steps)
 
     world().run(play())
     assert (lender.take_back.called, connection.close.called) == (is_reused, not is_reused)
@@ -136,7 +137,7 @@ def test_a_slow_answer_to_time_does_not_set_the_clock_back() -> None:
             return [int(now), int(now % 1 * 1e6)]
 
     async def ask() -> float:
-        return await _ahead_ms(Far())
+        return await _measure_clock_offset_ms(Far())
 
     assert world().run(ask()) == pytest.approx(5000, abs=0.01)
 
@@ -146,14 +147,14 @@ def test_scripts_get_the_primary_no_long_lease_before_those_with_loops(
 ) -> None:
     """With one, no other node could take over for the rest of a short run."""
     events: list[int | str] = []  # the numbers of generated dialogues, and the marks reached
-    draw = Dialogues._draw
+    draw = Dialogues._generate_steps
 
     def recording(workload: Dialogues, rng: random.Random, number: int) -> list[Step]:
         events.append(number)
         return draw(workload, rng, number)
 
-    monkeypatch.setattr(Dialogues, "_draw", recording)
-    with telling(events.append):
+    monkeypatch.setattr(Dialogues, "_generate_steps", recording)
+    with subscribe_to_marks(events.append):
         run(tmp_path, **SIMULATED | {"time_limit_s": 2.1})
     assert events.index("long work waited for a longer lease") > events.index(LOOPING.start)
 
@@ -173,7 +174,7 @@ def test_a_real_server_is_explained(tmp_path: Path, any_server: Path) -> None:
 
 def test_replies_of_replicas_do_not_hide_an_outage(tmp_path: Path) -> None:
     """No primary can hold a lease while every node is partitioned from the log."""
-    steps = [["r", [["GET", KEY]], ANSWER], ["a", [["GET", KEY]], ANSWER]]
+    steps = [["r", [["GET", KEY]], AWAIT_REPLY], ["a", [["GET", KEY]], AWAIT_REPLY]]
     # The number selects the replica. These avoid the former primary, which closes connections.
     dialogues = [operation(0.1 * n, 0, "dialogue", [3 * n + 1, steps]) for n in range(1, 14)]
     grudge = {node: list(AZS) for node in ("n1", "n2", "n3")}

@@ -78,9 +78,9 @@ def script(nodes: int) -> list[PlannedOperation]:
 @pytest.mark.parametrize(
     ("owner", "method", "lie", "scenario", "kind"),
     [
-        (Execution, "settle", too_early, "cut-and-kill", claim.NEVER),
+        (Execution, "settle", too_early, "cut-and-kill", claim.UNCOMMITTED),
         (Channels, "deliver", but_to_one, "none", claim.MISSED),
-        (Channels, "end_sharded", untold, "move-slots", claim.KEPT),
+        (Channels, "end_sharded", untold, "move-slots", claim.OUTLIVED_SLOT),
     ],
     ids=["too early", "but to one", "untold"],
 )

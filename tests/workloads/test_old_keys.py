@@ -6,7 +6,7 @@ import random
 
 from harness.generators import Context, Generator, Nothing
 from harness.history.operations import Op
-from harness.redis.bindings.old_keys import FIRST_BATCH, OldKeys
+from harness.redis.bindings.cold_keys import FIRST_BATCH, ColdKeys
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.values import Values
 
@@ -24,20 +24,20 @@ def played(generator: Generator, asked: int = 3000) -> list[Op]:
     return done
 
 
-def keys_of(keys: int, **options: object) -> OldKeys:
-    return OldKeys(WorkloadOptions(nodes=("n1",), concurrency=1, keys=keys, **options))
+def keys_of(keys: int, **options: object) -> ColdKeys:
+    return ColdKeys(WorkloadOptions(nodes=("n1",), concurrency=1, keys=keys, **options))
 
 
 def test_each_batch_is_written_once_and_all_are_read() -> None:
     """The log tells a failed write from a later one only if they write different things."""
-    done = played(keys_of(200).among(Nothing()))
+    done = played(keys_of(200).mix_into(Nothing()))
     assert [op.value[0] for op in done if op.f == "write"] == [FIRST_BATCH + i for i in range(4)]
     assert {op.value[0] for op in done if op.f == "read"} == {FIRST_BATCH + i for i in range(4)}
 
 
 def test_a_hundred_thousand_keys_are_written_by_a_few_hundred_operations() -> None:
     old = keys_of(100_000)
-    written = [op for op in played(old.among(Nothing())) if op.f == "write"]
+    written = [op for op in played(old.mix_into(Nothing())) if op.f == "write"]
     names = [name for op in written for name in old.names(op.value[0])]
     assert len(written) <= 200
     assert len(names) == len(set(names)) == 100_000
@@ -48,4 +48,4 @@ def test_batches_of_long_values_are_small() -> None:
 
 
 def test_without_keys_there_are_none() -> None:
-    assert played(keys_of(0).among(Nothing())) == []
+    assert played(keys_of(0).mix_into(Nothing())) == []

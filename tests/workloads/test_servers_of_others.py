@@ -11,7 +11,7 @@ import pytest
 from harness import Spec, pipeline
 from harness.results import Run
 from tests.conftest import server
-from tests.support.external_servers import Servers, addresses, ask
+from tests.support.external_servers import Servers, addresses, send_command
 
 pytestmark = pytest.mark.real
 
@@ -22,7 +22,7 @@ def port(tmp_path: Path) -> Iterator[int]:
     try:
         taken = servers.ports.take()
         servers.start(taken)
-        servers.wait(lambda port: ask(port, "PING"), taken, "the server does not answer")
+        servers.wait(lambda port: send_command(port, "PING"), taken, "the server does not answer")
         yield taken
     finally:
         servers.close()
@@ -36,11 +36,11 @@ def run(folder: Path, port: int, workload: str) -> pipeline.Results:
 
 @pytest.mark.parametrize("workload", ["queue", "stream", "rw-register", "messages", "ttl"])
 def test_keys_have_the_prefix_and_none_is_left(tmp_path: Path, port: int, workload: str) -> None:
-    ask(port, "ACL", "SETUSER", "default", "resetkeys", "~harness:*")
+    send_command(port, "ACL", "SETUSER", "default", "resetkeys", "~harness:*")
     results = run(tmp_path, port, workload)
     assert results.valid is not False, results.why
-    assert ask(port, "KEYS", "*") == []
-    assert ask(port, "ACL", "LOG") == []
+    assert send_command(port, "KEYS", "*") == []
+    assert send_command(port, "ACL", "LOG") == []
 
 
 @pytest.mark.parametrize(
@@ -50,6 +50,6 @@ def test_keys_have_the_prefix_and_none_is_left(tmp_path: Path, port: int, worklo
 def test_what_the_user_may_not_send_does_not_make_it_invalid(
     tmp_path: Path, port: int, workload: str, rule: str
 ) -> None:
-    ask(port, "ACL", "SETUSER", "default", rule)
+    send_command(port, "ACL", "SETUSER", "default", rule)
     results = run(tmp_path, port, workload)
     assert results.valid is not False, results.why

@@ -12,7 +12,12 @@ import pytest
 
 from harness.generators import Context
 from harness.history.record import Results
-from harness.redis.bindings.transaction_commands import DISCARDED, RENAME, VALUE_RANGE, in_pipeline
+from harness.redis.bindings.transaction_commands import (
+    DISCARDED,
+    RENAME,
+    VALUE_RANGE,
+    send_in_pipeline,
+)
 from harness.redis.bindings.transactions import SLOW_ONE_IN, WITH_ERROR, RedisRwRegister
 from harness.redis.client import WrongReply
 from harness.redis.resp import Error
@@ -20,8 +25,8 @@ from harness.workloads.base import WorkloadOptions
 from targets.engine.protocol import Outcome
 from targets.memorydb_py.node.execution import Execution
 from targets.servers.transactions import Transactions
-from tests.support.drawn import Executed
 from tests.support.exploration import seeds
+from tests.support.generated_commands import InProcessConnection
 from tests.support.scripted import operation, simulate
 
 HELD = "held for 100 ms"
@@ -151,7 +156,7 @@ def test_a_server_that_breaks_a_rule_of_transactions_is_found(
     assert run(tmp_path, seed).claims[claim].valid is False
 
 
-class Mixed(Executed):
+class Mixed(InProcessConnection):
     """A connection on which two replies change places. `first`: the earlier one, from the end."""
 
     def __init__(self, first: int | None) -> None:
@@ -173,12 +178,12 @@ class Mixed(Executed):
 
 
 def test_replies_in_the_order_of_a_pipeline_are_right() -> None:
-    sent = in_pipeline(Mixed(None), "own", [("SET", "k", "1")], is_durable=True)  # type: ignore[arg-type]
+    sent = send_in_pipeline(Mixed(None), "own", [("SET", "k", "1")], is_durable=True)  # type: ignore[arg-type]
     assert asyncio.run(sent) == ["OK"]
 
 
 @pytest.mark.parametrize("first", [2, 3, 4, 6, 7, 8, 9, 10, 12])
 def test_replies_in_another_order_than_the_commands_of_a_pipeline_are_wrong(first: int) -> None:
-    sent = in_pipeline(Mixed(first), "own", [("SET", "k", "1")], is_durable=True)  # type: ignore[arg-type]
+    sent = send_in_pipeline(Mixed(first), "own", [("SET", "k", "1")], is_durable=True)  # type: ignore[arg-type]
     with pytest.raises(WrongReply):
         asyncio.run(sent)

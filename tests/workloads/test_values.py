@@ -96,14 +96,14 @@ def test_a_log_has_numbers_and_digests_in_a_history() -> None:
         3,
         [["SET", "h:r1", reply(VALUES, LONG)], ["SET", "h:r2", "7"], ["SET", "a", "x" * 500]],
     )
-    ((n, words),) = VALUES.in_history([entry])
+    ((n, words),) = VALUES.shorten_log_entries([entry])
     assert (n, words[0], words[1]) == (3, ["SET", "h:r1", str(LONG)], ["SET", "h:r2", "7"])
     assert len(words[2][2]) < 200
     assert "500 bytes" in words[2][2]
 
 
 def test_lists_of_long_values_are_short() -> None:
-    assert Values().at_most(200) == 200
-    assert Values(size=0).at_most(200) == 200
-    assert Values(size=10_000).at_most(200) == 6
-    assert Values(size=10**7).at_most(200) == 4
+    assert Values().cap_collection_size(200) == 200
+    assert Values(size=0).cap_collection_size(200) == 200
+    assert Values(size=10_000).cap_collection_size(200) == 6
+    assert Values(size=10**7).cap_collection_size(200) == 4

@@ -21,21 +21,21 @@ import msgspec
 from harness import pipeline
 from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.hunt.generator import SpecGenerator
-from harness.campaigns.hunt.groups import PROGRESS, Group, Groups
+from harness.campaigns.hunt.groups import PROGRESS, FailureGroups, Group
 from harness.campaigns.journal import StateFile, append_entry, read_entries
 from harness.campaigns.outcome import Outcome, Signature, outcome_of, run_one
 from harness.campaigns.shrinking.shrink import shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
 from harness.errors import Unreachable, UsageError
-from harness.inputs.code import said
+from harness.inputs.user_errors import describe_exception
 from harness.results import Run
 from harness.spec import Spec
-from harness.verdicts import CODES, UNKNOWN, WORDS, Valid
+from harness.verdicts import CODES, UNKNOWN, VERDICT_NAMES, Valid
 
 LOG: Final = "runs.jsonl"
 FORMAT: Final = 1
 MAX_STORED_CRASHES: Final = 10
-VERDICTS = tuple(WORDS.values())
+VERDICTS = tuple(VERDICT_NAMES.values())
 
 
 class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,7 +87,7 @@ class HuntState(msgspec.Struct, kw_only=True):
 
     @property
     def conclusive_runs(self) -> int:
-        return self.runs - self.verdicts[WORDS[UNKNOWN]]
+        return self.runs - self.verdicts[VERDICT_NAMES[UNKNOWN]]
 
     def verdict(self, *, interrupted: bool = False) -> Valid:
         """Return the verdict of the hunt. An interrupted hunt is at best unknown."""
@@ -123,7 +123,7 @@ class RunEntry(msgspec.Struct, frozen=True):
     outcome: Outcome
 
 
-class Listener(Protocol):
+class HuntListener(Protocol):
     def on_progress(self, state: HuntState, shrinking: int) -> None:
         """Report progress after each job. `shrinking` is the number of groups being minimized."""
 
@@ -136,18 +136,18 @@ class Hunt:
     to minimize. `generator` must be unused: a resumed hunt generates all its runs again."""
 
     def __init__(
-        self, state: HuntState, folder: Path, generator: SpecGenerator, listener: Listener
+        self, state: HuntState, folder: Path, generator: SpecGenerator, listener: HuntListener
     ) -> None:
         self._options, self._folder = state.asked, folder
         self._generator, self._listener = generator, listener
         self._state = HuntState(asked=state.asked)
-        self._groups = Groups(folder)
+        self._groups = FailureGroups(folder)
         self._specs: dict[int, Spec] = {}  # specs of the runs in flight, by run number
         self._shrink_queue: list[Signature] = []
         self._shrinking = 0  # number of minimizations that are queued or in flight
         entries = read_entries(folder / LOG, RunEntry)
         for entry in entries:
-            self._count(entry)
+            self._record_run(entry)
         self._completed = {entry.number for entry in entries}
         shrunk = {group.folder: group.shrunk for group in state.groups}
         for group in self._groups:
@@ -211,7 +211,9 @@ class Hunt:
         except CancelledError:  # --resume tries again
             return
         except Exception as e:  # the group keeps its first run
-            self._state.error = f"could not minimize the failing run for {group.what}: {said(e)}"
+            self._state.error = (
+                f"could not minimize the failing run for {group.what}: {describe_exception(e)}"
+            )
         self._groups.store_shrunk(group, files)
         if files is not None:
             self._listener.on_group(group, self._groups.report(group))
@@ -227,20 +229,20 @@ class Hunt:
                 raise
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
         except Exception as e:  # one run must not end the hunt
-            outcome = Outcome(spec=spec, verdict=UNKNOWN, error=said(e))
+            outcome = Outcome(spec=spec, verdict=UNKNOWN, error=describe_exception(e))
         spent_s = self._spent_s() + (outcome.cpu_s if self._options.simulated else 0)
         entry = RunEntry(number, round(spent_s, 2), outcome)
-        group = self._count(entry, files)
+        group = self._record_run(entry, files)
         append_entry(self._folder / LOG, entry)
         if group is not None:
             self._listener.on_group(group, self._groups.report(group))
             self._queue_shrink(group)
 
-    def _count(self, entry: RunEntry, files: bytes = b"") -> Group | None:
+    def _record_run(self, entry: RunEntry, files: bytes = b"") -> Group | None:
         """Add a run to the totals and store its files. Return its group if that is new."""
         outcome, state = entry.outcome, self._state
         self._generator.record(entry.number, outcome.spec, outcome.reached)
-        state.verdicts[WORDS[outcome.verdict]] += 1
+        state.verdicts[VERDICT_NAMES[outcome.verdict]] += 1
         state.error = outcome.error or state.error
         state.spent_s = entry.spent_s
         if not outcome.violations:
@@ -282,5 +284,5 @@ def shrink_job(files: bytes, signature: Signature, progress: Path) -> bytes | No
         finally:
             with contextlib.suppress(OSError):
                 progress.unlink()
-        signatures = outcome_of(pipeline.judged_before(minimized)).signatures
+        signatures = outcome_of(pipeline.load_checked_run(minimized)).signatures
         return pack(minimized.path) if any(map(signature.includes, signatures)) else None

@@ -4,9 +4,9 @@ The candidates are all workloads that the target supports, all registered faults
 that the target declares (`Hunting`). The generator does not know which combinations are possible:
 if the planner rejects a spec, it generates another one.
 
-The opening runs pair every workload with the target's strongest scenarios (`Trial`), and each other
-scenario with the workloads that suit it. Later runs prefer choices that were rare so far, and most
-add a widening fault, which lengthens the windows in which other faults do harm.
+The opening runs pair every workload with the target's strongest scenarios (`HuntScenario`), and
+each other scenario with the workloads that suit it. Later runs prefer choices that were rare so
+far, and most add a widening fault, which lengthens the windows in which other faults do harm.
 
 In a simulation, half of the later runs mutate a run from the corpus (see `guidance`). Real servers
 have no coverage marks, so there the seed alone decides.
@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from harness.campaigns.hunt.guidance import Corpus
 from harness.errors import UsageError
-from harness.hunting import Hunting, Pace, Trial, hunting_of
+from harness.hunting import Hunting, HuntScenario, TimeScale, hunt_config_of
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.registry import load, names
@@ -43,7 +43,7 @@ DEFAULTS: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30}
 OLD_KEYS = 50  # keys preloaded for the `register` workload
 
 # Many short runs find more than a few long ones, but real servers take seconds to start and to
-# elect a primary. So runs are short only in a simulation of a target that declares a `Pace`.
+# elect a primary. So runs are short only in a simulation of a target that declares a `TimeScale`.
 DEFAULT_TIME_LIMIT_S = 12.0
 DEFAULT_CYCLE_S = 3.2  # a rest, and one fault or several overlapping ones
 UNPACED_FIELDS = ("plan", "application", "require_ok", "require_faults", "interval_s")
@@ -103,19 +103,19 @@ class SpecGenerator:
     def __init__(self, target: str, seed: int, fixed: Mapping[str, Any] = {}) -> None:
         """`fixed` has the fields that all specs share; `options` fixes only the options that it
         names. Raises `UsageError` if the target cannot run with them."""
-        self._hunting = hunting_of(target, fixed.get("program"))
+        self._hunting = hunt_config_of(target, fixed.get("program"))
         self._fixed = {"target": target, "environment": SIMULATED, **fixed}
         self._rng = stream(seed, "draws")
         self._seed = seed  # seed of the next spec
         self._workloads = self._find_workloads()
         # Preloading keys needs a protocol binding; a plain `Client` has only abstract operations.
         self._has_old_keys = bool(protocols_of(target, ["register"]).get("register"))
-        self._faults = {fault.name: fault for fault in catalogue.every()}
-        self._pace = _pace_for(self._hunting, self._fixed)
+        self._faults = {fault.name: fault for fault in catalogue.all_faults()}
+        self._pace = _time_scale_for(self._hunting, self._fixed)
         waits = WAITS if self._fixed["environment"] == SIMULATED else REAL_WAITS
         self._settings = {**SETTINGS, **waits, **self._hunting.settings}
         self._available = self._find_faults_dropping_options()
-        self._trials = self._usable_trials()
+        self._trials = self._usable_scenarios()
         self._opening = self._opening_runs()
         self._counts: Counter[str] = Counter()  # how often each choice was made
         self._number = 0  # run number of the next spec
@@ -137,8 +137,8 @@ class SpecGenerator:
         corpus = None if self._opening else self._corpus  # opening runs do not wait for coverage
         for _ in range(MAX_ATTEMPTS):
             try:
-                spec = self._spec(self._next_fields(corpus))
-                self._counts.update(self._choices(spec))
+                spec = self._build_spec(self._next_fields(corpus))
+                self._counts.update(self._choices_in_spec(spec))
                 assemble(spec, NOWHERE)
             except UsageError as e:
                 error = e
@@ -178,7 +178,7 @@ class SpecGenerator:
     def _find_faults(self) -> Mapping[str, Sequence[Fields]]:
         """Return the available faults, each with the changes to the default settings that make it
         available. Raises `UsageError` if the target cannot run at all."""
-        trial_setups = [_trial_setup(trial) for trial in self._hunting.trials]
+        trial_setups = [_scenario_setup(trial) for trial in self._hunting.trials]
         domains = self._hunting.domains.items()
         single = [{"nodes": nodes} for nodes in self._settings["nodes"]]
         single += [{"options": {name: value}} for name, values in domains for value in values]
@@ -186,7 +186,7 @@ class SpecGenerator:
         for number, change in enumerate([{}, *trial_setups, *single]):
             fields = {"workload": self._workloads[0], **change, "nemesis": NONE}
             try:
-                parts = assemble(self._spec(fields, planned=False), NOWHERE)
+                parts = assemble(self._build_spec(fields, planned=False), NOWHERE)
             except UsageError:
                 if number == 0:
                     raise
@@ -196,7 +196,7 @@ class SpecGenerator:
                     found.setdefault(name, []).append(change)
         return found
 
-    def _usable_trials(self) -> list[Trial]:
+    def _usable_scenarios(self) -> list[HuntScenario]:
         """Return the scenarios that fit the fixed fields and the length of the runs."""
         may_bound = self._pace is not None and self._fixed.keys() <= BOUND_PRESERVING
         trials = [trial for trial in self._hunting.trials if may_bound or not trial.bounds]
@@ -209,12 +209,13 @@ class SpecGenerator:
         for turn in range(max((len(trial.workloads) for trial in trials), default=0)):
             pairs += [(t, t.workloads[turn]) for t in trials[first:] if t.workloads[turn:]]
         return [
-            {"cycles": OPENING_CYCLES, **_trial_fields(trial), "workload": w} for trial, w in pairs
+            {"cycles": OPENING_CYCLES, **_scenario_fields(trial), "workload": w}
+            for trial, w in pairs
         ]
 
     # --- random specs
 
-    def _spec(self, fields: Fields, *, planned: bool = True) -> Spec:
+    def _build_spec(self, fields: Fields, *, planned: bool = True) -> Spec:
         """Return the spec for some fields. Unless `planned`, a fixed nemesis is ignored. Raises
         `UsageError`."""
         fixed = self._fixed if planned else {**self._fixed, "nemesis": NONE}
@@ -240,7 +241,7 @@ class SpecGenerator:
                 faults, cycles = faults[:1], STORM_CYCLES
             interval_s = merged.setdefault("interval_s", self._pace.interval_s)
             merged.setdefault(
-                "time_limit_s", _paced_time_limit(nemesis, faults, interval_s, cycles)
+                "time_limit_s", _time_limit_for_cycles(nemesis, faults, interval_s, cycles)
             )
         if merged["workload"] == "register" and self._has_old_keys:
             merged.setdefault("keys", OLD_KEYS)
@@ -267,11 +268,11 @@ class SpecGenerator:
         return fields
 
     def _random_fields(self) -> Fields:
-        fields: Fields = {"workload": self._pick("workload", self._workloads)}
+        fields: Fields = {"workload": self._choose_favouring_rare("workload", self._workloads)}
         if self._trials and self._chance(TRIAL_PERCENT):
-            trial = self._pick("trial", self._trials)
+            trial = self._choose_favouring_rare("trial", self._trials)
             self._counts[f"trial={trial}"] += 1
-            fields |= _trial_fields(trial)
+            fields |= _scenario_fields(trial)
             if trial.workloads and (trial.bounds or self._chance(SUITED_PERCENT)):
                 fields["workload"] = self._rng.choice(trial.workloads)
             if trial.bounds:
@@ -305,12 +306,13 @@ class SpecGenerator:
         fitting = [
             name
             for name in self._available
-            if name not in chosen and not any(_conflict(self._faults[name], o) for o in others)
+            if name not in chosen
+            and not any(_faults_conflict(self._faults[name], o) for o in others)
             if not widens or self._faults[name].traits.widens
         ]
         if not fitting:
             return chosen
-        name = self._pick("fault", fitting)
+        name = self._choose_favouring_rare("fault", fitting)
         if {} not in self._available[name]:
             change = self._rng.choice(self._available[name])
             options = {**fields.get("options", {}), **change.get("options", {})}
@@ -320,9 +322,9 @@ class SpecGenerator:
     def _change_setting(self, fields: Fields, name: str) -> None:
         """Give a spec field or a target option one of its alternative values."""
         if name in self._settings:
-            fields[name] = self._pick(name, self._settings[name])
+            fields[name] = self._choose_favouring_rare(name, self._settings[name])
         else:
-            value = self._pick(name, self._hunting.domains[name])
+            value = self._choose_favouring_rare(name, self._hunting.domains[name])
             fields["options"] = {**fields.get("options", {}), name: value}
 
     # --- weighted choices
@@ -330,13 +332,13 @@ class SpecGenerator:
     def _chance(self, percent: int) -> bool:
         return self._rng.randrange(100) < percent
 
-    def _pick(self, kind: str, values: Sequence[Any]) -> Any:
+    def _choose_favouring_rare(self, kind: str, values: Sequence[Any]) -> Any:
         """Choose a value at random, preferring those that were rarely chosen."""
         shares = [(WEIGHTS.get(name, 1), name) for name in (f"{kind}={value}" for value in values)]
         weights = [share / (1 + self._counts[name] / share) for share, name in shares]
         return self._rng.choices(values, weights)[0]
 
-    def _choices(self, spec: Spec) -> list[str]:
+    def _choices_in_spec(self, spec: Spec) -> list[str]:
         """Return the choices in a spec, as keys of `_counts`."""
         faults = [f"fault={name}" for name in spec.nemesis.split(",")]
         values = {name: getattr(spec, name) for name in self._settings} | spec.options
@@ -363,7 +365,7 @@ def can_simulate(spec: Spec) -> bool:
     return True
 
 
-def _pace_for(hunting: Hunting, fixed: Mapping[str, Any]) -> Pace | None:
+def _time_scale_for(hunting: Hunting, fixed: Mapping[str, Any]) -> TimeScale | None:
     """Return the target's shortened time scale, or None if the user's options require runs of the
     default length.
     """
@@ -381,7 +383,7 @@ def _default_timing(nemesis: str) -> dict[str, float]:
     return {"time_limit_s": DEFAULT_TIME_LIMIT_S, "interval_s": round(DEFAULT_CYCLE_S / steps, 2)}
 
 
-def _paced_time_limit(
+def _time_limit_for_cycles(
     nemesis: str, faults: Sequence[Fault | None], interval_s: float, cycles: float
 ) -> float:
     """Return the length of `cycles` cycles. In `faults`, None stands for an unregistered fault."""
@@ -391,18 +393,18 @@ def _paced_time_limit(
     return round(interval_s * (ALL_INTERVALS if nemesis == ALL else cycles * (2 + between)), 1)
 
 
-def _conflict(one: Fault, other: Fault) -> bool:
+def _faults_conflict(one: Fault, other: Fault) -> bool:
     """Return whether two faults must not be combined. Two partitions usually exceed what the target
     tolerates, so one would be skipped and the run would prove nothing."""
     return incompatible(one, other) or (one.traits.partitions and other.traits.partitions)
 
 
-def _trial_setup(trial: Trial) -> Fields:
+def _scenario_setup(trial: HuntScenario) -> Fields:
     """Return the nodes and options of a scenario."""
     return {"nodes": trial.nodes, "options": dict(trial.options)}
 
 
-def _trial_fields(trial: Trial) -> Fields:
+def _scenario_fields(trial: HuntScenario) -> Fields:
     """Return all fields that a scenario sets."""
-    return {**_trial_setup(trial), "nemesis": trial.nemesis, "storm": trial.storm,
+    return {**_scenario_setup(trial), "nemesis": trial.nemesis, "storm": trial.storm,
             **trial.paced, **trial.bounds}  # fmt: skip

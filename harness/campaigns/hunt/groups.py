@@ -20,7 +20,7 @@ from harness import pipeline
 from harness.campaigns.outcome import Outcome, Signature, outcome_of
 from harness.campaigns.shrinking.shrink import PLAN
 from harness.campaigns.workers import unpack
-from harness.pipeline import Judged
+from harness.pipeline import CheckedRun
 from harness.results import Run, write_whole
 from harness.violations import type_of
 from harness.violations.table import slug
@@ -66,7 +66,7 @@ class Group(msgspec.Struct, kw_only=True):
         return ": ".join(filter(None, parts))
 
 
-class Groups:
+class FailureGroups:
     """The groups of a hunt in its folder."""
 
     def __init__(self, folder: Path) -> None:
@@ -98,16 +98,24 @@ class Groups:
         new = group is None
         if group is None:
             group = Group(
-                claim=signature.claim, id=signature.type.id, kind=signature.kind,
-                cause=signature.cause, folder=self._name(signature), headline=outcome.headline,
-                command=outcome.spec.command(), number=number, spent_s=round(spent_s, 1),
+                claim=signature.claim,
+                id=signature.type.id,
+                kind=signature.kind,
+                cause=signature.cause,
+                folder=self._folder_name(signature),
+                headline=outcome.headline,
+                command=outcome.spec.command(),
+                number=number,
+                spent_s=round(spent_s, 1),
                 by_kind=not signature.id,
-            )  # fmt: skip
+            )
             self._groups[signature] = group
             if files:
                 self._store(group, files, FOUND)
             elif self._run(group, SHRUNK).report.exists():
-                self._describe(group, SHRUNK, pipeline.judged_before(self._run(group, SHRUNK)))
+                self._update_from_run(
+                    group, SHRUNK, pipeline.load_checked_run(self._run(group, SHRUNK))
+                )
         group.times += 1
         path = self._folder / group.folder / COMMANDS
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -140,7 +148,7 @@ class Groups:
     def _run(self, group: Group, which: str) -> Run:
         return Run(self._folder / group.folder / which)
 
-    def _name(self, signature: Signature) -> str:
+    def _folder_name(self, signature: Signature) -> str:
         """Return the name of the folder of a new group. A hunt that is resumed must derive the
         names that it has used, so the groups of release 0.3 are still named by their kind."""
         name = slug(
@@ -153,29 +161,29 @@ class Groups:
 
     def _store(self, group: Group, files: bytes, which: str) -> None:
         """Write a run into the folder of its group, with its report and the regression test."""
-        self._describe(group, which, self._unpack(files, self._run(group, which)))
+        self._update_from_run(group, which, self._unpack(files, self._run(group, which)))
 
-    def _unpack(self, files: bytes, run: Run) -> Judged:
+    def _unpack(self, files: bytes, run: Run) -> CheckedRun:
         shutil.rmtree(run.path, ignore_errors=True)  # left by a hunt that was killed here
         unpack(files, run.path)
         _move_plan(run)
-        judged = pipeline.judged_before(run)
+        judged = pipeline.load_checked_run(run)
         pipeline.report(judged)
-        pipeline.forget_values(run)
+        pipeline.redact_long_values(run)
         return judged
 
-    def _describe(self, group: Group, which: str, judged: Judged) -> None:
+    def _update_from_run(self, group: Group, which: str, judged: CheckedRun) -> None:
         """Take the group's headline and command from a run, and write the regression test."""
         record = judged.record
         group.headline = outcome_of(judged).headline
         group.command = record.command
         group.shrunk = True if which == SHRUNK else group.shrunk
         name = f"test_{group.folder.replace('-', '_')}"
-        markers = [_marker(self._run(group, FOUND).read_record().command)]
+        markers = [_pytest_marker(self._run(group, FOUND).read_record().command)]
         if which == SHRUNK:
             plan = Path(str(record.spec.plan)).read_bytes()
             write_whole(self._folder / group.folder / f"{name}.json", plan)
-            markers.append(_marker(record.command, shrunk=True))
+            markers.append(_pytest_marker(record.command, shrunk=True))
         text = _regression_test(name, group.headline, markers)
         write_whole(self._folder / group.folder / f"{name}.py", text)
 
@@ -209,7 +217,7 @@ def _regression_test(name: str, headline: str, markers: Sequence[str]) -> str:
     return "\n".join(lines)
 
 
-def _marker(command: str, *, shrunk: bool = False) -> str:
+def _pytest_marker(command: str, *, shrunk: bool = False) -> str:
     """Return the pytest marker that repeats a command. Once the bug is fixed, a minimized run may
     be too short to be valid, so it may also be unknown. Its plan is stored next to the test."""
     values_by_option: dict[str, list[object]] = {}
@@ -219,7 +227,7 @@ def _marker(command: str, *, shrunk: bool = False) -> str:
             values.append(True)
         else:  # an option may take two arguments
             values[-1] = arg if values[-1] is True else (values[-1], arg)
-    options = {option: _value(values) for option, values in values_by_option.items()}
+    options = {option: _option_expression(values) for option, values in values_by_option.items()}
     comment = "the original failing run must now be valid"
     if shrunk:
         options |= {"allow_unknown": "True", "plan": 'Path(__file__).with_suffix(".json")'}
@@ -228,14 +236,14 @@ def _marker(command: str, *, shrunk: bool = False) -> str:
     return "\n".join([f"@pytest.mark.harness(  # {comment}", *lines, ")"])
 
 
-def _value(values: Sequence[object]) -> str:
+def _option_expression(values: Sequence[object]) -> str:
     """Return the values of an option as a Python expression."""
     if len(values) > 1 or isinstance(values[0], tuple):
-        return f"[{', '.join(map(_literal, values))}]"
-    return _literal(values[0])
+        return f"[{', '.join(map(_python_literal, values))}]"
+    return _python_literal(values[0])
 
 
-def _literal(value: object) -> str:
+def _python_literal(value: object) -> str:
     if isinstance(value, tuple):
-        return f"({', '.join(map(_literal, value))})"
+        return f"({', '.join(map(_python_literal, value))})"
     return json.dumps(value, ensure_ascii=False) if isinstance(value, str) else repr(value)

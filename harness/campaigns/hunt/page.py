@@ -12,12 +12,12 @@ from urllib.parse import quote
 from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry
 from harness.campaigns.hunt.groups import COMMANDS, CRASHED, FOUND, SHRUNK, Group
 from harness.campaigns.journal import read_entries
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.printing import command_line
 from harness.report.template import rendered
 from harness.results import write_whole
 from harness.spec import FLAGS
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 
 PAGE: Final = "index.html"
 
@@ -57,18 +57,20 @@ def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         Path(__file__).with_name("hunt.html.j2"),
         state=state,
         spec=state.asked.spec,
-        verdict=WORDS[state.verdict(interrupted=interrupted)],
+        verdict=VERDICT_NAMES[state.verdict(interrupted=interrupted)],
         interrupted=interrupted,
         command=command(state.asked),
-        resume=command_line(["harness", "hunt", "--resume", str(folder), "--for", _longer(state)]),
-        failures=[_failure(group, folder) for group in state.groups],
+        resume=command_line(
+            ["harness", "hunt", "--resume", str(folder), "--for", _resume_budget(state)]
+        ),
+        failures=[_failure_with_links(group, folder) for group in state.groups],
         excused=state.verdicts["invalid"] - sum(group.times for group in state.groups),
-        workloads=_by_workload(read_entries(folder / LOG, RunEntry)),
+        workloads=_verdicts_by_workload(read_entries(folder / LOG, RunEntry)),
         crashes={
             report.parent.name: _url(report, folder)
             for report in sorted(folder.glob(f"{CRASHED}/*/report.html"))
         },
-        counted=counted,
+        counted=format_count,
     )
     write_whole(folder / PAGE, page)
 
@@ -100,23 +102,25 @@ def command(asked: HuntOptions) -> str:
     return command_line(args)
 
 
-def _longer(state: HuntState) -> str:
+def _resume_budget(state: HuntState) -> str:
     """Return a budget for `--resume`, which includes the time that was already spent."""
     return f"{round(state.spent_s / 60) + 10}min"
 
 
-def _failure(group: Group, folder: Path) -> Failure:
+def _failure_with_links(group: Group, folder: Path) -> Failure:
     inside = folder / group.folder
     reports = {which: inside / which / "report.html" for which in (SHRUNK, FOUND)}
     return Failure(
         group=group,
         reports={which: _url(path, folder) for which, path in reports.items() if path.exists()},
         commands=_url(inside / COMMANDS, folder),
-        test=next((_test(path, folder) for path in sorted(inside.glob("test_*.py"))), None),
+        test=next(
+            (_read_regression_test(path, folder) for path in sorted(inside.glob("test_*.py"))), None
+        ),
     )
 
 
-def _test(path: Path, folder: Path) -> RegressionTest:
+def _read_regression_test(path: Path, folder: Path) -> RegressionTest:
     files = [path, path.with_suffix(".json")]
     return RegressionTest(
         links={file.name: _url(file, folder) for file in files if file.exists()},
@@ -129,9 +133,11 @@ def _url(path: Path, folder: Path) -> str:
     return quote(path.relative_to(folder).as_posix())
 
 
-def _by_workload(runs: Iterable[RunEntry]) -> dict[str, Counter[str]]:
+def _verdicts_by_workload(runs: Iterable[RunEntry]) -> dict[str, Counter[str]]:
     """Count the verdicts of each workload. Minimized copies are not in `runs.jsonl`."""
     counts: dict[str, Counter[str]] = {}
     for run in runs:
-        counts.setdefault(run.outcome.spec.workload, Counter())[WORDS[run.outcome.verdict]] += 1
+        counts.setdefault(run.outcome.spec.workload, Counter())[
+            VERDICT_NAMES[run.outcome.verdict]
+        ] += 1
     return dict(sorted(counts.items()))

@@ -3,6 +3,10 @@
 The search removes faults, client operations, idle time, nodes and settings. Each trial is a
 separate run that replays the recorded operations at their recorded times, so removing one operation
 changes no other. A trial fails if it reproduces the most severe violation of the original run.
+
+The invariant is that the current candidate always fails: a pass accepts a smaller candidate only
+after a trial has confirmed it. `steps.minimize` applies the passes in a fixed order, and does not
+repeat them until nothing changes, so the result is small but not always a local minimum.
 """
 
 from __future__ import annotations
@@ -13,7 +17,7 @@ from harness import pipeline
 from harness.campaigns.shrinking.steps import initial_operations, minimize
 from harness.campaigns.shrinking.trials import (
     Candidate,
-    Trials,
+    CandidateRunner,
     check_simulated,
     rank,
     unexpected_violations,
@@ -28,7 +32,7 @@ from harness.spec import ALL, NONE, Spec
 PLAN = "plan.json"
 
 
-class Size(msgspec.Struct, frozen=True):
+class RunSize(msgspec.Struct, frozen=True):
     """The size of a run.
 
     Attributes:
@@ -56,8 +60,8 @@ class ShrinkResult(msgspec.Struct, frozen=True, kw_only=True):
     claim: str
     id: str = ""
     kind: str = ""
-    before: Size
-    after: Size
+    before: RunSize
+    after: RunSize
     trials: int
     results: Results
 
@@ -72,8 +76,8 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
         raise UsageError(f"cannot minimize {run.path}: no check failed in this run")
     wanted = failures[0]
     record, ranking = judged.record, rank(judged, wanted)
-    original = Candidate(_spec(record), tuple(record.plan), None)
-    trials = Trials(wanted, say, by_design=not unexpected)
+    original = Candidate(_spec_without_faults(record), tuple(record.plan), None)
+    trials = CandidateRunner(wanted, say, by_design=not unexpected)
     try:
         candidate = initial_operations(trials, original, ranking)
         if candidate is None and trials.fails(original):
@@ -102,16 +106,16 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
     )  # fmt: skip
 
 
-def _spec(record: RunRecord) -> Spec:
+def _spec_without_faults(record: RunRecord) -> Spec:
     """Return a run's spec without its faults, which a candidate lists separately. The nemesis `all`
     stays, so that the seed generates the same simulator configuration."""
     nemesis = ALL if record.spec.nemesis == ALL else NONE
     return msgspec.structs.replace(record.spec, nemesis=nemesis, plan=None)
 
 
-def _size(candidate: Candidate, operations: int) -> Size:
+def _size(candidate: Candidate, operations: int) -> RunSize:
     spec = candidate.spec
-    return Size(
+    return RunSize(
         candidate.faults,
         spec.concurrency,
         spec.time_limit_s,

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from harness.campaigns.shrinking.trials import Candidate, Ranking, Trials
+from harness.campaigns.shrinking.trials import Candidate, CandidateRunner, OperationRanking
 from harness.environments.nodes import node_names
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.spec import NONE, Spec
@@ -41,30 +41,30 @@ OPTIONAL_FIELDS = (
 )  # fmt: skip
 
 
-def minimize(trials: Trials, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
+def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
     """Return the smallest failing candidate that can be derived from a failing one. `shards` are
     those of the original run."""
     if candidate.operations is None:
         return _minimize_generated(trials, candidate)
-    candidate = _folded(trials, candidate)
+    candidate = _merge_clients(trials, candidate)
     candidate = _with_needed_faults(trials, candidate)
     candidate = _with_one_shard(trials, candidate, shards)
     candidate = _with_fewer_nodes(trials, candidate)
     candidate = _with_fewer_operations(trials, candidate)
-    candidate = _renumbered(trials, candidate)
-    candidate = _compressed(trials, candidate)
+    candidate = _renumber_clients(trials, candidate)
+    candidate = _shorten_idle_gaps(trials, candidate)
     candidate = _with_needed_operations(trials, candidate)
     candidate = _with_fewer_clients(trials, candidate)
     candidate = _with_defaults(trials, candidate)
-    candidate = _compressed(trials, candidate)
+    candidate = _shorten_idle_gaps(trials, candidate)
     return _with_needed_operations(trials, candidate)
 
 
-def _minimize_generated(trials: Trials, candidate: Candidate) -> Candidate:
+def _minimize_generated(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Minimize a run whose operations cannot be replayed individually."""
     candidate = _with_needed_faults(trials, candidate)
-    candidate = _compressed(trials, candidate)
-    ended = _truncated(candidate)
+    candidate = _shorten_idle_gaps(trials, candidate)
+    ended = _trim_time_limit(candidate)
     candidate = ended if trials.fails(ended) else candidate
     low, high = _min_clients(candidate.spec), candidate.spec.concurrency
     while low < high:
@@ -99,7 +99,9 @@ def ddmin(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[
 # --- operations and faults
 
 
-def initial_operations(trials: Trials, candidate: Candidate, ranking: Ranking) -> Candidate | None:
+def initial_operations(
+    trials: CandidateRunner, candidate: Candidate, ranking: OperationRanking
+) -> Candidate | None:
     """Return a failing candidate with few of the most relevant operations, or None if even all of
     them pass. The cheapest candidates are tried first."""
     ends = [ranking.end_s] if ranking.end_s is not None else _end_times(candidate)
@@ -131,7 +133,7 @@ def _end_times(candidate: Candidate) -> list[float]:
     return [healed, end] if 0 < healed < end / 2 else [end]
 
 
-def _with_fewer_operations(trials: Trials, candidate: Candidate) -> Candidate:
+def _with_fewer_operations(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Remove the operations that are least relevant to the violation.
 
     Operations are ranked again after each reduction, because the new violation may need fewer of
@@ -155,20 +157,20 @@ def _with_fewer_operations(trials: Trials, candidate: Candidate) -> Candidate:
 
 def _with_operations(candidate: Candidate, operations: Sequence[PlannedOperation]) -> Candidate:
     ordered = sorted(operations, key=lambda each: each.at_s)
-    return _truncated(replace(candidate, operations=tuple(ordered)))
+    return _trim_time_limit(replace(candidate, operations=tuple(ordered)))
 
 
-def _with_needed_faults(trials: Trials, candidate: Candidate) -> Candidate:
+def _with_needed_faults(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     def candidate_with(faults: Sequence[PlannedFault]) -> Candidate:
         changed = replace(candidate, faults=tuple(faults))
-        return changed if candidate.operations is None else _truncated(changed)
+        return changed if candidate.operations is None else _trim_time_limit(changed)
 
     return candidate_with(
         ddmin(candidate.faults, lambda remaining: trials.fails(candidate_with(remaining)))
     )
 
 
-def _with_needed_operations(trials: Trials, candidate: Candidate) -> Candidate:
+def _with_needed_operations(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     ranking = trials.rank(candidate)
     if ranking is None:
         return candidate
@@ -187,36 +189,40 @@ def _with_needed_operations(trials: Trials, candidate: Candidate) -> Candidate:
 # --- time
 
 
-def _truncated(candidate: Candidate) -> Candidate:
+def _trim_time_limit(candidate: Candidate) -> Candidate:
     """Return a candidate that ends soon after the last event of its plan."""
-    limit = min(candidate.spec.time_limit_s, math.ceil(10 * (_end(candidate) + TAIL_S)) / 10)
+    limit = min(
+        candidate.spec.time_limit_s, math.ceil(10 * (_last_event_time(candidate) + TAIL_S)) / 10
+    )
     return replace(candidate, spec=replace(candidate.spec, time_limit_s=limit))
 
 
-def _compressed(trials: Trials, candidate: Candidate) -> Candidate:
+def _shorten_idle_gaps(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Shorten the gaps between the starts and ends of faults, the longest first."""
-    for number in sorted(range(len(_gaps(candidate))), key=lambda n: -_gaps(candidate)[n][1]):
-        begin, length = _gaps(candidate)[number]
+    for number in sorted(
+        range(len(_fault_gaps(candidate))), key=lambda n: -_fault_gaps(candidate)[n][1]
+    ):
+        begin, length = _fault_gaps(candidate)[number]
         for gap in GAPS_S:
-            attempt = _squeezed(candidate, begin, begin + length, gap)
-            saved = _end(candidate) - _end(attempt)
+            attempt = _cap_gaps_between(candidate, begin, begin + length, gap)
+            saved = _last_event_time(candidate) - _last_event_time(attempt)
             if saved > max(MIN_SAVING_S, MIN_SAVING_RATIO * length) and trials.fails(attempt):
                 candidate = attempt
                 break
     return candidate
 
 
-def _gaps(candidate: Candidate) -> list[tuple[float, float]]:
+def _fault_gaps(candidate: Candidate) -> list[tuple[float, float]]:
     """Return the start and the length of each gap between the starts and ends of faults."""
-    marks = {0.0, _end(candidate), *_events(replace(candidate, operations=None))}
+    marks = {0.0, _last_event_time(candidate), *_event_times(replace(candidate, operations=None))}
     return [(a, b - a) for a, b in itertools.pairwise(sorted(marks))]
 
 
-def _squeezed(candidate: Candidate, begin: float, end: float, gap: float) -> Candidate:
+def _cap_gaps_between(candidate: Candidate, begin: float, end: float, gap: float) -> Candidate:
     """Return a candidate in which consecutive events between `begin` and `end` are at most `gap`
     apart. Later events move forward accordingly."""
     now, new_times = 0.0, {0.0: 0.0}
-    for before, time in itertools.pairwise(sorted({0.0, *_events(candidate)})):
+    for before, time in itertools.pairwise(sorted({0.0, *_event_times(candidate)})):
         wait = time - before
         now += min(wait, gap) if begin <= before and time <= end else wait
         new_times[time] = round(now, 6)
@@ -228,33 +234,33 @@ def _squeezed(candidate: Candidate, begin: float, end: float, gap: float) -> Can
         return _with_operations(
             changed, [replace(o, at_s=new_times[o.at_s]) for o in candidate.operations]
         )
-    limit = candidate.spec.time_limit_s - _end(candidate) + _end(changed)
+    limit = candidate.spec.time_limit_s - _last_event_time(candidate) + _last_event_time(changed)
     return replace(changed, spec=replace(candidate.spec, time_limit_s=round(limit, 3)))
 
 
-def _events(candidate: Candidate) -> list[float]:
+def _event_times(candidate: Candidate) -> list[float]:
     """Return the times of all events in the plan."""
     faults = [time for fault in candidate.faults for time in (fault.at_s, fault.until_s)]
     return faults + [each.at_s for each in candidate.operations or ()]
 
 
-def _end(candidate: Candidate) -> float:
-    return max(_events(candidate), default=0.0)
+def _last_event_time(candidate: Candidate) -> float:
+    return max(_event_times(candidate), default=0.0)
 
 
 # --- clients
 
 
-def _with_fewer_clients(trials: Trials, candidate: Candidate) -> Candidate:
-    candidate = _renumbered(trials, candidate)
+def _with_fewer_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
+    candidate = _renumber_clients(trials, candidate)
     for one, other in itertools.permutations(reversed(_clients(candidate)), 2):
         if one in _clients(candidate) and other in _clients(candidate):
             attempt = _with_client_numbers(candidate, {one: other})
             candidate = attempt if trials.fails(attempt) else candidate
-    return _renumbered(trials, candidate)
+    return _renumber_clients(trials, candidate)
 
 
-def _folded(trials: Trials, candidate: Candidate) -> Candidate:
+def _merge_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Move all operations to a few clients if possible, since every client slows a trial down."""
     for count in FOLDED_CLIENTS:
         if _min_clients(candidate.spec) <= count < candidate.spec.concurrency:
@@ -267,11 +273,11 @@ def _folded(trials: Trials, candidate: Candidate) -> Candidate:
     return candidate
 
 
-def _renumbered(trials: Trials, candidate: Candidate) -> Candidate:
+def _renumber_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Give the clients the lowest numbers. The number determines a client's host, its timeout, and
     whether it stays with a partitioned primary, so several numberings are tried."""
     clients = _clients(candidate)
-    ways = _numberings(len(clients), candidate.spec.concurrency)
+    ways = _client_numberings(len(clients), candidate.spec.concurrency)
     for numbers in itertools.islice(ways, MAX_NUMBERINGS):
         attempt = _with_client_numbers(candidate, dict(zip(clients, numbers, strict=True)))
         count = max(_min_clients(candidate.spec), max(numbers, default=0) + 1)
@@ -281,7 +287,7 @@ def _renumbered(trials: Trials, candidate: Candidate) -> Candidate:
     return candidate
 
 
-def _numberings(clients: int, limit: int) -> Iterator[Sequence[int]]:
+def _client_numberings(clients: int, limit: int) -> Iterator[Sequence[int]]:
     """Yield the ways to give the clients numbers below `limit`, lowest numbers first."""
     for highest in range(max(0, clients - 1), limit):
         for numbers in itertools.permutations(range(highest + 1), clients):
@@ -312,7 +318,9 @@ def _with_client_numbers(candidate: Candidate, numbers: Mapping[int, int]) -> Ca
 # --- nodes
 
 
-def _with_one_shard(trials: Trials, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
+def _with_one_shard(
+    trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]
+) -> Candidate:
     """Remove all shards but one, whose nodes get the first names."""
     if SHARDS not in candidate.spec.options:
         return candidate
@@ -330,7 +338,7 @@ def _with_one_shard(trials: Trials, candidate: Candidate, shards: Sequence[Shard
     return attempt if len(shards) > 2 and trials.fails(attempt) else candidate
 
 
-def _with_fewer_nodes(trials: Trials, candidate: Candidate) -> Candidate:
+def _with_fewer_nodes(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     names = node_names(candidate.spec.node_count)
     named = [name for name in names if re.search(rf"\b{name}\b", _as_json(candidate.faults))]
     first = dict(zip(named, names, strict=False))
@@ -367,23 +375,25 @@ def _as_json(faults: Sequence[PlannedFault]) -> str:
 # --- settings
 
 
-def _with_defaults(trials: Trials, candidate: Candidate) -> Candidate:
+def _with_defaults(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Reset the settings that do not matter to their defaults."""
     if candidate.operations is not None:
-        candidate = replace(candidate, spec=_default(candidate.spec, GENERATOR_FIELDS))
-    non_default = list(_non_default(candidate.spec))
+        candidate = replace(candidate, spec=_reset_fields(candidate.spec, GENERATOR_FIELDS))
+    non_default = list(_non_default_settings(candidate.spec))
 
     def candidate_with(remaining: Sequence[str]) -> Candidate:
         removed = [name for name in non_default if name not in remaining]
         options = {n: text for n, text in candidate.spec.options.items() if f"--{n}" not in removed}
-        return replace(candidate, spec=_default(replace(candidate.spec, options=options), removed))
+        return replace(
+            candidate, spec=_reset_fields(replace(candidate.spec, options=options), removed)
+        )
 
     return candidate_with(
         ddmin(non_default, lambda remaining: trials.fails(candidate_with(remaining)))
     )
 
 
-def _non_default(spec: Spec) -> Iterator[str]:
+def _non_default_settings(spec: Spec) -> Iterator[str]:
     """Yield the fields that differ from their defaults, and the target's options prefixed with
     `--`."""
     defaults = Spec()
@@ -391,7 +401,7 @@ def _non_default(spec: Spec) -> Iterator[str]:
     yield from (f"--{name}" for name in spec.options)
 
 
-def _default(spec: Spec, names: Sequence[str]) -> Spec:
+def _reset_fields(spec: Spec, names: Sequence[str]) -> Spec:
     """Reset fields of a spec. Without a `world`, the nemesis `all` would generate a new one."""
     defaults = Spec()
     changes = {name: getattr(defaults, name) for name in names if not name.startswith("--")}

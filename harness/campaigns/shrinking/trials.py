@@ -12,13 +12,13 @@ import msgspec
 
 from harness import pipeline
 from harness.errors import HarnessError, UsageError
-from harness.history.events import Compared, Digests
+from harness.history.events import Digests, ReplicasCompared
 from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
-from harness.history.sentences import counted
-from harness.hunting import hunting_of
+from harness.history.sentences import format_count
+from harness.hunting import hunt_config_of
 from harness.judging.violations import Violation, violations
-from harness.pipeline import Judged
+from harness.pipeline import CheckedRun
 from harness.results import Run
 from harness.running.progress import Notify
 from harness.spec import Spec
@@ -44,7 +44,7 @@ class Candidate(msgspec.Struct, frozen=True):
         return Plan(faults=self.faults, operations=self.operations)
 
 
-class Ranking(msgspec.Struct, frozen=True):
+class OperationRanking(msgspec.Struct, frozen=True):
     """The operations of a failing run, ordered by their relevance to the violation.
 
     Attributes:
@@ -57,16 +57,16 @@ class Ranking(msgspec.Struct, frozen=True):
     end_s: float | None
 
 
-def unexpected_violations(judged: Judged) -> list[Violation]:
+def unexpected_violations(judged: CheckedRun) -> list[Violation]:
     """Return a run's violations, the most severe first, except those of checks that the target
     fails by design under the run's faults and options."""
     spec, faults = judged.record.spec, judged.record.faults
-    hunting = hunting_of(spec.target)
+    hunting = hunt_config_of(spec.target)
     found = violations(judged.results, judged.recorded)
-    return [each for each in found if not hunting.breaks(each.claim, faults, spec.options)]
+    return [each for each in found if not hunting.fails_by_design(each.claim, faults, spec.options)]
 
 
-class Trials:
+class CandidateRunner:
     """Runs each candidate at most once, and looks for a violation with the check, id and cause of
     `wanted`. With `by_design`, violations that the target has by design count, too."""
 
@@ -77,7 +77,7 @@ class Trials:
         self._say = say
         self._folder = Path(tempfile.mkdtemp(prefix="harness-shrink-"))
         self._deadline = time.process_time() + CPU_BUDGET_S
-        self._cache: dict[bytes, Ranking | None] = {}
+        self._cache: dict[bytes, OperationRanking | None] = {}
 
     def close(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)
@@ -86,7 +86,7 @@ class Trials:
         """Return whether a candidate has the violation; False once the budget is spent."""
         return self.rank(candidate) is not None
 
-    def rank(self, candidate: Candidate) -> Ranking | None:
+    def rank(self, candidate: Candidate) -> OperationRanking | None:
         """Rank the operations of a failing candidate. Return None if it passes, or once the budget
         is spent."""
         name = msgspec.msgpack.encode(candidate)
@@ -96,14 +96,14 @@ class Trials:
             self._cache[name] = self._run(candidate)
         return self._cache[name]
 
-    def _run(self, candidate: Candidate) -> Ranking | None:
+    def _run(self, candidate: Candidate) -> OperationRanking | None:
         self.count += 1
         operations = "all operations"
         if candidate.operations is not None:
-            operations = counted(len(candidate.operations), "operation")
+            operations = format_count(len(candidate.operations), "operation")
         self._say(
-            f"minimizing, attempt {self.count}: {counted(len(candidate.faults), 'fault')}, "
-            f"{counted(candidate.spec.concurrency, 'client')}, {operations}"
+            f"minimizing, attempt {self.count}: {format_count(len(candidate.faults), 'fault')}, "
+            f"{format_count(candidate.spec.concurrency, 'client')}, {operations}"
         )
         folder = Run(self._folder / str(self.count))
         try:
@@ -124,7 +124,7 @@ class Trials:
         return None
 
 
-def rank(judged: Judged, violation: Violation) -> Ranking:
+def rank(judged: CheckedRun, violation: Violation) -> OperationRanking:
     """Rank the operations up to a violation. The counterexample comes first, then the other
     operations on its keys by their distance in time. The rest follows in bit-reversed order, so
     that any prefix is spread evenly over the run, as with a lower rate."""
@@ -148,23 +148,24 @@ def rank(judged: Judged, violation: Violation) -> Ranking:
             return 1, min(abs(pair.invoke.time - time) for time in times)
         return 2, int(f"{number:032b}"[::-1], 2)
 
-    return Ranking(
+    return OperationRanking(
         operations=[
-            _planned(pair, clients) for _, pair in sorted(enumerate(generated), key=relevance)
+            _to_planned_operation(pair, clients)
+            for _, pair in sorted(enumerate(generated), key=relevance)
         ],
         min_count=max(MIN_OPERATIONS, len(in_witness)) if keys else MIN_OPERATIONS_WITHOUT_KEY,
         end_s=None if end is None else end / 1e9,
     )
 
 
-def _diverged_keys(judged: Judged) -> set[str]:
+def _diverged_keys(judged: CheckedRun) -> set[str]:
     """Return the keys on which a node finally differed from its primary or from the log."""
     events = judged.recorded.events
-    found = {each.key for event in events.of(Compared) for each in event.what.differences}
+    found = {each.key for event in events.of(ReplicasCompared) for each in event.what.differences}
     return found | {each.key for event in events.of(Digests) for each in event.what.keys}
 
 
-def _planned(pair: Pair, clients: int) -> PlannedOperation:
+def _to_planned_operation(pair: Pair, clients: int) -> PlannedOperation:
     """Return an operation in the form of a plan. After a crash, a client continues with its process
     number plus the number of clients."""
     invoke = pair.invoke
@@ -175,10 +176,10 @@ def _planned(pair: Pair, clients: int) -> PlannedOperation:
     )  # fmt: skip
 
 
-def check_simulated(run: Run) -> Judged:
+def check_simulated(run: Run) -> CheckedRun:
     """Check a stored run again. Raises `UsageError` if it was not simulated."""
     if not run.read_record().environment.simulated:
         raise UsageError(
             f"cannot minimize {run.path}: only simulated runs (--env simulated) can be minimized"
         )
-    return pipeline.judge_again(run)
+    return pipeline.recheck_run(run)

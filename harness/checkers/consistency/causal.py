@@ -27,10 +27,10 @@ from harness.checkers.isolation.graph import (
     WR,
     Edge,
     Graph,
-    merged,
+    collapse_consecutive_edges,
 )
 from harness.checkers.isolation.levels import LEVELS
-from harness.checkers.isolation.observed import INITIAL, Observed, Read, value_text
+from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read, value_text
 from harness.checkers.isolation.orders import finds_serial_order
 
 CAUSALITY: Final = LEVELS["causal"]._replace(kinds=PROCESS | WR)  # reads need not agree on orders
@@ -40,11 +40,11 @@ Reasons = Mapping[tuple[int, int], Read | ListRead]
 Clock = Sequence[int]  # per process: its last operation in the causal past, or INITIAL
 
 
-def contradiction(observed: Observed, operations: Operations) -> SessionViolation | None:
+def contradiction(observed: AnalyzedHistory, operations: Operations) -> SessionViolation | None:
     """Return a violation of causal consistency, or None if it holds."""
     if is_sequential(observed):
         return None
-    graph = causality(observed, operations)
+    graph = build_causal_graph(observed, operations)
     if (cycle := graph.cycle(KINDS)) is not None:
         return explain_cycle(observed, operations, cycle, {})
     found = next(_CausalPasts(observed, operations).contradictions(graph), None)
@@ -56,7 +56,7 @@ def contradiction(observed: Observed, operations: Operations) -> SessionViolatio
     return violation._replace(operations=sorted({*violation.operations, read.reader}))
 
 
-def is_sequential(observed: Observed) -> bool:
+def is_sequential(observed: AnalyzedHistory) -> bool:
     """Return whether a heuristic finds a sequential order, which implies every causal model."""
     if observed.anomalies:
         return False
@@ -66,7 +66,7 @@ def is_sequential(observed: Observed) -> bool:
     return finds_serial_order(observed, graph, DATA | PROCESS)
 
 
-def causality(observed: Observed, operations: Operations) -> Graph:
+def build_causal_graph(observed: AnalyzedHistory, operations: Operations) -> Graph:
     """Return the graph of the causal order.
 
     Appends precede their readers through points (see `isolation.graph`). Each distinct list that
@@ -84,7 +84,7 @@ def causality(observed: Observed, operations: Operations) -> Graph:
         shorter, point = last.get(seen.key, ([], -1))
         if appends != shorter:
             grown = shorter == appends[: len(shorter)]
-            new = graph.point()
+            new = graph.add_auxiliary_node()
             if grown and shorter:
                 graph.add(point, new, IMPLIED)
             for append in appends[len(shorter) if grown else 0 :]:
@@ -96,7 +96,7 @@ def causality(observed: Observed, operations: Operations) -> Graph:
     return graph
 
 
-def causal_order(observed: Observed, graph: Graph) -> Iterable[int]:
+def causal_order(observed: AnalyzedHistory, graph: Graph) -> Iterable[int]:
     """Yield all nodes in a topological order that prefers earlier completions."""
     in_degree = [0] * len(graph.successors)
     for successors in graph.successors:
@@ -114,10 +114,10 @@ def causal_order(observed: Observed, graph: Graph) -> Iterable[int]:
 
 
 def explain_cycle(
-    observed: Observed, operations: Operations, cycle: Sequence[Edge], why: Reasons
+    observed: AnalyzedHistory, operations: Operations, cycle: Sequence[Edge], why: Reasons
 ) -> SessionViolation:
     """Explain a cycle, with the simplest facts that violate causality if there are any."""
-    edges = merged(cycle)
+    edges = collapse_consecutive_edges(cycle)
     readers = [why[edge[:2]].reader for edge in edges if edge[:2] in why]
     involved = [*dict.fromkeys([*readers, *(edge.before for edge in edges)])][
         :MAX_FACT_TRANSACTIONS
@@ -129,18 +129,18 @@ def explain_cycle(
     clauses = []
     for edge in edges:
         one, other = names[edge.before].name, names[edge.after].name
-        clauses.append(f"{one} precedes {other}, because {_reason(operations, edge, why)}")
+        clauses.append(f"{one} precedes {other}, because {_explain_edge(operations, edge, why)}")
     return SessionViolation("; ".join(clauses), sorted({edge.before for edge in edges}))
 
 
-def _reason(operations: Operations, edge: Edge, why: Reasons) -> str:
+def _explain_edge(operations: Operations, edge: Edge, why: Reasons) -> str:
     """Return why one operation precedes another."""
     before, after, kind = edge
     if kind == PROCESS:
         return "the same client executed them in that order"
     if kind == WR:
         seen = next(r for r in operations.registers[after] if r.writer == before)
-        value = value_text(operations.returned(seen))
+        value = value_text(operations.read_result(seen))
         return f"the first operation wrote the {value} that the second read from {seen.key}"
     read = why.get((before, after)) or operations.lists[after]
     read_text = operations.read(read)
@@ -164,7 +164,7 @@ class _CausalPasts:
     separate process. Its reads are not checked.
     """
 
-    def __init__(self, observed: Observed, operations: Operations) -> None:
+    def __init__(self, observed: AnalyzedHistory, operations: Operations) -> None:
         self._observed = observed
         self._operations = operations
         numbers: dict[Hashable, int] = {}
@@ -191,8 +191,8 @@ class _CausalPasts:
                 if node in self._operations.writes:
                     self._before[node] = past
                 if self._observed.transactions[node].ended is not None:
-                    yield from self._of_registers(node, past)
-                    yield from self._of_list(node, past)
+                    yield from self._check_register_reads(node, past)
+                    yield from self._check_list_read(node, past)
                 past = [*past]
                 past[self._process[node]] = node
             for after in graph.successors[node]:
@@ -202,7 +202,7 @@ class _CausalPasts:
     def _precedes(self, one: int, past: Clock) -> bool:
         return past[self._process[one]] >= one
 
-    def _of_registers(self, reader: int, past: Clock) -> Iterator[tuple[int, int, Read]]:
+    def _check_register_reads(self, reader: int, past: Clock) -> Iterator[tuple[int, int, Read]]:
         for read in self._operations.registers.get(reader, ()):
             for process, writers in self._writers.get(read.key, {}).items():
                 if writers[0] > past[process]:
@@ -213,7 +213,7 @@ class _CausalPasts:
                 elif self._precedes(read.writer, self._before[last]):
                     yield read.writer, last, read
 
-    def _of_list(self, reader: int, past: Clock) -> Iterator[tuple[int, int, ListRead]]:
+    def _check_list_read(self, reader: int, past: Clock) -> Iterator[tuple[int, int, ListRead]]:
         seen = self._operations.lists.get(reader)
         if seen is None:
             return

@@ -10,8 +10,8 @@ from harness.checkers.consistency import causal, memory, operations
 from harness.checkers.consistency.sessions import GUARANTEES, Operations, Undecided, contradiction
 from harness.checkers.isolation import sentences
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.levels import forbidden
-from harness.checkers.isolation.observed import Observed
+from harness.checkers.isolation.levels import forbidden_anomalies
+from harness.checkers.isolation.observed import AnalyzedHistory
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import Diagnosis, Witness, as_evidence, diagnosis_of_anomaly
 from harness.history.operations import History, Pair
@@ -29,13 +29,13 @@ DISPLAY_NAMES: Final = {  # the names that verdicts use
     "causal-memory": "causal memory",
     "causal": "causal consistency",
 }
-_ANOMALIES: Final = forbidden("read-committed")  # reads that no order of writes explains
+_ANOMALIES: Final = forbidden_anomalies("read-committed")  # reads that no order of writes explains
 
 # Session guarantees allow a read of a list to skip earlier appends.
 ALLOWED_ANOMALIES: Final = ("incompatible-order",)
 
 
-def implied(model: str) -> tuple[str, ...]:
+def implied_models(model: str) -> tuple[str, ...]:
     """Return the models that one of `MODELS` implies.
 
     Causal memory and causal convergence do not imply each other. Session guarantees assume a single
@@ -71,15 +71,15 @@ class Sessions:
     """
 
     def __init__(
-        self, pairs: Iterable[Pair] | Observed, *, keyed: bool, initial: Any = None
+        self, pairs: Iterable[Pair] | AnalyzedHistory, *, keyed: bool, initial: Any = None
     ) -> None:
         """With `keyed`, values are [key, value]. `initial` is every register's initial value.
 
         Raises ValueError for an unsupported operation, or a value that is written twice.
         """
-        if not isinstance(pairs, Observed):
+        if not isinstance(pairs, AnalyzedHistory):
             pairs = operations.observe(pairs, keyed=keyed, initial=initial)
-        self.observed: Observed = pairs
+        self.observed: AnalyzedHistory = pairs
 
     @property
     def saw_writes(self) -> bool:
@@ -120,20 +120,20 @@ class Sessions:
         shown = sorted(transactions[i].began for i in violation.operations if i)
         return ModelResult(False, violation.why, tuple(shown))
 
-    def judge_all(self) -> dict[str, ModelResult]:
+    def check_all_models(self) -> dict[str, ModelResult]:
         """Check all of `MODELS`, and return the results with the strongest first.
 
         A violation of one model is reused for every model that implies it.
         """
         found: dict[str, ModelResult] = {}
         for model in reversed(MODELS):
-            others = (found[each] for each in implied(model))
+            others = (found[each] for each in implied_models(model))
             violation = next((result for result in others if result.valid is False), None)
             found[model] = violation or self.judge(model)
         return {model: found[model] for model in MODELS}
 
 
-class RepeatedSessions(Sessions):
+class RepeatedValueSessions(Sessions):
     """Checks the models for a history with repeated values; see `isolation.repeats`."""
 
     def __init__(self, pairs: Iterable[Pair], *, keyed: bool, initial: Any, why: str) -> None:

@@ -20,21 +20,21 @@ from itertools import pairwise
 
 from harness.checkers.consistency.causal import (
     KINDS,
+    build_causal_graph,
     causal_order,
-    causality,
     explain_cycle,
     is_sequential,
 )
 from harness.checkers.consistency.sessions import ListRead, Operations, SessionViolation
 from harness.checkers.isolation.graph import IMPLIED
-from harness.checkers.isolation.observed import INITIAL, Observed, Read
+from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read
 
 
-def contradiction(observed: Observed, operations: Operations) -> SessionViolation | None:
+def contradiction(observed: AnalyzedHistory, operations: Operations) -> SessionViolation | None:
     """Return a violation of causal memory, or None if it holds."""
     if is_sequential(observed):
         return None
-    graph = causality(observed, operations)
+    graph = build_causal_graph(observed, operations)
     if (cycle := graph.cycle(KINDS)) is not None:
         return explain_cycle(observed, operations, cycle, {})
     before: list[list[int]] = [[] for _ in graph.successors]
@@ -96,11 +96,13 @@ class _ProcessView:
         """Return whether some order satisfies all the constraints."""
         for reads in self._of_key.values():
             for one, other in pairwise(reads):
-                self._follow(one, other)
+                self._order_successive_reads(one, other)
             self._order_appends([read for read in reads if isinstance(read, ListRead)])
         for reader, position in self._position.items():
-            self._precede([(node, position) for node in self._predecessors(reader)])
-            self._precede(self._imply(reader, position + 1))  # a compare-and-set writes, too
+            self._mark_before_read([(node, position) for node in self._predecessors(reader)])
+            self._mark_before_read(
+                self._order_before_next_read(reader, position + 1)
+            )  # a compare-and-set writes, too
         if all(self._rank[one] < self._rank[other] for one, other in self.why):
             return True
         nodes = [*self._first, *self._position]
@@ -113,7 +115,7 @@ class _ProcessView:
     def _predecessors(self, node: int) -> list[int]:
         return [*self._before[node], *self._implied.get(node, ())]
 
-    def _precede(self, found: Sequence[tuple[int, int]]) -> None:
+    def _mark_before_read(self, found: Sequence[tuple[int, int]]) -> None:
         """For each (operation, read position), record that it and its past precede that read."""
         stack = [*found]
         while stack:
@@ -122,43 +124,45 @@ class _ProcessView:
                 continue
             self._first[node] = position
             stack += [(each, position) for each in self._predecessors(node)]
-            stack += self._imply(node, position)
+            stack += self._order_before_next_read(node, position)
 
-    def _imply(self, write: int, position: int) -> list[tuple[int, int]]:
+    def _order_before_next_read(self, write: int, position: int) -> list[tuple[int, int]]:
         """Order a write before the write that the next read of its key returned.
 
-        Returns the new (operation, read position) pairs for `_precede`.
+        Returns the new (operation, read position) pairs for `_mark_before_read`.
         """
         found = []
         for key in self._operations.writes.get(write, ()):
             reads = self._of_key.get(key, [])
             i = bisect_left(reads, position, key=lambda read: self._position[read.reader])
             if i < len(reads):
-                found += self._order(write, reads[i])
+                found += self._add_edge_for_read(write, reads[i])
         return found
 
-    def _order(self, write: int, read: Read | ListRead) -> list[tuple[int, int]]:
+    def _add_edge_for_read(self, write: int, read: Read | ListRead) -> list[tuple[int, int]]:
         """Add the edge that a read implies for a write that precedes it."""
         if isinstance(read, ListRead):
             if write not in read.appends:
-                self._add(read.reader, write, read)
+                self._add_implied_edge(read.reader, write, read)
             return []
         if read.writer == INITIAL:
-            self._add(read.reader, write, read)
+            self._add_implied_edge(read.reader, write, read)
             return []
         if read.writer == write:
             return []
-        self._add(write, read.writer, read)
+        self._add_implied_edge(write, read.writer, read)
         later = self._position.get(read.writer, self._first.get(read.writer))
         return [] if later is None else [(write, later)]
 
-    def _follow(self, one: Read | ListRead, other: Read | ListRead) -> None:
+    def _order_successive_reads(self, one: Read | ListRead, other: Read | ListRead) -> None:
         """For two successive reads of a key, order what the first one saw before the second."""
         if isinstance(one, ListRead):
             if isinstance(other, ListRead) and not one.appends.keys() <= other.appends.keys():
-                self._order(next(a for a in one.appends if a not in other.appends), other)
+                self._add_edge_for_read(
+                    next(a for a in one.appends if a not in other.appends), other
+                )
         elif one.writer != INITIAL:
-            self._order(one.writer, other)
+            self._add_edge_for_read(one.writer, other)
 
     def _order_appends(self, reads: Sequence[ListRead]) -> None:
         done: list[int] = []
@@ -166,10 +170,10 @@ class _ProcessView:
             appends = list(seen.appends)
             same = len(done) if appends[: len(done)] == done else 1
             for one, other in pairwise(appends[max(same - 1, 0) :]):
-                self._add(one, other, seen)
+                self._add_implied_edge(one, other, seen)
             done = appends
 
-    def _add(self, before: int, after: int, why: Read | ListRead) -> None:
+    def _add_implied_edge(self, before: int, after: int, why: Read | ListRead) -> None:
         if (before, after) not in self.why:
             self.why[before, after] = why
             self._implied[after].append(before)

@@ -9,15 +9,21 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.checkers.isolation.observed import Observed, Transaction, relate, value_text, when
+from harness.checkers.isolation.observed import (
+    AnalyzedHistory,
+    Transaction,
+    analyze_transactions,
+    format_invocation_time,
+    value_text,
+)
 from harness.checkers.isolation.repeats import UniqueHistories, make_unique
-from harness.history.columns import freeze, split
+from harness.history.columns import freeze, split_key_value
 from harness.history.operations import Pair
 
 DEFAULT_KEY = "the object"  # the key of operations that have none
 
 
-def observe(pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> Observed:
+def observe(pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> AnalyzedHistory:
     """Infer the reads and version orders. `initial` is the initial value of every register.
 
     Raises ValueError as `transactions` does, and if a value is written twice.
@@ -25,10 +31,10 @@ def observe(pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> Obser
     return observe_transactions(transactions(pairs, keyed=keyed), initial)
 
 
-def observe_transactions(found: Sequence[Transaction], initial: Any) -> Observed:
+def observe_transactions(found: Sequence[Transaction], initial: Any) -> AnalyzedHistory:
     """Like `observe`, for the result of `transactions`."""
     aborted = [t for t in found if t.aborted]
-    return relate([t for t in found if not t.aborted], aborted, initial)
+    return analyze_transactions([t for t in found if not t.aborted], aborted, initial)
 
 
 def transactions(pairs: Iterable[Pair], *, keyed: bool) -> list[Transaction]:
@@ -51,7 +57,7 @@ def unique_transactions(pairs: Iterable[Pair], *, keyed: bool, initial: Any) -> 
 def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
     found: list[Transaction] = []
     for p in pairs:
-        key, value = split(p.invoke, p.value) if keyed else (DEFAULT_KEY, p.value)
+        key, value = split_key_value(p.invoke, p.value) if keyed else (DEFAULT_KEY, p.value)
         known = p.done is not None and p.done.type == "ok"
         ended = p.done.index if p.done is not None and known else None
         try:
@@ -59,9 +65,16 @@ def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
         except ValueError as e:
             raise ValueError(f"operation {p.invoke.index}: {e}") from None
         found.append(
-            Transaction(p.invoke.process, steps, known, p.invoke.index, ended, when(p.invoke),
-                        aborted=p.type == "fail")
-        )  # fmt: skip
+            Transaction(
+                p.invoke.process,
+                steps,
+                known,
+                p.invoke.index,
+                ended,
+                format_invocation_time(p.invoke),
+                aborted=p.type == "fail",
+            )
+        )
     return found
 
 

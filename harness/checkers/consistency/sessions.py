@@ -31,7 +31,7 @@ from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.isolation.graph import IMPLIED, WW, Edge, Graph
-from harness.checkers.isolation.observed import INITIAL, Observed, Read, value_or_nothing
+from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read, value_or_nothing
 from harness.history.names import client_name
 
 MAX_WRITES: Final = 30_000  # for writes-follow-reads, whose memory is quadratic
@@ -64,7 +64,7 @@ class Operations:
     The graph starts with the order that reads reveal. A guarantee then adds the order it implies.
     """
 
-    def __init__(self, observed: Observed) -> None:
+    def __init__(self, observed: AnalyzedHistory) -> None:
         self.all = observed.transactions
         self.implied = False  # whether a guarantee has added edges
         self.graph = Graph(len(observed.transactions))
@@ -88,7 +88,7 @@ class Operations:
             if versions is None or not versions.is_list:
                 self.registers[read.reader].append(read)
                 continue
-            contents = self.returned(read) or ()
+            contents = self.read_result(read) or ()
             if (read.key, contents) not in known:
                 appends = [appended[read.key, element] for element in contents]
                 known[read.key, contents] = dict.fromkeys(appends)
@@ -96,31 +96,31 @@ class Operations:
                     self.graph.add(before, after, WW)
             self.lists[read.reader] = ListRead(read.reader, read.key, known[read.key, contents])
 
-    def fresh(self) -> Operations:
+    def copy_for_extension(self) -> Operations:
         """Return a copy whose graph can be extended without affecting this one."""
         other = copy(self)
         other.graph = self.graph.copy()
         return other
 
-    def returned(self, read: Read | ListRead) -> Any:
+    def read_result(self, read: Read | ListRead) -> Any:
         """Return what a read returned."""
         txn = self.all[read.reader]
         steps = txn.recorded or txn.steps
         return next(value for kind, key, value in steps if (kind, key) == ("r", read.key))
 
-    def precede(self, before: int, after: int) -> None:
+    def add_implied_edge(self, before: int, after: int) -> None:
         """Add an implied edge. `before` is a write, or a point that follows several writes."""
         if before != INITIAL:
             self.implied = True
             self.graph.add(before, after, IMPLIED)
 
-    def collect(self, past: list[int], writer: int) -> None:
+    def add_write_to_past(self, past: list[int], writer: int) -> None:
         """Add a write to `past`: a chain of points, each of which follows all writes so far."""
         if writer != INITIAL:
-            point = self.graph.point()
-            self.precede(writer, point)
+            point = self.graph.add_auxiliary_node()
+            self.add_implied_edge(writer, point)
             if past:
-                self.precede(past[-1], point)
+                self.add_implied_edge(past[-1], point)
             past.append(point)
 
     def cycle(self) -> Sequence[Edge] | None:
@@ -144,7 +144,7 @@ class Operations:
 
     def read(self, read: Read | ListRead) -> str:
         """Return `read 3 from x`."""
-        return f"read {value_or_nothing(self.returned(read))} from {read.key}"
+        return f"read {value_or_nothing(self.read_result(read))} from {read.key}"
 
     def who(self, operation: int) -> str:
         """Return `client 3`."""
@@ -179,12 +179,12 @@ def _read_your_writes(ops: Operations) -> SessionViolation | None:
             # a read of its own write follows the earlier ones
             at = mine.get(read.writer, len(mine))
             if at:
-                ops.precede(past[at - 1], read.writer)
+                ops.add_implied_edge(past[at - 1], read.writer)
             for later in list(mine)[at + 1 :] if at + 1 < len(mine) else ():
-                ops.precede(later, read.writer)
+                ops.add_implied_edge(later, read.writer)
         for key in ops.writes.get(i, ()) if t.ended is not None else ():
             own[t.process, key][i] = len(own[t.process, key])
-            ops.collect(pasts[t.process, key], i)
+            ops.add_write_to_past(pasts[t.process, key], i)
     return None
 
 
@@ -198,7 +198,7 @@ def _monotonic_reads(ops: Operations) -> SessionViolation | None:
             return ops.lacks(seen, lost, f"after it had {ops.read(before)}", before.reader)
         last[session_key] = seen
     for first, then in _successive_reads(ops):
-        ops.precede(first.writer, then.writer)
+        ops.add_implied_edge(first.writer, then.writer)
     return None
 
 
@@ -221,7 +221,7 @@ def _monotonic_writes(ops: Operations) -> SessionViolation | None:
     appends: dict[SessionKey, int] = {}
     for i, t in enumerate(ops.all):
         if i in ops.writes:
-            ops.precede(last.get(t.process, INITIAL), i)
+            ops.add_implied_edge(last.get(t.process, INITIAL), i)
             for key in ops.writes[i]:
                 if (t.process, key) in appends:
                     before[i] = appends[t.process, key]
@@ -242,12 +242,12 @@ def _writes_follow_reads(ops: Operations) -> SessionViolation | None:
     for i, t in enumerate(ops.all):
         past = pasts[t.process]
         if i in ops.writes and past:
-            ops.precede(past[-1], i)
+            ops.add_implied_edge(past[-1], i)
         for read in ops.registers.get(i, ()) if t.ended is not None else ():
-            ops.collect(past, read.writer)
+            ops.add_write_to_past(past, read.writer)
         if i in ops.lists:
             for append in list(ops.lists[i].appends)[-1:]:
-                ops.collect(past, append)  # the others are earlier
+                ops.add_write_to_past(past, append)  # the others are earlier
     return _lacks_what_was_read(ops) if ops.lists else None
 
 
@@ -324,7 +324,7 @@ GUARANTEES: Final[Mapping[str, Callable[[Operations], SessionViolation | None]]]
 
 def contradiction(operations: Operations, guarantee: str) -> SessionViolation | None:
     """Return a violation of one of `GUARANTEES`, or None if it holds. Raises `Undecided`."""
-    ops = operations.fresh()
+    ops = operations.copy_for_extension()
     violation = GUARANTEES[guarantee](ops)
     if violation is not None:
         return violation
@@ -338,7 +338,7 @@ def _explain_cycle(ops: Operations, guarantee: str, cycle: Sequence[Edge]) -> Se
     shown: dict[int, None] = {}
     for before, after, kind in cycle:
         if kind == IMPLIED:
-            clause, operations = _implied(ops, guarantee, before, after)
+            clause, operations = _explain_implied_edge(ops, guarantee, before, after)
             clauses.append(clause)
             shown |= dict.fromkeys(operations)
         elif INITIAL not in (before, after):
@@ -348,7 +348,9 @@ def _explain_cycle(ops: Operations, guarantee: str, cycle: Sequence[Edge]) -> Se
     return SessionViolation("; ".join(clauses), sorted(shown))
 
 
-def _implied(ops: Operations, guarantee: str, before: int, after: int) -> tuple[str, list[int]]:
+def _explain_implied_edge(
+    ops: Operations, guarantee: str, before: int, after: int
+) -> tuple[str, list[int]]:
     """Return why a guarantee orders two writes, and the operations that show it."""
     if guarantee == "monotonic-reads":
         for first, then in _successive_reads(ops):

@@ -15,10 +15,10 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Diagnosis, Witness
 from harness.errors import UsageError
 from harness.history.columns import freeze
-from harness.history.moments import are_real
 from harness.history.operations import Op, Pair
-from harness.history.sentences import counted, listed
-from harness.history.wording import decimals
+from harness.history.sentences import format_count, join_with_and
+from harness.history.timestamps import has_real_timestamps
+from harness.history.wording import timestamp_decimals
 from harness.models.initial import PerKey, initial_of
 from harness.violations import TYPES
 from harness.violations.wording import answered_by, at_node, node_of, process_of, render, subject
@@ -37,7 +37,7 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
     clock = _Clock(calls)
     keys = [] if key is None else [key]
     fields: dict[str, Any] = {
-        name: clock.phrases(value) if isinstance(value, Call) else value
+        name: clock.template_fields(value) if isinstance(value, Call) else value
         for name, value in {**violation.fields, "wrong": wrong, "first": first}.items()
     }
     names = [value_text(element) for element in elements]
@@ -60,7 +60,7 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
         operations=[call.start for call in calls],
         sentence=("" if key is None else f"key {key}: ") + render(type.sentence, fields),
         shown=[_as_json(call, elements, stuck=call is wrong) for call in calls],
-        words=[f"… {counted(len(context), 'add')} …", *lines] if many else lines,
+        words=[f"… {format_count(len(context), 'add')} …", *lines] if many else lines,
         key=key,
         # The sum of a counter depends on all adds, so its counterexample is not minimized.
         minimal=bool(elements) or len(calls) == 1,
@@ -73,8 +73,8 @@ class _Clock:
 
     def __init__(self, calls: Sequence[Call]) -> None:
         ops = [op for call in calls for op in (call.pair.invoke, call.pair.done) if op is not None]
-        self._timed = are_real(ops)
-        self._decimals = decimals(op.time for op in ops)
+        self._timed = has_real_timestamps(ops)
+        self._decimals = timestamp_decimals(op.time for op in ops)
 
     def _time(self, op: Op | None) -> str:
         if op is None:
@@ -87,7 +87,7 @@ class _Clock:
             return f"from {start}"
         return f"{start} to {self._time(call.pair.done)}"
 
-    def phrases(self, call: Call) -> dict[str, str]:
+    def template_fields(self, call: Call) -> dict[str, str]:
         """Return the fields of an operation that the violation templates use."""
         pair = call.pair
         return {
@@ -107,7 +107,7 @@ def _action(call: Call, elements: Sequence[Hashable]) -> str:
         return f"read {value_text(call.value)}"
     returned = members(call)
     details = [_occurrences(element, returned.count(element)) for element in elements]
-    return f"read {counted(len(returned), 'element')}, {' and '.join(details)}"
+    return f"read {format_count(len(returned), 'element')}, {' and '.join(details)}"
 
 
 def _occurrences(element: Hashable, times: int) -> str:
@@ -200,7 +200,7 @@ def check(
     if any(value is not None and type(value) is not int for value in values):
         raise UsageError(f"{option}: the initial value of model {model} must be an integer")
     operations = list(pairs)
-    objects = _objects(operations, MODELS[model].adds, final_reads, keyed=keyed)
+    objects = _operations_by_key(operations, MODELS[model].adds, final_reads, keyed=keyed)
     results = {
         o.key: check_set(o) if is_set else check_counter(o, initial_of(initial, o.key) or 0)
         for o in objects
@@ -217,21 +217,26 @@ def check(
         **counts,
     }
     if any(result.violations for result in results.values()):
-        return _invalid(results, evidence)
+        return _invalid_verdict(results, evidence)
     notes = [] if final_reads or not evidence["final_reads"] else [UNMARKED]
     marked = (p for p in operations if p.invoke.f == "read" and p.invoke.index in final_reads)
     if incomplete := sum(p.type != "ok" for p in marked):
-        notes.append(f"{counted(incomplete, 'read')} marked as final did not complete")
-    if undecided := _undecided(results, counts["confirmed"]):
+        notes.append(f"{format_count(incomplete, 'read')} marked as final did not complete")
+    if undecided := _unknown_reason(results, counts["confirmed"]):
         return Verdict(valid=UNKNOWN, why="; ".join([undecided, *notes]), evidence=evidence)
-    confirmed = counted(counts["confirmed"], "element" if is_set else "acknowledged add")
-    why = f"{model} holds: {counted(evidence['final_reads'], 'final read')} confirmed {confirmed}"
+    confirmed = format_count(counts["confirmed"], "element" if is_set else "acknowledged add")
+    why = (
+        f"{model} holds: {format_count(evidence['final_reads'], 'final read')} "
+        f"confirmed {confirmed}"
+    )
     if counts["stale_reads"]:
-        why += f", after {counted(counts['stale_reads'], 'stale read')}, which this model allows"
+        why += (
+            f", after {format_count(counts['stale_reads'], 'stale read')}, which this model allows"
+        )
     return Verdict(valid=True, why="; ".join([why, *notes]), evidence=evidence)
 
 
-def _objects(
+def _operations_by_key(
     pairs: Iterable[Pair], adds: tuple[str, ...], final_reads: Collection[int], *, keyed: bool
 ) -> list[Object]:
     """Return the operations by key. Raises ValueError."""
@@ -241,7 +246,9 @@ def _objects(
         if not is_read and pair.invoke.f not in adds:
             if pair.type == "fail":
                 continue
-            raise unsupported(pair, f"the model has only the operations {listed([*adds, 'read'])}")
+            raise unsupported(
+                pair, f"the model has only the operations {join_with_and([*adds, 'read'])}"
+            )
         if is_read and pair.type != "ok":
             continue
         key, value = _key_and_value(pair, pair.value if is_read else pair.invoke.value, keyed)
@@ -268,7 +275,7 @@ def _key_and_value(pair: Pair, value: Any, keyed: bool) -> tuple[Hashable, Any]:
     return freeze(value[0]), value[1]
 
 
-def _undecided(results: Mapping[Hashable, Result], confirmed: int) -> str:
+def _unknown_reason(results: Mapping[Hashable, Result], confirmed: int) -> str:
     """Return why a history without violations is not known to be valid; empty if it is valid."""
     keys = [key for key, result in results.items() if result.undecided]
     if not keys:
@@ -282,7 +289,7 @@ def _undecided(results: Mapping[Hashable, Result], confirmed: int) -> str:
     return prefix + results[keys[0]].undecided + others
 
 
-def _invalid(results: Mapping[Hashable, Result], evidence: dict[str, Any]) -> Verdict:
+def _invalid_verdict(results: Mapping[Hashable, Result], evidence: dict[str, Any]) -> Verdict:
     """Return the verdict with a counterexample for each type of violation, data loss first."""
     by_id: dict[str, list[tuple[Hashable, Violation]]] = {}
     for key, result in results.items():

@@ -14,7 +14,7 @@ from operator import attrgetter
 from typing import Final
 
 from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 
 MAX_BITS: Final = 1 << 27  # of the bitset of all sums: 16 MiB
 MAX_SHIFTED_BITS: Final = 1 << 33  # to build that bitset
@@ -30,7 +30,9 @@ class SubsetSums:
         self.most = sum(amount for amount in nonzero if amount > 0)
         self._unit = gcd(*nonzero) or 1
         # Counted from `least`, omitting a negative amount is the same as adding its magnitude.
-        self._parts = _bundled(Counter(abs(amount) // self._unit for amount in nonzero))
+        self._parts = _bundle_equal_amounts(
+            Counter(abs(amount) // self._unit for amount in nonzero)
+        )
         self._known: dict[int, bool | None] = {}
 
     def has(self, total: int) -> bool | None:
@@ -46,7 +48,7 @@ class SubsetSums:
     def _search(self, target: int) -> bool | None:
         if self._bitset is not None:
             return bool(self._bitset >> target & 1)
-        (left, left_complete), (right, right_complete) = self._halves
+        (left, left_complete), (right, right_complete) = self._sums_of_halves
         if any(target - each in right for each in left):
             return True
         return False if left_complete and right_complete else None
@@ -63,11 +65,11 @@ class SubsetSums:
         return bits
 
     @cached_property
-    def _halves(self) -> list[tuple[set[int], bool]]:
+    def _sums_of_halves(self) -> list[tuple[set[int], bool]]:
         return [_enumerate_sums(self._parts[::2]), _enumerate_sums(self._parts[1::2])]
 
 
-def _bundled(counts: Counter[int]) -> list[int]:
+def _bundle_equal_amounts(counts: Counter[int]) -> list[int]:
     """Replace n equal amounts by about log n bundles that have the same subset sums."""
     parts = []
     for amount, count in counts.items():
@@ -149,10 +151,11 @@ def _check_final_reads(
             fields = {"sum": amount(read), "acknowledged": base, "indeterminate": len(optional)}
             violation = Violation("final-sum-unexplained", read, context=adds, fields=fields)
             result.violations.append(violation)
-    result.violations = result.violations or list(_divergent(final, adds, sums))
+    result.violations = result.violations or list(_divergent_final_reads(final, adds, sums))
     if None in explained:
         result.undecided = (
-            f"{counted(len(optional), 'add')} with unknown outcome allow too many possible counter "
+            f"{format_count(len(optional), 'add')} with unknown outcome allow too many "
+            "possible counter "
             "values to search"
         )
     elif counter.last_add > start:
@@ -172,7 +175,9 @@ def _check_final_reads(
     return result
 
 
-def _divergent(final: list[Call], adds: list[Call], sums: SubsetSums) -> Iterator[Violation]:
+def _divergent_final_reads(
+    final: list[Call], adds: list[Call], sums: SubsetSums
+) -> Iterator[Violation]:
     """Yield successive final reads whose difference no adds that took effect late can explain."""
     for first, wrong in pairwise(final):
         change = amount(wrong) - amount(first)

@@ -9,7 +9,7 @@ from operator import attrgetter
 
 from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
 from harness.history.columns import freeze
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 
 
 def members(read: Call) -> tuple[Hashable, ...]:
@@ -37,7 +37,7 @@ class _SetCheck:
         for add in set_.adds:
             self._attempts.setdefault(freeze(add.value), []).append(add)
             if add.ok:
-                self._prove(freeze(add.value), add)
+                self._record_presence_proof(freeze(add.value), add)
         self._final = {read.start: set(members(read)) for read in set_.final}
         self._last_final_with = {e: read for read in set_.final for e in members(read)}
 
@@ -48,10 +48,10 @@ class _SetCheck:
         result.violations = result.violations or list(self._incomparable_final_reads())
         in_all = set.intersection(*self._final.values()) if self._final else set()
         result.counts["confirmed"] = len(in_all & self._proofs.keys())
-        result.undecided = self._undecided([e for e in self._proofs if e not in in_all])
+        result.undecided = self._unknown_reason([e for e in self._proofs if e not in in_all])
         return result
 
-    def _prove(self, element: Hashable, proof: Call) -> None:
+    def _record_presence_proof(self, element: Hashable, proof: Call) -> None:
         if element not in self._proofs or proof.end < self._proofs[element].end:
             self._proofs[element] = proof
 
@@ -77,7 +77,7 @@ class _SetCheck:
                 elif all(add.failed for add in adds):
                     yield Violation("failed-add-visible", read, adds[-1], [element])
                 else:
-                    self._prove(element, read)
+                    self._record_presence_proof(element, read)
 
     def _missing_elements(self) -> Iterator[Violation]:
         """Yield the elements that a final read lacks, each once, and count the stale reads."""
@@ -115,7 +115,7 @@ class _SetCheck:
                 yield Violation("final-sets-differ", wrong, first, elements)
                 return
 
-    def _undecided(self, unconfirmed: list[Hashable]) -> str:
+    def _unknown_reason(self, unconfirmed: list[Hashable]) -> str:
         """Return why convergence is not shown. `unconfirmed`: elements that were added, and that
         some final read lacks."""
         if not self._final:
@@ -131,7 +131,8 @@ class _SetCheck:
             )
         if unconfirmed:
             return (
-                f"{counted(len(unconfirmed), 'element')} may be stale or lost: no final read began "
+                f"{format_count(len(unconfirmed), 'element')} may be stale or lost: no "
+                "final read began "
                 "after the add was acknowledged or observed"
             )
         last = self._final[self._set.final[-1].start]

@@ -14,7 +14,7 @@ from harness.checkers.verdict import Verdict
 from harness.history.columns import columns_of
 from harness.history.operations import NEMESIS, History, Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.bank import Bank
 from harness.violations import TYPES
 
@@ -127,7 +127,7 @@ def _as_list_append(pair: Pair) -> Pair:
 def _describe(pair: Pair) -> str:
     if pair.invoke.f != "read":
         return f"transfer {pair.invoke.value[1][NUMBER]}"
-    return f"read {counted(len(pair.value[1][TRANSFERS]), 'transfer')}"
+    return f"read {format_count(len(pair.value[1][TRANSFERS]), 'transfer')}"
 
 
 def _as_set_op(op: Op) -> Op:

@@ -10,7 +10,7 @@ from harness.checkers.findings import Findings, at_node, process_of, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
 LOW = TYPES["increments-lost"]
@@ -43,7 +43,7 @@ class _Observation:
         )
 
 
-class _TooLow(NamedTuple):
+class _BelowLowerBound(NamedTuple):
     """A counter value below its lower bound.
 
     Attributes:
@@ -128,7 +128,7 @@ class CounterAccounting:
             )
         if unread:
             why = (
-                f"no final read succeeded for {counted(len(unread), 'key')}, so it is unknown "
+                f"no final read succeeded for {format_count(len(unread), 'key')}, so it is unknown "
                 "whether increments were lost"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
@@ -142,7 +142,8 @@ class CounterAccounting:
             valid=True,
             evidence=evidence,
             why=(
-                f"all {seen:,} values read from {counted(len(sums), 'counter')} are consistent "
+                f"all {seen:,} values read from {format_count(len(sums), 'counter')} "
+                "are consistent "
                 f"with the increments; the final total of {evidence['final']:,} lies between the "
                 f"sum of the acknowledged increments ({evidence['acknowledged']:,}) and the sum of "
                 f"those that may have been applied ({evidence['possible']:,})"
@@ -177,7 +178,7 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
     last_adds: Mapping[str | None, Pair] = {}
     highest: _Observation | None = None
     add_results: dict[int, _Observation] = {}
-    too_low: list[_TooLow] = []
+    too_low: list[_BelowLowerBound] = []
     last_sufficient = -1  # the latest invocation whose sum reached its lower bound
     for _, what, p in sorted(events, key=lambda event: event[0]):
         adds = p.invoke.f == "add"
@@ -199,7 +200,7 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
         seen = _Observation(p, value, own)
         if value < lower_bound + own:
             higher = before if before is not None and value < before.value + own else None
-            too_low.append(_TooLow(seen, lower_bound + own, higher, added))
+            too_low.append(_BelowLowerBound(seen, lower_bound + own, higher, added))
         else:
             last_sufficient = max(last_sufficient, p.invoke.index)
             if value > high:

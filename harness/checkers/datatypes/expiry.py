@@ -67,9 +67,9 @@ class ClockErrors:
 
         All later faults count, because a clock that is set back can make an expired key reappear.
         """
-        return self.between(begin, END_OF_TIME)
+        return self.bound_between(begin, END_OF_TIME)
 
-    def between(self, begin: int, end: int) -> int:
+    def bound_between(self, begin: int, end: int) -> int:
         """Return the error bound in ns for clock readings between two times of the history."""
         return self.usual + 2 * sum(
             error for began, until, error in self._faults if until >= begin and began <= end
@@ -152,11 +152,11 @@ def deadline_of(
     # A reply that arrives before the TTL ends was computed from clock readings before `end`, so
     # later clock faults cannot affect the lower bound.
     begin, end = written.invoke.time, written.invoke.time + ttl
-    earliest = end - clocks.between(begin, end)
+    earliest = end - clocks.bound_between(begin, end)
     done = written.done if written.type == "ok" else None
     if done is None and shown is not None:
         done = shown.done
-    latest = None if done is None else done.time + ttl + clocks.between(begin, until)
+    latest = None if done is None else done.time + ttl + clocks.bound_between(begin, until)
     return Deadline(earliest, latest)
 
 
@@ -166,7 +166,7 @@ TtlsOf = Callable[[Pair], Iterable[tuple[Any, int]]]
 ObservedBy = Callable[[Pair], Pair | None]
 
 
-def _never(pair: Pair) -> None:
+def _never_observed(pair: Pair) -> None:
     """The default `ObservedBy`: no operation observes an indeterminate write."""
     return
 
@@ -179,7 +179,7 @@ def check_expiring(
     *,
     pairs: Sequence[Pair] | None = None,
     optional: bool = False,
-    shown_by: ObservedBy = _never,
+    shown_by: ObservedBy = _never_observed,
 ) -> Verdict:
     """Check that each key's operations are linearizable together with their expiries.
 

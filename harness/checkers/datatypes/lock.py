@@ -10,7 +10,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.lease import Lease
 from harness.violations import TYPES, ViolationType
 
@@ -87,7 +87,7 @@ class FencingTokens:
         count = sum(map(len, grants.values()))
         evidence: dict[str, Any] = {"grants": count}
         if findings:
-            return findings.verdict(evidence, f"in {counted(count, 'lock grant')}, ")
+            return findings.verdict(evidence, f"in {format_count(count, 'lock grant')}, ")
         if final is None:
             return Verdict(
                 valid=UNKNOWN,
@@ -173,7 +173,7 @@ class MutualExclusion:
         count = sum(map(len, grants.values()))
         evidence: dict[str, Any] = {"grants": count, "compared": compared}
         if findings:
-            return findings.verdict(evidence, f"in {counted(count, 'lock grant')}, ")
+            return findings.verdict(evidence, f"in {format_count(count, 'lock grant')}, ")
         certain = any(
             deadline_of(g.pair, self._lease_ms, clocks).earliest > g.pair.invoke.time
             for of_lock in grants.values()

@@ -26,7 +26,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
 LOST = TYPES["queue-element-lost"]
@@ -106,11 +106,10 @@ class QueueAccounting:
             "pops_unknown": sum(len(q.open_pops) for q in queues),
         }
         if findings:
-            context = (
-                "in "
-                f"{counted(evidence['acknowledged'], 'acknowledged push', 'acknowledged pushes')}, "
+            pushes = format_count(
+                evidence["acknowledged"], "acknowledged push", "acknowledged pushes"
             )
-            return findings.verdict(evidence, context)
+            return findings.verdict(evidence, f"in {pushes}, ")
         if final is None:
             return Verdict(
                 valid=UNKNOWN,
@@ -119,7 +118,8 @@ class QueueAccounting:
             )
         if unread:
             why = (
-                f"no final read succeeded for {counted(len(unread), 'queue')}, so it is unknown "
+                f"no final read succeeded for {format_count(len(unread), 'queue')}, "
+                "so it is unknown "
                 "whether elements were lost"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
@@ -315,7 +315,7 @@ class _Queue:
             self._report(
                 LOST,
                 *_push_rows(e),
-                *((p, f"read {counted(len(_result(p)), 'element')}, without {e.name}")
+                *((p, f"read {format_count(len(_result(p)), 'element')}, without {e.name}")
                   for p in self._reads[-1:]),
                 value=e.name, first=e.push, lost=[e.push], open_pops=open_pop_count,
             )  # fmt: skip

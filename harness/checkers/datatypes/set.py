@@ -14,7 +14,7 @@ from harness.checkers.findings import (
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
 LOST = TYPES["element-lost"]
@@ -101,22 +101,24 @@ class SetAccounting:
         }
         if findings:
             verdict = findings.verdict(
-                evidence, f"in {counted(acknowledged, 'acknowledged add')}, "
+                evidence, f"in {format_count(acknowledged, 'acknowledged add')}, "
             )
             return replace(verdict, judged=self._judged)
         if final is None:
-            return self._unknown(
+            return self._unknown_verdict(
                 "the run has no final reads, so it is unknown whether elements were lost", evidence
             )
         if unread:
-            return self._unknown(
-                f"no final read succeeded for {counted(len(unread), 'key')}, so it is unknown "
+            return self._unknown_verdict(
+                f"no final read succeeded for {format_count(len(unread), 'key')}, so it is unknown "
                 "whether elements were lost",
                 evidence,
             )
         if not acknowledged:
-            return self._unknown("no add was acknowledged, so there was nothing to check", evidence)
-        why = self._why_valid(acknowledged, counted(sum(map(len, reads.values())), "read"))
+            return self._unknown_verdict(
+                "no add was acknowledged, so there was nothing to check", evidence
+            )
+        why = self._why_valid(acknowledged, format_count(sum(map(len, reads.values())), "read"))
         return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
 
     def _why_valid(self, acknowledged: int, reads: str) -> str:
@@ -129,7 +131,7 @@ class SetAccounting:
             return f"in {reads}, no unacknowledged element was read and later lost"
         return f"{reads} returned no duplicate element and no element that was never added"
 
-    def _unknown(self, why: str, evidence: dict[str, Any]) -> Verdict:
+    def _unknown_verdict(self, why: str, evidence: dict[str, Any]) -> Verdict:
         return Verdict(valid=UNKNOWN, judged=self._judged, why=why, evidence=evidence)
 
 
@@ -203,7 +205,7 @@ class _SetHistory:
     def check_absences(self, final: list[Any] | None) -> None:
         """Report the elements that are missing from a read, each once."""
         left = None if final is None else set(final)
-        for read, missing, seen_by in self._missing():
+        for read, missing, seen_by in self._incomplete_reads():
             assert read.done is not None
             for element in missing:
                 self._reported.add(element)
@@ -233,7 +235,7 @@ class _SetHistory:
                     is_last=read is self._reads[-1],
                 )
 
-    def _missing(self) -> Iterator[tuple[Pair, list[Any], dict[Any, Pair]]]:
+    def _incomplete_reads(self) -> Iterator[tuple[Pair, list[Any], dict[Any, Pair]]]:
         """Yield (read, missing elements, last read of each element) for incomplete reads.
 
         Elements that were already reported are left out.
@@ -278,7 +280,9 @@ class _SetHistory:
 
     def _describe_read(self, read: Pair, how: str, element: Any) -> str:
         assert read.done is not None
-        return f"read {counted(len(read.done.value[1]), 'element')} {how} {self._noun}{element}"
+        return (
+            f"read {format_count(len(read.done.value[1]), 'element')} {how} {self._noun}{element}"
+        )
 
 
 def _precedes(a: Pair, b: Pair) -> bool:

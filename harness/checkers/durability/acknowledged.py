@@ -13,16 +13,16 @@ from typing import Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from harness.checkers.durability.ledger import Effect, Ledger, Traced, Write
+from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload, Write
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 
 
 @runtime_checkable
-class ReportsDependencies(Traced, Protocol):
+class ReportsDependencies(TraceableWorkload, Protocol):
     """A workload that reports which writes its replies depend on.
 
     Attributes:
@@ -43,7 +43,7 @@ class ReportsDependencies(Traced, Protocol):
 
 
 @runtime_checkable
-class Appending(Protocol):
+class AppendOnlyWorkload(Protocol):
     """A workload with append-only lists.
 
     `shown` returns the effects whose action is `append_action` in execution order.
@@ -53,7 +53,7 @@ class Appending(Protocol):
 
 
 @runtime_checkable
-class Separable(Protocol):
+class ListReadWorkload(Protocol):
     """A workload whose reads return lists of what was written."""
 
     def without(self, op: Op, effects: Set[Effect], /) -> Op:
@@ -92,7 +92,7 @@ class AcknowledgedOnly:
                 if confirmed.all_confirmed_by(p.done):
                     continue
                 missing: set[Effect] = set()
-            elif not (missing := confirmed.missing(p.done)):
+            elif not (missing := confirmed.unconfirmed_writes(p.done)):
                 continue
             exposed += 1
             changed |= self._replacements(p.invoke, p.done, missing)
@@ -100,7 +100,8 @@ class AcknowledgedOnly:
         history = History(op for op in remaining if op is not None)
         verdict = self._checker.check(Recorded(history, recorded.record, fenced=recorded.fenced))
         why = (
-            f"ignoring {counted(exposed, 'reply', 'replies')} that may depend on writes which the "
+            f"ignoring {format_count(exposed, 'reply', 'replies')} that may depend on "
+            "writes which the "
             "write concern had not confirmed: "
         )
         return replace(
@@ -115,7 +116,7 @@ class AcknowledgedOnly:
 
         `missing` holds the unconfirmed writes that the reply observed.
         """
-        if missing and isinstance(self._workload, Separable):
+        if missing and isinstance(self._workload, ListReadWorkload):
             return {done.index: self._workload.without(done, missing)}
         if self._workload.wrote(done) is None:
             return {done.index: replace(done, type="info", value=invoke.value)}
@@ -152,7 +153,7 @@ class _Confirmations:
         As a side effect, record the order of the list elements in all replies.
         """
         workload, final = self._workload, recorded.final_index
-        append = workload.append_action if isinstance(workload, Appending) else None
+        append = workload.append_action if isinstance(workload, AppendOnlyWorkload) else None
         for p in recorded.primary_pairs:
             if p.type != "ok" or p.done is None:
                 continue
@@ -184,7 +185,7 @@ class _Confirmations:
         effects = self._workload.effects(write.op)
         return max((self._confirmed_at.get(effect, OPEN) for effect in effects), default=OPEN)
 
-    def missing(self, done: Op) -> set[Effect]:
+    def unconfirmed_writes(self, done: Op) -> set[Effect]:
         """Return the writes that a reply observed and that were not confirmed by then."""
         return {
             effect

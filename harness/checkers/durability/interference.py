@@ -11,10 +11,10 @@ from collections.abc import Collection, Mapping
 from msgspec import structs, to_builtins
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import OthersSeen
+from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.events import Evicted
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 
 MAX_NAMED = 3  # of commands and connections in the sentence; the evidence has more
 
@@ -24,7 +24,7 @@ class UnrecordedTraffic:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         why, evidence = "no other program bypassed the recording proxy", {}
-        for event in recorded.events.of(OthersSeen):
+        for event in recorded.events.of(UnrecordedTrafficSeen):
             evidence = to_builtins(event.what)
             if reason := _unrecorded_writes(event.what):
                 return Verdict(valid=UNKNOWN, judged=False, why=reason, evidence=evidence)
@@ -44,11 +44,13 @@ def excuse_interference(
     `data_checks` are the checks that a missing or changed key can appear to violate.
     """
     evictions = "; ".join(
-        f"{event.what.node} evicted {counted(event.what.keys, 'key')} under maxmemory-policy "
+        f"{event.what.node} evicted {format_count(event.what.keys, 'key')} under maxmemory-policy "
         f"{event.what.policy}"
         for event in recorded.events.of(Evicted)
     )
-    unrecorded = (_unrecorded_writes(event.what) for event in recorded.events.of(OthersSeen))
+    unrecorded = (
+        _unrecorded_writes(event.what) for event in recorded.events.of(UnrecordedTrafficSeen)
+    )
     reason = evictions or next(filter(None, unrecorded), "")
     excuse = f"{reason}, which may explain this anomaly, so it does not count as a violation"
     return {
@@ -59,7 +61,7 @@ def excuse_interference(
     }
 
 
-def _unrecorded_writes(seen: OthersSeen) -> str:
+def _unrecorded_writes(seen: UnrecordedTrafficSeen) -> str:
     """Describe what other programs wrote or may have written; empty if they wrote nothing."""
     for node, counts in seen.written.items():
         commands = sorted(counts, key=lambda name: -counts[name])

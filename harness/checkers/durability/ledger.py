@@ -22,7 +22,7 @@ Effect = tuple[str, ...]
 _TIME: Final = attrgetter("time")
 
 
-class Traced(Protocol):
+class TraceableWorkload(Protocol):
     """A workload whose writes can be identified by their unique effects."""
 
     def effects(self, op: Op) -> list[Effect]:
@@ -70,7 +70,7 @@ class Ledger:
         return cls(Write(p, p.outcome) for p in pairs if p.invoke.f not in reads)
 
     @classmethod
-    def by_effects(cls, pairs: Iterable[Pair], workload: Traced) -> Ledger:
+    def by_effects(cls, pairs: Iterable[Pair], workload: TraceableWorkload) -> Ledger:
         """Return the ledger of the operations that have effects."""
         ops = ((p, p.outcome) for p in pairs)
         return cls(Write(p, op, effects) for p, op in ops if (effects := workload.effects(op)))

@@ -8,14 +8,14 @@ from typing import Final, Protocol
 
 import msgspec
 
-from harness.checkers.durability.ledger import Effect, Ledger, Traced, Write
+from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload, Write
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import Primaries
 from harness.history.faults import has_tag
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES
 
 PRIMARY_DETECTION_DELAY_NS: Final = 100_000_000  # how late a history may record a new primary
@@ -40,7 +40,7 @@ class Loss(msgspec.Struct, kw_only=True):
     seconds: float
 
 
-class Accumulating(Traced, Protocol):
+class GrowOnlyWorkload(TraceableWorkload, Protocol):
     """A workload that never removes elements.
 
     The first effect of an insertion appears in every later read of its key.
@@ -55,7 +55,7 @@ class LossInSeconds:
     `max_loss_s` is the longest window allowed. If it is None, the loss is only measured.
     """
 
-    def __init__(self, workload: Accumulating, max_loss_s: float | None = None) -> None:
+    def __init__(self, workload: GrowOnlyWorkload, max_loss_s: float | None = None) -> None:
         self._workload = workload
         self._max_loss_s = max_loss_s
 
@@ -73,13 +73,15 @@ class LossInSeconds:
         writes = ledger.acknowledged
         lost = [write for write in writes if write.effects[0] not in retained]
         if not lost:
-            why = f"none of {counted(len(writes), 'acknowledged write')} is lost"
+            why = f"none of {format_count(len(writes), 'acknowledged write')} is lost"
             return Verdict(valid=bool(writes) or UNKNOWN, judged=judged, why=why)
         findings = Findings(recorded)
         terms = _Terms(recorded, ledger, ledger.where(lambda write: write.effects[0] in retained))
         losses = [
-            _report(in_term, successor, findings, resumed=terms.resumed(in_term[-1]))
-            for in_term, successor in terms.group(lost)
+            _report(
+                in_term, successor, findings, resumed=terms.restarted_without_failover(in_term[-1])
+            )
+            for in_term, successor in terms.group_lost_writes(lost)
         ]
         worst = max(losses, key=lambda loss: loss.seconds)
         span = (
@@ -150,14 +152,20 @@ class _Terms:
                 if node is not None:
                     self._terms.setdefault(shard, []).append((since, node))
 
-    def group(self, lost: Sequence[Write]) -> Iterator[tuple[list[Write], Write | None]]:
+    def group_lost_writes(
+        self, lost: Sequence[Write]
+    ) -> Iterator[tuple[list[Write], Write | None]]:
         """Yield the lost writes of each term, by time, with the first write of the successor."""
         groups: dict[tuple[object, ...], tuple[list[Write], Write | None]] = {}
         for write in lost:
             shard, term = self._term(write)
             successor = self._successor(write, shard, term)
             first = None if successor is None else successor.op.index
-            same_node = self.resumed(write) if successor is None else successor.node == write.node
+            same_node = (
+                self.restarted_without_failover(write)
+                if successor is None
+                else successor.node == write.node
+            )
             restarts = bisect_left(self._restarts.get(write.node, []), write.time)
             group = shard, term, first, restarts if same_node else 0
             groups.setdefault(group, ([], successor))[0].append(write)
@@ -166,7 +174,7 @@ class _Terms:
     def was_restarted(self, node: str | None) -> bool:
         return node in self._restarts
 
-    def resumed(self, write: Write) -> bool:
+    def restarted_without_failover(self, write: Write) -> bool:
         """Return whether the node of a write was restarted after it, and never replaced."""
         shard, term = self._term(write)
         restarted = self._restarts.get(write.node, [0])[-1] > write.time

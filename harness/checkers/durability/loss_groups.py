@@ -11,7 +11,7 @@ from typing import Final, Literal
 import msgspec
 
 from harness.checkers.durability.promotions import promotion_clause
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 
 # The effects of a loss on a key that exists both with and without the lost writes.
 Change = Literal["reverted", "ttl-reverted", "group-reverted", "pending-again"]
@@ -112,7 +112,7 @@ class Term(msgspec.Struct, kw_only=True):
         faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))
         during = f", {self.during} {faults}" if faults else ""
         effects = describe_groups(self.alike, MAX_GROUPS_IN_LINE, self.others)
-        writes = counted(self.writes, "write")
+        writes = format_count(self.writes, "write")
         return f"{effects}: {writes} {self.acknowledged}{during}{self.then}"
 
 
@@ -122,5 +122,5 @@ def describe_groups(groups: Sequence[KeyGroup], max_groups: int, others: int = 0
     At most `max_groups` groups are named. `others` counts keys that are in none of `groups`.
     """
     others += sum(group.count for group in groups[max_groups:])
-    rest = [f"and {counted(others, 'other key')} lost writes"] if others else []
+    rest = [f"and {format_count(others, 'other key')} lost writes"] if others else []
     return ", ".join([*map(str, groups[:max_groups]), *rest])

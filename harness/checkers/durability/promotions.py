@@ -42,7 +42,7 @@ class Promotions:
         found = None if recorded.record is None else recorded.record.found
         self._shards = [] if found is None else [set(shard.nodes) for shard in found.shards]
 
-    def term(self, node: str, time: int) -> int:
+    def term_count_at(self, node: str, time: int) -> int:
         """Return how many terms as primary a node had begun by `time`."""
         return bisect_right([each.since for each in self._term_starts if each.node == node], time)
 

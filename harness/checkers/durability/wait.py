@@ -13,7 +13,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES
 
 LOST = TYPES["replicated-write-lost"]
@@ -68,8 +68,8 @@ class WaitDurability:
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"WAIT confirmed {counted(writes, 'write')} on every replica, and "
-            f"{counted(reads, 'later read')} found none of them lost"
+            f"WAIT confirmed {format_count(writes, 'write')} on every replica, and "
+            f"{format_count(reads, 'later read')} found none of them lost"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -112,7 +112,7 @@ def _check_key(ledger: Ledger, reads: list[Pair], exempt: _ExemptSpans, findings
             known = [p for p in appended if not exempt.between(p, read)]
             lost = next((p for p in known if p.invoke.value[1] not in value), None)
             if lost is not None:
-                saw = f"{counted(len(value), 'value')} without it"
+                saw = f"{format_count(len(value), 'value')} without it"
                 _report(findings, read, saw, None, lost, last_seen)
             continue
         shown = by_value.get(value)

@@ -61,7 +61,7 @@ def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
         reads: The kinds of operation that cannot write.
     """
     of_failovers = [window for each in failovers(recorded, reads) for window in each.windows]
-    return [*of_failovers, *_reloads(recorded)]
+    return [*of_failovers, *_data_reload_windows(recorded)]
 
 
 def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
@@ -100,7 +100,7 @@ def _missed_terms(terms: Terms, replica: str, until: int) -> Iterator[tuple[str,
         until = since
 
 
-def _reloads(recorded: Recorded) -> Iterator[RiskWindow]:
+def _data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
     """Yield the windows of faults after which data was loaded from disk or another shard.
 
     Such faults put every earlier write at risk.
@@ -184,11 +184,11 @@ class ReplicaLag:
         for began, ended in sorted(self._faults, key=lambda fault: -fault[0].time):
             healed_at = promoted_at if ended is None else (ended.ended or ended.time)
             if began.time < since <= healed_at + CATCH_UP_NS:
-                since = began.time if _hits(began, ended, replica, primary) else since
+                since = began.time if _affects_replica(began, ended, replica, primary) else since
         return since
 
 
-def _hits(
+def _affects_replica(
     began: Event[FaultBegan], ended: Event[FaultEnded] | None, replica: str, primary: str
 ) -> bool:
     """Return whether a fault acted on a replica, or on its link to the primary."""
@@ -196,15 +196,15 @@ def _hits(
         return any(
             {*link.split(">")} == {replica, primary} for link in ended.what.effect["by_link"]
         )
-    return replica in _strings(began.what.did)
+    return replica in _strings_in_json(began.what.did)
 
 
-def _strings(value: Any) -> Iterator[str]:
+def _strings_in_json(value: Any) -> Iterator[str]:
     """Yield the strings in a JSON value. Each kind of fault names its victims in its own fields."""
     if isinstance(value, str):
         yield value
     elif isinstance(value, dict):
-        yield from _strings([*value, *value.values()])
+        yield from _strings_in_json([*value, *value.values()])
     elif isinstance(value, list | tuple):
         for each in value:
-            yield from _strings(each)
+            yield from _strings_in_json(each)

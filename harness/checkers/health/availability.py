@@ -11,7 +11,7 @@ from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import FaultEnded, Settled, SlotsSeen
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.topology import slot_of
 
 MIN_OUTAGE_NS = 500_000_000
@@ -230,7 +230,7 @@ def _measure(recorded: Recorded, pairs: Sequence[Pair], shard_of: Callable[[Pair
             )
     share = _available_share(windows, begin, end)
     slowest = max((r["ms"] for r in recoveries if r["ms"] is not None), default=None)
-    outages = counted(len(windows), "outage") if windows else "no outage"
+    outages = format_count(len(windows), "outage") if windows else "no outage"
     why = (
         f"the primary was available {share:.0%} of the time, with {outages} of "
         f"{MIN_OUTAGE_NS / 1e9} s or longer"

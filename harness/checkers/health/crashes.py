@@ -27,9 +27,9 @@ from harness.history.events import (
     InvariantBroken,
     ProcessEnded,
 )
-from harness.history.record import Asked
+from harness.history.record import ResolvedSpec
 from harness.history.recorded import Recorded
-from harness.history.sentences import listed
+from harness.history.sentences import join_with_and
 from harness.violations import TYPES
 
 VIOLATIONS: Final[Mapping[CrashKind, str]] = {
@@ -75,7 +75,8 @@ class Crashes:
         exited = [e.what.process for e in recorded.events.of(ProcessEnded)]
         if exited:  # `coverage` has the details
             why = (
-                f"{listed(list(dict.fromkeys(exited)))} exited unexpectedly, but neither the log "
+                f"{join_with_and(list(dict.fromkeys(exited)))} exited unexpectedly, but "
+                "neither the log "
                 "nor the exit code shows a crash, so the cause is unknown"
             )
             return Verdict(valid=UNKNOWN, why=why)
@@ -158,10 +159,10 @@ def crash_excuse(crash: Crashed, recorded: Recorded) -> str | None:
         skipped = began.what.skipped is not None  # a failed injection may still cause harm
         if skipped or (crash.until is not None and began.time > crash.until):
             continue
-        victims = _victims(began.what)
+        victims = _disk_fault_victims(began.what)
         if victims and crash.process not in victims:
             continue
-        if why := _permits(began, ended, crash, recorded):
+        if why := _reason_crash_is_allowed(began, ended, crash, recorded):
             return why
     return None
 
@@ -178,12 +179,12 @@ def _has_served(crash: Crashed, recorded: Recorded) -> bool:
     )
 
 
-def _permits(
+def _reason_crash_is_allowed(
     began: Event[FaultBegan], ended: Event[FaultEnded] | None, crash: Crashed, recorded: Recorded
 ) -> str | None:
     """Return why a fault that hit a process before its crash permits that crash, or None."""
     record, kind, details = recorded.record, began.what.fault, began.what.did
-    asked = (None if record is None else record.asked) or Asked()
+    asked = (None if record is None else record.asked) or ResolvedSpec()
     is_command = record is not None and kind in record.spec.fault_commands
     guarantee = None if is_command else asked.under.get(kind)
     alters_data = is_command or {"disks", "memory"} <= set(asked.harms.get(kind, ()))
@@ -208,7 +209,7 @@ def _permits(
     return None
 
 
-def _victims(fault: FaultBegan) -> list[str]:
+def _disk_fault_victims(fault: FaultBegan) -> list[str]:
     """Return the processes whose disks a fault hit; empty if it may affect any process."""
     details = fault.did
     if "fails" in details:

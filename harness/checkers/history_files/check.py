@@ -15,12 +15,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers import consistency, convergence
-from harness.checkers.budget import BudgetExceeded, Meter, limited
+from harness.checkers.budget import BudgetExceeded, Meter, enforce_limits
 from harness.checkers.consistency import Consistency, operations
-from harness.checkers.consistency.checker import RepeatedSessions
+from harness.checkers.consistency.checker import RepeatedValueSessions
 from harness.checkers.history_files import initial_values, named_models
-from harness.checkers.history_files.loading import Reading, Subject
-from harness.checkers.history_files.named_models import MODEL_ERRORS, Misfit, first_misfit
+from harness.checkers.history_files.loading import HistoryFileOptions, HistoryUnderCheck
+from harness.checkers.history_files.named_models import (
+    MODEL_ERRORS,
+    UnsupportedOperation,
+    first_misfit,
+)
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import STRICT, Levels
 from harness.checkers.isolation.observed import (
@@ -35,17 +39,23 @@ from harness.checkers.linearizability.outcome import Budget, budget_of
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
-from harness.formats.layout import Alternative
-from harness.formats.names import READS
+from harness.formats.field_names import READS
+from harness.formats.layout import AlternativeMapping
 from harness.formats.records import mapping_hint
-from harness.history.columns import freeze, split
+from harness.history.columns import freeze, split_key_value
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.models import Model
 from harness.models.initial import PerKey
 from harness.native import _core
 
-__all__ = ["Checked", "Reading", "Subject", "check_file", "explanation_lines"]
+__all__ = [
+    "FileCheckResult",
+    "HistoryFileOptions",
+    "HistoryUnderCheck",
+    "check_file",
+    "explanation_lines",
+]
 
 MAX_ALTERNATIVES: Final = 12  # other interpretations of a file; each costs a full check
 UNBOUNDED: Final = 1 << 60  # configurations
@@ -53,7 +63,7 @@ HINT_OPERATIONS: Final = 5_000  # searched for reads of initial values, to choos
 
 
 @dataclass(frozen=True)
-class Checked:
+class FileCheckResult:
     """The result of checking a history file.
 
     Attributes:
@@ -68,15 +78,17 @@ class Checked:
     verdict: Verdict
     warnings: Sequence[str]
     operations: int | None = None
-    subject: Subject | None = None
+    subject: HistoryUnderCheck | None = None
 
 
-def check_file(path: Path, how: Reading) -> Checked:
+def check_file(path: Path, how: HistoryFileOptions) -> FileCheckResult:
     """Check a history file, or the history in a run's folder. Raises `UsageError`."""
-    return check_subject(Subject(path, how), _verdict)
+    return check_subject(HistoryUnderCheck(path, how), _verdict)
 
 
-def check_subject(subject: Subject, check: Callable[[Subject], Verdict]) -> Checked:
+def check_subject(
+    subject: HistoryUnderCheck, check: Callable[[HistoryUnderCheck], Verdict]
+) -> FileCheckResult:
     """Apply `check` to a file. Raises `UsageError`.
 
     The verdict becomes unknown if another plausible interpretation of the file would change it.
@@ -110,20 +122,25 @@ def check_subject(subject: Subject, check: Callable[[Subject], Verdict]) -> Chec
 
 
 def _changes_verdict(
-    subject: Subject, check: Callable[[Subject], Verdict], other: Alternative, verdict: Verdict
+    subject: HistoryUnderCheck,
+    check: Callable[[HistoryUnderCheck], Verdict],
+    other: AlternativeMapping,
+    verdict: Verdict,
 ) -> bool:
     """Return whether another interpretation of the file might change its verdict."""
     if not subject.can_be_read_again:
         return True
     how = dataclasses.replace(subject.how, options=subject.how.options + other.options)
     try:
-        found = _check_once(Subject(subject.file, how), check).verdict
+        found = _check_once(HistoryUnderCheck(subject.file, how), check).verdict
     except UsageError:
         return other.is_likely
     return found.valid != verdict.valid
 
 
-def _check_once(subject: Subject, check: Callable[[Subject], Verdict]) -> Checked:
+def _check_once(
+    subject: HistoryUnderCheck, check: Callable[[HistoryUnderCheck], Verdict]
+) -> FileCheckResult:
     how, file = subject.how, subject.file
     recorded, count, unused = subject.recorded, None, []
     try:
@@ -148,7 +165,7 @@ def _check_once(subject: Subject, check: Callable[[Subject], Verdict]) -> Checke
         if isinstance(e, _core.Unusual) and subject.scanned is not None:
             subject.scanned = None  # the scanner gave up late, when an operation was decoded
             return _check_once(subject, check)
-        found = misfit(subject, how.model)
+        found = first_unsupported_operation(subject, how.model)
         why = e if found is None else found.why
         hint = (
             "; to map an operation name to a supported one, pass --operation WORD=OPERATION"
@@ -156,10 +173,10 @@ def _check_once(subject: Subject, check: Callable[[Subject], Verdict]) -> Checke
             else ""
         )
         raise UsageError(f"{file}: cannot be checked with model {how.model}: {why}{hint}") from e
-    return Checked(recorded, verdict, [*subject.warnings, *unused], count, subject)
+    return FileCheckResult(recorded, verdict, [*subject.warnings, *unused], count, subject)
 
 
-def _without_observations(subject: Subject, verdict: Verdict) -> Verdict | None:
+def _without_observations(subject: HistoryUnderCheck, verdict: Verdict) -> Verdict | None:
     """Return an unknown verdict if no read observed a value, or None to keep the verdict.
 
     A single read of nil still proves a lost write. But if several reads are all empty, their values
@@ -182,25 +199,29 @@ def _without_observations(subject: Subject, verdict: Verdict) -> Verdict | None:
     return Verdict(valid=UNKNOWN, why=why)
 
 
-def _verdict(subject: Subject) -> Verdict:
+def _verdict(subject: HistoryUnderCheck) -> Verdict:
     model = subject.how.model
-    with limited(subject.how.seconds, subject.bytes) as meter:
+    with enforce_limits(subject.how.seconds, subject.bytes) as meter:
         verdict = check_model(subject, model, meter)
     verdict.why += initial_hint(subject, model, verdict)
     return verdict
 
 
-def _unused_keys(subject: Subject) -> list[str]:
+def _unused_keys(subject: HistoryUnderCheck) -> list[str]:
     """Return warnings about keys that have an initial value but no operation.
 
     Raises `UsageError` if the history has no keys.
     """
     if not isinstance(subject.initial, PerKey):
         return []
-    if subject.of_transactions:
+    if subject.has_transactions:
         keys = [key for t in subject.transactions() for _, key, _ in t.steps]
     elif subject.keyed:
-        keys = [freeze(split(p.invoke, p.value)[0]) for p in subject.pairs if p.value is not None]
+        keys = [
+            freeze(split_key_value(p.invoke, p.value)[0])
+            for p in subject.pairs
+            if p.value is not None
+        ]
     else:
         raise UsageError(
             f"{subject.file}: --initial-per-key requires a history with keys; pass --initial "
@@ -209,7 +230,7 @@ def _unused_keys(subject: Subject) -> list[str]:
     return initial_values.unused_keys_warnings(subject.initial, keys)
 
 
-def initial_hint(subject: Subject, model: str, verdict: Verdict) -> str:
+def initial_hint(subject: HistoryUnderCheck, model: str, verdict: Verdict) -> str:
     """Return a hint about initial values if a value was read but never written, or ""."""
     if not has_unwritten_value(verdict.evidence) or subject.has_rows or model in convergence.MODELS:
         return ""
@@ -218,7 +239,7 @@ def initial_hint(subject: Subject, model: str, verdict: Verdict) -> str:
     first: Sequence[Transaction] = ()
     with suppress(*MODEL_ERRORS):  # the operations of most sequential models are not transactions
         first = subject.transactions(HINT_OPERATIONS)
-    return initial_values.hint(subject.initial, verdict.evidence, first)
+    return initial_values.initial_value_hint(subject.initial, verdict.evidence, first)
 
 
 def is_weak(model: str) -> bool:
@@ -226,7 +247,7 @@ def is_weak(model: str) -> bool:
     return model in LEVELS or model in consistency.MODELS or model in convergence.MODELS
 
 
-def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
+def check_model(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict:
     """Check one model. Raises `UsageError`, or one of `MODEL_ERRORS` for a bad operation."""
     timeless = [*(name for name, level in LEVELS.items() if not level.timed), *consistency.MODELS]
     if not subject.form.timed and model not in timeless:
@@ -240,21 +261,21 @@ def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
         return convergence.check(pairs, model, final_reads=subject.final_reads,
                                  keyed=subject.keyed, initial=subject.initial)  # fmt: skip
     if not is_weak(model):
-        return _linearizable(subject, model, meter)
+        return _check_linearizable(subject, model, meter)
     try:
         return _check_weak(subject, model)
     except RepeatedValue as e:
         return _with_repeats(subject, model, meter, str(e))
 
 
-def _check_weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
+def _check_weak(subject: HistoryUnderCheck, model: str, repeated: str = "") -> Verdict:
     """Check an isolation level or a consistency model.
 
     Names such as `causal` mean a level for transactions, and a model for single operations.
     `repeated` describes a value that is written more than once, if there is one.
     """
     timed, initial = subject.form.timed, subject.initial
-    if subject.of_transactions:
+    if subject.has_transactions:
         level = consistency.checker.LEVELS.get(model, model)
         if level in LEVELS:
             found = levels_of(subject, repeated).verdict(level)
@@ -270,9 +291,9 @@ def _check_weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
         if not repeated:
             return checker.check(recorded)
         return checker.verdict(
-            RepeatedSessions(recorded.pairs, keyed=keyed, initial=initial, why=repeated)
+            RepeatedValueSessions(recorded.pairs, keyed=keyed, initial=initial, why=repeated)
         )
-    if not subject.of_steps:
+    if not subject.has_single_steps:
         # raises an error that explains the mismatch
         return levels_of(subject, repeated).verdict(model)
     if repeated:
@@ -284,7 +305,7 @@ def _check_weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
     return found
 
 
-def levels_of(subject: Subject, repeated: str = "") -> Levels:
+def levels_of(subject: HistoryUnderCheck, repeated: str = "") -> Levels:
     """Return an isolation checker for the history. Raises ValueError as `Levels` does.
 
     See `_check_weak` for `repeated`.
@@ -302,7 +323,7 @@ def levels_of(subject: Subject, repeated: str = "") -> Levels:
     return Levels(pairs, subject.initial, grouped=grouped, timed=timed, core=core)
 
 
-def _with_repeats(subject: Subject, model: str, meter: Meter, why: str) -> Verdict:
+def _with_repeats(subject: HistoryUnderCheck, model: str, meter: Meter, why: str) -> Verdict:
     """Check a history in which values repeat. `why` describes a repeated value."""
     stronger = _try_linearizability(subject, meter) if subject.form.timed else None
     if stronger is not None and stronger.valid is True:
@@ -313,35 +334,37 @@ def _with_repeats(subject: Subject, model: str, meter: Meter, why: str) -> Verdi
     return found
 
 
-def _try_linearizability(subject: Subject, meter: Meter) -> Verdict | None:
+def _try_linearizability(subject: HistoryUnderCheck, meter: Meter) -> Verdict | None:
     """Check linearizability, which implies all weaker models and needs no unique values.
 
     Returns None if no sequential model applies, or if half of the remaining time was not enough.
     """
     stronger = "transactions"
-    if not subject.of_transactions:
+    if not subject.has_transactions:
         stronger = "list" if "append" in subject.names else "cas-register"
     left = meter.seconds_left()
     try:
-        with limited(None if left is None else left / 2, subject.bytes) as half:
+        with enforce_limits(None if left is None else left / 2, subject.bytes) as half:
             if subject.has_rows:
                 return _run_search(subject, Table(subject.initial), half)
-            return _linearizable(subject, stronger, half)
+            return _check_linearizable(subject, stronger, half)
     except (BudgetExceeded, *MODEL_ERRORS):
         return None
 
 
-def _linearizable(subject: Subject, model: str, meter: Meter) -> Verdict:
+def _check_linearizable(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict:
     instance = named_models.model(
         model, subject.initial, [*LEVELS, *consistency.MODELS, *convergence.MODELS]
     )
     verdict = _run_search(subject, instance, meter, model)
-    if verdict.why.endswith(NOT_EXTRACTED) and (found := misfit(subject, model)):
+    if verdict.why.endswith(NOT_EXTRACTED) and (
+        found := first_unsupported_operation(subject, model)
+    ):
         raise ValueError(found.why)  # a value of the wrong type is more likely a recording error
     return verdict
 
 
-def _run_search(subject: Subject, model: Model, meter: Meter, name: str = "") -> Verdict:
+def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: str = "") -> Verdict:
     """Run the linearizability checker. `name` is the model's, to create it anew for each key."""
     columns, pairs = subject.columns()
     budget = _budget(subject.how, len(columns), meter)
@@ -350,7 +373,7 @@ def _run_search(subject: Subject, model: Model, meter: Meter, name: str = "") ->
     return check_columns(columns, model, pairs, budget, models=models)
 
 
-def _budget(how: Reading, operations: int, meter: Meter) -> Budget:
+def _budget(how: HistoryFileOptions, operations: int, meter: Meter) -> Budget:
     budget = replace(budget_of(operations), meter=meter)
     if how.seconds is not None:  # a time limit replaces the limit on configurations
         budget = replace(budget, configurations=UNBOUNDED)
@@ -359,7 +382,9 @@ def _budget(how: Reading, operations: int, meter: Meter) -> Budget:
     return budget
 
 
-def misfit(subject: Subject, model: str, limit: int | None = None) -> Misfit | None:
+def first_unsupported_operation(
+    subject: HistoryUnderCheck, model: str, limit: int | None = None
+) -> UnsupportedOperation | None:
     """Return the first operation that a model rejects as malformed or unsupported.
 
     With a `limit`, only that many operations are tried, each alone. Otherwise all are examined.
@@ -369,7 +394,7 @@ def misfit(subject: Subject, model: str, limit: int | None = None) -> Misfit | N
     try:
         instance = named_models.model(model, subject.initial)
     except MODEL_ERRORS as e:
-        return Misfit(
+        return UnsupportedOperation(
             -1,
             f"--initial {value_text(freeze(subject.how.initial))} is not a valid initial value "
             f"for this model: {e}",

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from harness.formats.answers import WRITING, is_transaction
-from harness.formats.names import READS
+from harness.formats.completions import WRITE_OPERATIONS, is_transaction
+from harness.formats.field_names import READS
 from harness.history.operations import Pair
 
 
@@ -43,7 +43,7 @@ def has_observation(pairs: Iterable[Pair], *, keyed: bool, nil_counts: bool) -> 
             if value is not None:
                 return True
             read_nil = True
-        elif f in WRITING and f != "cas":
+        elif f in WRITE_OPERATIONS and f != "cas":
             argument = without_key(pair.invoke.value, keyed=keyed)
             if type(value) is list and argument is not None and value != argument:
                 return True  # it has a result
@@ -59,7 +59,7 @@ def _written(pair: Pair, keyed: bool) -> Iterator[Any]:
     value = without_key(pair.value, keyed=keyed)
     if _is_steps(value):
         yield from (step[2] for step in value if step[0] in ("w", "write", "append"))
-    elif pair.invoke.f.lower() in WRITING:
+    elif pair.invoke.f.lower() in WRITE_OPERATIONS:
         yield value
 
 

@@ -12,7 +12,7 @@ from harness.checkers.isolation.observed import Transaction
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.history.columns import freeze
-from harness.history.compressed import content
+from harness.history.compressed import read_decompressed
 from harness.models.initial import PerKey, initial_of, key_name
 
 MAX_LISTED_KEYS: Final = 5  # keys that a warning names
@@ -25,7 +25,7 @@ def read_per_key(argument: str) -> dict[str, Any]:
     Raises `UsageError`."""
     is_inline = argument.lstrip().startswith("{")
     try:
-        text = argument if is_inline else content(Path(argument))
+        text = argument if is_inline else read_decompressed(Path(argument))
         return msgspec.json.decode(text, type=dict[str, Any])
     except (HistoryError, msgspec.DecodeError, UnicodeError, RecursionError) as e:
         raise UsageError(
@@ -41,17 +41,19 @@ def unused_keys_warnings(initial: PerKey, keys: Iterable[Hashable]) -> list[str]
     if not unused:
         return []
     return [
-        f"--initial-per-key lists keys that are not in the history: {_listed(unused)}; "
-        f"the history has {_listed([*used]) or 'no keys'}"
+        f"--initial-per-key lists keys that are not in the history: {_format_key_list(unused)}; "
+        f"the history has {_format_key_list([*used]) or 'no keys'}"
     ]
 
 
-def _listed(names: Sequence[str]) -> str:
+def _format_key_list(names: Sequence[str]) -> str:
     more = f" and {len(names) - MAX_LISTED_KEYS} more" if len(names) > MAX_LISTED_KEYS else ""
     return ", ".join(names[:MAX_LISTED_KEYS]) + more
 
 
-def hint(initial: Any, evidence: Mapping[str, Any], transactions: Sequence[Transaction]) -> str:
+def initial_value_hint(
+    initial: Any, evidence: Mapping[str, Any], transactions: Sequence[Transaction]
+) -> str:
     """Suggest the option that may explain reads of unwritten values, unless it is already set.
 
     Args:
@@ -74,7 +76,7 @@ def hint(initial: Any, evidence: Mapping[str, Any], transactions: Sequence[Trans
     if isinstance(initial, PerKey):
         unlisted = (key for key in first if key_name(key) not in initial.values)
         missing = [key_name(key) for key in unlisted if first[key] != initial_of(initial, key)]
-        return f"; --initial-per-key does not list {_listed(missing)}" if missing else ""
+        return f"; --initial-per-key does not list {_format_key_list(missing)}" if missing else ""
     if len({*first.values()}) > 1:
         return PER_KEY_HINT
     return INITIAL_HINT if initial is None else ""

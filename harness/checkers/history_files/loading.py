@@ -18,14 +18,14 @@ from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.observed import ROW_STEPS, STEPS, Transaction, transaction
 from harness.checkers.verdict import Verdict
 from harness.errors import UsageError
-from harness.formats import Format, columns_file, layout
-from harness.formats.answers import WRITING
+from harness.formats import Format, column_cache, layout
+from harness.formats.completions import WRITE_OPERATIONS
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Layout
-from harness.formats.own import is_in_run
-from harness.formats.scanned import Events, Scanned, scan
+from harness.formats.lazy_history import LazyEventHistory, LazyHistory, scan
+from harness.formats.native_jsonl import is_in_run
 from harness.formats.text import head
 from harness.history.columns import Columns, freeze
-from harness.history.compressed import content
+from harness.history.compressed import read_decompressed
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
@@ -36,7 +36,7 @@ SAMPLE_OPERATIONS: Final = 2_000  # sampled to find the processes of a file
 
 
 @dataclass(frozen=True, kw_only=True)
-class Reading:
+class HistoryFileOptions:
     """The options for reading and checking a history file.
 
     Attributes:
@@ -73,7 +73,7 @@ _GROUPED: Final = re.compile(
 )
 
 
-class Subject:
+class HistoryUnderCheck:
     """The history file under check, which is read on demand.
 
     Attributes:
@@ -82,7 +82,7 @@ class Subject:
         ours: Whether it belongs to a run of the harness.
     """
 
-    def __init__(self, path: Path, how: Reading) -> None:
+    def __init__(self, path: Path, how: HistoryFileOptions) -> None:
         self.file = path / "history.jsonl" if path.is_dir() else path
         self._files = [self.file, *how.merge]
         self._formats = [formats.detect(file, how.format_name) for file in self._files]
@@ -96,7 +96,7 @@ class Subject:
 
     def _history(self) -> History:
         how = self.how
-        reading = layout.Reading(how.nil_is_a_value, bool(how.independent), how.options)
+        reading = layout.ReaderOptions(how.nil_is_a_value, bool(how.independent), how.options)
         history, self.known_layout = formats.read_files(self._files, self._formats, reading)
         self._was_read = True
         keyed = self.known_layout.keyed or reading.independent
@@ -158,7 +158,7 @@ class Subject:
             return frozenset()
 
     @cached_property
-    def scanned(self) -> Scanned | None:
+    def scanned(self) -> LazyHistory | None:
         """The natively scanned operations, or None if the file needs the full parser."""
         how, dialect = self.how, self._formats[0].dialect
         if self._was_read or dialect is None or how.observe_differed or how.options or how.merge:
@@ -184,7 +184,7 @@ class Subject:
         """Return the columns of the history, and a function that returns its pairs by the index of
         their invocation."""
         how, recorded, scanned = self.how, self.recorded, self.scanned
-        if isinstance(scanned, Events):
+        if isinstance(scanned, LazyEventHistory):
             found = scanned.columns(keyed=self.keyed, primary=self.ours)
             if found is not None:
                 return found, lambda: scanned.by_index
@@ -194,7 +194,7 @@ class Subject:
                 independent=self.keyed, primary=self.ours, observe_differed=how.observe_differed
             )
             if len(columns) >= MIN_CACHED_OPERATIONS and self._is_cacheable:
-                columns_file.save(self.file, self._cache_key, columns, self.layout)
+                column_cache.save(self.file, self._cache_key, columns, self.layout)
         return columns, lambda: recorded.by_index
 
     @property
@@ -217,7 +217,7 @@ class Subject:
     def _cached(self) -> Columns | None:
         if self.how.merge or not self.can_be_read_again:
             return None
-        found = columns_file.load(self.file, self._cache_key)
+        found = column_cache.load(self.file, self._cache_key)
         if found is None or self._translations(found[0].names, has_lists=False):
             return None
         columns, self.known_layout = found
@@ -234,7 +234,7 @@ class Subject:
         """Raise `UsageError` if the history has writes, but none of them has a value."""
         if self.ours or self._has_own_model or self._is_only_cached:
             return
-        if not any(f.lower() in WRITING or f.startswith("txn") for f in self.names):
+        if not any(f.lower() in WRITE_OPERATIONS or f.startswith("txn") for f in self.names):
             return
         write = evidence.write_without_value(self.pairs, keyed=self._is_known_keyed)
         if write is not None:
@@ -281,12 +281,12 @@ class Subject:
 
     def transactions(self, limit: int | None = None) -> list[Transaction]:
         """Return the first operations as transactions. Raises ValueError for malformed steps."""
-        if self.of_steps:
+        if self.has_single_steps:
             return operations.transactions(self.pairs[:limit], keyed=self.keyed)
         return [transaction(p, grouped=bool(self.how.independent)) for p in self.pairs[:limit]]
 
     @cached_property
-    def of_transactions(self) -> bool:
+    def has_transactions(self) -> bool:
         """Whether the operations are lists of steps."""
         grouped = bool(self.how.independent)
         if self.scanned is not None:
@@ -299,12 +299,12 @@ class Subject:
     @cached_property
     def has_rows(self) -> bool:
         """Whether transactions delete keys or select them."""
-        if not self.of_transactions:
+        if not self.has_transactions:
             return False
         if self.scanned is not None and self.file.is_file():
             # Searching the text is much faster than decoding every operation. A JSON escape could
             # spell either word.
-            text = content(self.file)
+            text = read_decompressed(self.file)
             if not any(word.encode() in text for word in (*ROW_STEPS, "\\u")):
                 return False
         grouped = bool(self.how.independent)
@@ -312,9 +312,9 @@ class Subject:
         return any(step[0] in ROW_STEPS for steps in values for step in steps or ())
 
     @property
-    def of_steps(self) -> bool:
+    def has_single_steps(self) -> bool:
         """Whether each operation is one step of a transaction, or a compare-and-set."""
-        return not self.of_transactions and all(
+        return not self.has_transactions and all(
             f in PLAIN or f.startswith("cas") for f in self.names
         )
 

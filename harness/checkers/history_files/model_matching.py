@@ -12,19 +12,19 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.checkers import convergence
-from harness.checkers.budget import BudgetExceeded, limited
+from harness.checkers.budget import BudgetExceeded, enforce_limits
 from harness.checkers.consistency import MODELS
-from harness.checkers.consistency.checker import RepeatedSessions, Sessions, implied
+from harness.checkers.consistency.checker import RepeatedValueSessions, Sessions, implied_models
 from harness.checkers.history_files import named_models
 from harness.checkers.history_files.check import (
-    Checked,
-    Reading,
-    Subject,
+    FileCheckResult,
+    HistoryFileOptions,
+    HistoryUnderCheck,
     check_model,
     check_subject,
+    first_unsupported_operation,
     initial_hint,
     levels_of,
-    misfit,
 )
 from harness.checkers.history_files.named_models import MODEL_ERRORS, has_operations
 from harness.checkers.isolation import LEVELS, levels
@@ -34,7 +34,7 @@ from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.errors import UsageError
 from harness.models.transactions import Transactions
 from harness.registry import load, names
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 
 ALL: Final = "all"
 DEFAULT_BUDGET_S: Final = 30.0  # the default time budget per file
@@ -46,35 +46,35 @@ BEST_FIRST: Final[Sequence[Valid]] = (True, UNKNOWN, False)
 Verdicts = dict[str, Verdict]
 
 
-def check_all(path: Path, how: Reading) -> Checked:
+def check_all(path: Path, how: HistoryFileOptions) -> FileCheckResult:
     """Check a history file against every model that applies. Raises `UsageError`.
 
     In the evidence, `models` has the verdict of each model, the strongest first, and `holds` lists
     the strongest that hold. The overall verdict is that of the first model.
     """
 
-    def check(subject: Subject) -> Verdict:
+    def check(subject: HistoryUnderCheck) -> Verdict:
         try:
-            return _Fitting(subject).verdict()
+            return _ModelMatcher(subject).verdict()
         except MODEL_ERRORS as e:
             raise UsageError(f"{subject.file}: {e}") from e
 
-    return check_subject(Subject(path, how), check)
+    return check_subject(HistoryUnderCheck(path, how), check)
 
 
-class _Fitting:
+class _ModelMatcher:
     """Checks all applicable models on one history, each with a share of the remaining time."""
 
-    def __init__(self, subject: Subject) -> None:
+    def __init__(self, subject: HistoryUnderCheck) -> None:
         self._subject = subject
         self._deadline = time.monotonic() + (subject.how.seconds or DEFAULT_BUDGET_S)
 
     def verdict(self) -> Verdict:
         """Return the verdict; raises `UsageError` where no model fits."""
         subject = self._subject
-        with limited(self._deadline - time.monotonic(), subject.bytes):
+        with enforce_limits(self._deadline - time.monotonic(), subject.bytes):
             pairs = subject.recorded.pairs
-            of_transactions = subject.of_transactions
+            of_transactions = subject.has_transactions
             _ = of_transactions or subject.keyed  # raises an error if the keys are ambiguous
         if not any(p.type == "ok" for p in pairs):
             return Verdict(
@@ -82,34 +82,36 @@ class _Fitting:
                 why="no operation completed successfully, so there is nothing to check",
             )
         if of_transactions:
-            found = self._levels()
-            holds = _strongest(found, levels.implied)
+            found = self._check_isolation_levels()
+            holds = _strongest_valid_models(found, levels.implied_levels)
         else:
-            models = self._sequential() or self._real_time()
+            models = self._check_sequential_models() or self._real_time()
             holds = [name for name, result in models.items() if result.valid is True]
-            found = self._with_convergent(models) | self._consistency(explained=bool(holds))
-            holds = holds or _strongest(found, implied)
+            found = self._with_convergent(models) | self._check_consistency_models(
+                explained=bool(holds)
+            )
+            holds = holds or _strongest_valid_models(found, implied_models)
         if not found:
             used = ", ".join(dict.fromkeys(p.invoke.f for p in pairs))
             raise UsageError(
                 f"{subject.file}: no model supports this combination of operations: "
-                f"{used}{_closest(subject)}"
+                f"{used}{_closest_model_hint(subject)}"
             )
         verdict = _summary(found, holds, len(pairs))
         verdict.why += initial_hint(subject, *next(iter(found.items())))
         return verdict
 
-    def _sequential(self) -> Verdicts:
+    def _check_sequential_models(self) -> Verdicts:
         """Check the applicable sequential models. Valid ones come first, then unknown ones."""
         subject, found = self._subject, Verdicts()
         applicable = [
             name
             for name in _candidate_names(subject)
-            if not misfit(subject, name, MAX_SAMPLED_OPERATIONS)
+            if not first_unsupported_operation(subject, name, MAX_SAMPLED_OPERATIONS)
         ]
         for i, name in enumerate(applicable):
             try:
-                found[name] = self._attempt(len(applicable) - i + 1, name)
+                found[name] = self._check_with_time_share(len(applicable) - i + 1, name)
             except (UsageError, *MODEL_ERRORS):  # caused by an operation beyond the sample
                 continue
         return _best_first(found)
@@ -124,7 +126,7 @@ class _Fitting:
             if model.alias or not any(f in self._subject.names for f in model.adds):
                 continue
             try:
-                weak[name] = self._attempt(1, name)
+                weak[name] = self._check_with_time_share(1, name)
             except (UsageError, *MODEL_ERRORS):
                 continue
             stronger = strong.get(model.linearizable)
@@ -139,14 +141,14 @@ class _Fitting:
 
         The weaker models alone would accept a stale read.
         """
-        if not self._subject.form.timed or not self._subject.of_steps:
+        if not self._subject.form.timed or not self._subject.has_single_steps:
             return {}
         try:
-            return {STRICT: self._attempt(len(MODELS) + 1, STRICT)}
+            return {STRICT: self._check_with_time_share(len(MODELS) + 1, STRICT)}
         except (UsageError, *MODEL_ERRORS) as e:
-            return {STRICT: _undecided(str(e))}
+            return {STRICT: _unknown_verdict(str(e))}
 
-    def _consistency(self, *, explained: bool) -> Verdicts:
+    def _check_consistency_models(self, *, explained: bool) -> Verdicts:
         """Check the consistency models. `explained` means that the history is linearizable."""
         subject = self._subject
         pairs, keyed, initial = subject.recorded.pairs, subject.keyed, subject.initial
@@ -156,8 +158,10 @@ class _Fitting:
             except RepeatedValue as e:
                 why = str(e)
                 if explained:
-                    return self._weaker(MODELS, implied, lambda _: _undecided(why), explained=True)
-                sessions = RepeatedSessions(pairs, keyed=keyed, initial=initial, why=why)
+                    return self._check_strongest_first(
+                        MODELS, implied_models, lambda _: _unknown_verdict(why), explained=True
+                    )
+                sessions = RepeatedValueSessions(pairs, keyed=keyed, initial=initial, why=why)
         except ValueError:  # other operations than those of registers and lists
             return {}
 
@@ -166,9 +170,9 @@ class _Fitting:
             diagnosis = each.diagnosis.as_json() if each.diagnosis else {}
             return Verdict(valid=each.valid, why=each.why, evidence=diagnosis)
 
-        return self._weaker(MODELS, implied, check, explained=explained)
+        return self._check_strongest_first(MODELS, implied_models, check, explained=explained)
 
-    def _levels(self) -> Verdicts:
+    def _check_isolation_levels(self) -> Verdicts:
         """Check the isolation levels."""
         subject, timed = self._subject, self._subject.form.timed
         known = [name for name, each in reversed([*LEVELS.items()]) if timed or not each.timed]
@@ -177,9 +181,11 @@ class _Fitting:
             checker = Levels(subject.recorded.pairs, subject.initial, grouped=grouped, timed=timed)
         except RepeatedValue as e:
             why = str(e)
-            strict = self._attempt(2, STRICT) if timed else None
+            strict = self._check_with_time_share(2, STRICT) if timed else None
             if strict is not None and strict.valid is True:
-                return self._weaker(known, levels.implied, lambda _: strict, explained=True)
+                return self._check_strongest_first(
+                    known, levels.implied_levels, lambda _: strict, explained=True
+                )
             checker = levels_of(subject, why)
 
         def of_level(level: str) -> Verdict:
@@ -191,9 +197,9 @@ class _Fitting:
             shown |= each.diagnosis.as_json() if each.valid is False else {}
             return Verdict(valid=each.valid, why=why, evidence=shown)
 
-        return self._weaker(known, levels.implied, of_level, explained=False)
+        return self._check_strongest_first(known, levels.implied_levels, of_level, explained=False)
 
-    def _weaker(
+    def _check_strongest_first(
         self,
         known: Sequence[str],
         implied: Callable[[str], Sequence[str]],
@@ -209,10 +215,10 @@ class _Fitting:
                 stronger = above[0] if above else "a sequential model"
                 found[name] = Verdict(valid=True, why=f"implied by {stronger}")
             else:
-                found[name] = self._attempt(len(known) - i, name, check)
+                found[name] = self._check_with_time_share(len(known) - i, name, check)
         return found
 
-    def _attempt(
+    def _check_with_time_share(
         self, left: int, model: str, check: Callable[[str], Verdict] | None = None
     ) -> Verdict:
         """Check one model with an equal share of the time for the `left` models that remain.
@@ -221,13 +227,13 @@ class _Fitting:
         """
         seconds = max(0.1, (self._deadline - time.monotonic()) / left)
         try:
-            with limited(seconds, self._subject.bytes) as meter:
+            with enforce_limits(seconds, self._subject.bytes) as meter:
                 return check_model(self._subject, model, meter) if check is None else check(model)
         except BudgetExceeded as e:
-            return _undecided(f"the checker exceeded its {e} budget")
+            return _unknown_verdict(f"the checker exceeded its {e} budget")
 
 
-def _candidate_names(subject: Subject) -> list[str]:
+def _candidate_names(subject: HistoryUnderCheck) -> list[str]:
     """Return the names of the sequential models to try.
 
     Each class appears once. A model that extends a simpler one is skipped unless the history uses
@@ -244,14 +250,18 @@ def _candidate_names(subject: Subject) -> list[str]:
     ]
 
 
-def _closest(subject: Subject) -> str:
+def _closest_model_hint(subject: HistoryUnderCheck) -> str:
     """Return a hint about the model that supports all operation names and fails latest, or ""."""
     candidates = [
         n
         for n in _candidate_names(subject)
         if has_operations(named_models.model(n, None), subject.names)
     ]
-    refused = [(found, name) for name in candidates if (found := misfit(subject, name))]
+    refused = [
+        (found, name)
+        for name in candidates
+        if (found := first_unsupported_operation(subject, name))
+    ]
     if not refused:
         return ""
     found, name = max(refused)
@@ -262,11 +272,11 @@ def _best_first(found: Verdicts) -> Verdicts:
     return dict(sorted(found.items(), key=lambda item: BEST_FIRST.index(item[1].valid)))
 
 
-def _undecided(why: str) -> Verdict:
+def _unknown_verdict(why: str) -> Verdict:
     return Verdict(valid=UNKNOWN, why=f"not decided: {why}")
 
 
-def _strongest(found: Verdicts, implied: Callable[[str], Sequence[str]]) -> list[str]:
+def _strongest_valid_models(found: Verdicts, implied: Callable[[str], Sequence[str]]) -> list[str]:
     """Return the valid models that no other valid model implies."""
     held = [name for name, result in found.items() if result.valid is True]
     return [n for n in held if not any(n in implied(other) for other in held if other != n)]
@@ -307,6 +317,6 @@ def model_lines(verdict: Verdict) -> list[str]:
         why = (
             "" if result["valid"] is True or result["why"] == previous_why else f": {result['why']}"
         )
-        lines.append(f"{WORDS[result['valid']]:8} {name}{why}")
+        lines.append(f"{VERDICT_NAMES[result['valid']]:8} {name}{why}")
         previous_why = result["why"]
     return lines

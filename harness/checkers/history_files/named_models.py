@@ -12,7 +12,7 @@ from harness.checkers.isolation.observed import value_text
 from harness.errors import UsageError
 from harness.history.columns import freeze
 from harness.history.operations import Pair
-from harness.inputs.code import place, said
+from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.models.base import INCONSISTENT, Model, UnknownOperation
 from harness.models.initial import PerKey, initial_of
 from harness.models.transactions import Transactions
@@ -45,11 +45,11 @@ def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = N
             initial = initial.of_group(key)
     if initial is not None:
         arguments["initial"] = initial
-    instance: Model = (_guarded(kind, name) if ":" in name else kind)(**arguments)
+    instance: Model = (_with_error_context(kind, name) if ":" in name else kind)(**arguments)
     return instance
 
 
-def _guarded(kind: type, name: str) -> type:
+def _with_error_context(kind: type, name: str) -> type:
     """Subclass a user's model so that errors in its methods name the failing call."""
 
     def guarded(method: str, call: Callable[..., Any]) -> Callable[..., Any]:
@@ -58,7 +58,7 @@ def _guarded(kind: type, name: str) -> type:
                 return call(self, *args)
             except Exception as e:
                 arguments_text = ", ".join(map(repr, args))
-                why = place(e) or said(e)
+                why = locate_user_error(e) or describe_exception(e)
                 raise UsageError(f"{name}: {method}({arguments_text}) failed: {why}") from e
 
         return guard
@@ -79,7 +79,7 @@ def _guarded(kind: type, name: str) -> type:
 MODEL_ERRORS: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
 
 
-class Misfit(NamedTuple):
+class UnsupportedOperation(NamedTuple):
     """An operation that a model cannot process. `position` is the index of its invocation."""
 
     position: int
@@ -100,7 +100,7 @@ def has_operations(model: Model, names: Iterable[str]) -> bool:
 
 def first_misfit(
     pairs: Iterable[Pair], model: Model, *, keyed: bool, thorough: bool
-) -> Misfit | None:
+) -> UnsupportedOperation | None:
     """Return the first operation for which a model raises an error.
 
     Args:
@@ -112,7 +112,7 @@ def first_misfit(
     """
     states: dict[Hashable, Any] = {}
     sorted_keys: dict[Hashable, list[Any]] = defaultdict(list)
-    incomparable: Misfit | None = None
+    incomparable: UnsupportedOperation | None = None
     sort_key = getattr(model, "sort_key", None) if thorough else None
     validate = getattr(model, "validate", None) if thorough else None
     for pair in pairs:
@@ -141,11 +141,13 @@ def first_misfit(
     return incomparable
 
 
-def _misfit(pair: Pair, value: Any, error: Exception) -> Misfit:
+def _misfit(pair: Pair, value: Any, error: Exception) -> UnsupportedOperation:
     why = (
         f"its value has no field {error}, which this model requires"
         if isinstance(error, KeyError)
         else str(error)
     )
     index = pair.invoke.index
-    return Misfit(index, f"operation {index}, {pair.invoke.f} {value_text(value)}: {why}")
+    return UnsupportedOperation(
+        index, f"operation {index}, {pair.invoke.f} {value_text(value)}: {why}"
+    )

@@ -13,11 +13,11 @@ from typing import Any, Final, NamedTuple
 from harness.checkers import consistency, convergence
 from harness.checkers.consistency import operations
 from harness.checkers.history_files import named_models
-from harness.checkers.history_files.check import Checked, Subject, is_weak
+from harness.checkers.history_files.check import FileCheckResult, HistoryUnderCheck, is_weak
 from harness.checkers.history_files.named_models import MODEL_ERRORS
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.graph import PROCESS, REALTIME
-from harness.checkers.isolation.levels import implied
+from harness.checkers.isolation.levels import implied_levels
 from harness.checkers.isolation.observed import Transaction, transaction
 from harness.checkers.isolation.table import Table
 from harness.checkers.linearizability.entry import Entry
@@ -66,7 +66,7 @@ class SearchOp(NamedTuple):
     part: int = 0
 
 
-def orders(checked: Checked) -> list[Witness]:
+def orders(checked: FileCheckResult) -> list[Witness]:
     """Return an example order for each key of a valid history, or one for all its transactions.
 
     The result is empty if there are too many operations, or too many orders to try.
@@ -79,12 +79,16 @@ def orders(checked: Checked) -> list[Witness]:
     if model in convergence.MODELS:  # they hold without an order
         return []
     try:
-        return _of_transactions(subject, model) if is_weak(model) else _of_keys(subject, model)
+        return (
+            _transaction_order(subject, model)
+            if is_weak(model)
+            else _linearizations_by_key(subject, model)
+        )
     except (UsageError, *MODEL_ERRORS):  # the history was checked with another model
         return []
 
 
-def _of_keys(subject: Subject, name: str) -> list[Witness]:
+def _linearizations_by_key(subject: HistoryUnderCheck, name: str) -> list[Witness]:
     """Return a linearization of each key."""
     columns, _ = subject.columns()
     if len(columns) > MAX_OPERATIONS * MAX_KEYS:
@@ -99,7 +103,7 @@ def _of_keys(subject: Subject, name: str) -> list[Witness]:
     return found
 
 
-def _of_transactions(subject: Subject, level: str) -> list[Witness]:
+def _transaction_order(subject: HistoryUnderCheck, level: str) -> list[Witness]:
     """Return one order of all transactions that satisfies the level, if one is found.
 
     Single operations count as transactions. A weak level may hold without such an order.
@@ -107,7 +111,7 @@ def _of_transactions(subject: Subject, level: str) -> list[Witness]:
     pairs = [p for p in subject.pairs if p.type != "fail"]
     if len(pairs) > MAX_OPERATIONS:
         return []
-    if subject.of_transactions:
+    if subject.has_transactions:
         grouped = bool(subject.how.independent)
         done = [transaction(pair, grouped=grouped) for pair in pairs]
     else:
@@ -118,7 +122,7 @@ def _of_transactions(subject: Subject, level: str) -> list[Witness]:
     required = consistency.checker.LEVELS.get(level, level)
     required = required if required in LEVELS else SESSIONS
     for shown, preserved, snapshots in CANDIDATE_ORDERS:
-        if required in implied(shown) and (subject.form.timed or preserved != REALTIME):
+        if required in implied_levels(shown) and (subject.form.timed or preserved != REALTIME):
             parts = _split_transactions(ops) if snapshots else ops
             found = _find_order(parts, SnapshotIsolation(model) if snapshots else model, preserved)
             if found is not None:

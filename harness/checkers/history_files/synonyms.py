@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from harness.formats.answers import is_transaction
+from harness.formats.completions import is_transaction
 from harness.history import NEMESIS, History
 
 DELETES: Final = frozenset({"del", "delete"})  # become a write of nil

@@ -21,12 +21,12 @@ from typing import Final, NamedTuple
 
 from harness.checkers.isolation.graph import IMPLIED, RW, Edge, Graph
 from harness.checkers.isolation.levels import LEVELS
-from harness.checkers.isolation.observed import INITIAL, Observed, Read
+from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read
 
 UNREAD: Final = 1 << 60  # the position of list versions that no read returned
 
 
-class Visible(NamedTuple):
+class VisibleVersion(NamedTuple):
     """The version of `read.key` that `writer` installed is visible to the reader."""
 
     read: Read
@@ -40,7 +40,7 @@ class AxiomChecker:
         why: For each implied edge between two writers, the read that implies it.
     """
 
-    def __init__(self, observed: Observed, graph: Graph) -> None:
+    def __init__(self, observed: AnalyzedHistory, graph: Graph) -> None:
         self.why: dict[tuple[int, int], Read] = {}
         self._observed = observed
         self._graph = graph
@@ -64,7 +64,7 @@ class AxiomChecker:
             "monotonic-atomic-view": self._read_before,
             "strong-session-read-committed": self._read_before,
             "read-atomic": self._read_or_written_by_process,
-            "causal": self._preceding,
+            "causal": self._causally_preceding_writes,
         }[level]
         kinds = LEVELS[level].kinds | IMPLIED
         if (cycle := self._graph.cycle(kinds)) is not None:
@@ -91,22 +91,22 @@ class AxiomChecker:
 
     # --- visibility
 
-    def _read_before(self) -> Iterator[Visible]:
+    def _read_before(self) -> Iterator[VisibleVersion]:
         yield from self._read_from(later_only=True)
         yield from self._in_lists(later_only=True)
 
-    def _read_or_written_by_process(self) -> Iterator[Visible]:
+    def _read_or_written_by_process(self) -> Iterator[VisibleVersion]:
         yield from self._read_from(later_only=False)
         yield from self._in_lists(later_only=False)
         last: dict[tuple[Hashable, Hashable], int] = {}  # the last writer, by process and key
         for i, t in enumerate(self._observed.transactions):
             for read in self._reads.get(i, ()):
                 if (t.process, read.key) in last:
-                    yield Visible(read, last[t.process, read.key])
+                    yield VisibleVersion(read, last[t.process, read.key])
             if t.ended is not None:
                 last.update(dict.fromkeys(((t.process, key) for key in self._writes[i]), i))
 
-    def _read_from(self, *, later_only: bool) -> Iterator[Visible]:
+    def _read_from(self, *, later_only: bool) -> Iterator[VisibleVersion]:
         """Yield the writes that are visible because their transaction was read from.
 
         With `later_only`, they are visible only to the reads that follow.
@@ -122,9 +122,9 @@ class AxiomChecker:
             for i, read in enumerate(reads):
                 for writer in writers.get(read.key, ()):
                     if first[writer] < i or not later_only:
-                        yield Visible(read, writer)
+                        yield VisibleVersion(read, writer)
 
-    def _in_lists(self, *, later_only: bool) -> Iterator[Visible]:
+    def _in_lists(self, *, later_only: bool) -> Iterator[VisibleVersion]:
         """Yield the writes that are visible because their transaction appended to a list that was
         read.
 
@@ -157,11 +157,11 @@ class AxiomChecker:
                 for j, read in enumerate(self._reads[reader]):
                     if j > i or not later_only:
                         if read.key in latest:
-                            yield Visible(read, latest[read.key])
+                            yield VisibleVersion(read, latest[read.key])
                         for writer in registers.get(read.key, ()):
-                            yield Visible(read, writer)
+                            yield VisibleVersion(read, writer)
 
-    def _preceding(self) -> Iterator[Visible]:
+    def _causally_preceding_writes(self) -> Iterator[VisibleVersion]:
         """Yield the writes that causally precede each read, using vector clocks."""
         numbers: dict[Hashable, int] = {}  # of processes
         session_positions: list[
@@ -181,16 +181,16 @@ class AxiomChecker:
         for i, keys in enumerate(self._writes):
             for key in keys:
                 writers.setdefault(key, {}).setdefault(session_positions[i][0], []).append(i)
-        for node, clock in self._clocks(session_positions, len(counts)):
+        for node, clock in self._vector_clocks(session_positions, len(counts)):
             for read in self._reads.get(node, ()):
                 for process, of_process in writers.get(read.key, {}).items():
                     before = bisect_left(
                         of_process, clock[process], key=lambda i: session_positions[i][1]
                     )
                     if before:
-                        yield Visible(read, of_process[before - 1])
+                        yield VisibleVersion(read, of_process[before - 1])
 
-    def _clocks(
+    def _vector_clocks(
         self, session_positions: Sequence[tuple[int, int]], processes: int
     ) -> Iterator[tuple[int, Sequence[int]]]:
         """Yield each transaction with its vector clock, in causal order."""

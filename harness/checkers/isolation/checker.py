@@ -22,8 +22,14 @@ from harness.checkers.isolation.excerpt_checker import (
     unexplained,
 )
 from harness.checkers.isolation.graph import DATA, KEYTIME, REALTIME, RW
-from harness.checkers.isolation.levels import LEVELS, forbidden, implied
-from harness.checkers.isolation.observed import Observed, Transaction, relate, transaction, with_nil
+from harness.checkers.isolation.levels import LEVELS, forbidden_anomalies, implied_levels
+from harness.checkers.isolation.observed import (
+    AnalyzedHistory,
+    Transaction,
+    analyze_transactions,
+    transaction,
+    with_nil,
+)
 from harness.checkers.isolation.rows import Rows
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import freeze
@@ -175,8 +181,8 @@ class Levels:
             core = self._core_of(self._with_nil_initial_values())
         self._core = core or _core.Transactions(all, grouped, timed, initial, freeze)
         if self._core.malformed:
-            self._relate({*self._core.malformed})
-            self._relate({*range(len(all))})
+            self._analyze_subset({*self._core.malformed})
+            self._analyze_subset({*range(len(all))})
             malformed = all[self._core.malformed[0]]
             at = malformed.invoke.index if isinstance(malformed, Pair) else malformed.began
             raise ValueError(f"operation {at} is not a valid list of transaction steps")
@@ -214,16 +220,16 @@ class Levels:
             evidence["anomalies"] = list(anomalies.values())
         if valid is True:
             why = f"{self.transactions} transactions satisfy {level}"
-        limits = self._known(level) if valid is True else self.limits({level: valid})
+        limits = self._known_level_bounds(level) if valid is True else self.limits({level: valid})
         evidence |= limits._asdict()
         if limits.holds != [level]:
             why += f"; {limits.describe(level)}"
         return Verdict(valid=valid, why=why, evidence=evidence)
 
-    def _known(self, level: str) -> LevelBounds:
+    def _known_level_bounds(self, level: str) -> LevelBounds:
         """Return the stronger levels already known to hold, or else `level`, without searching."""
         return LevelBounds(
-            [each for each in self._serial_levels if level in implied(each)] or [level]
+            [each for each in self._serial_levels if level in implied_levels(each)] or [level]
         )
 
     def limits(self, known: Mapping[str, Valid] = {}) -> LevelBounds:
@@ -234,10 +240,10 @@ class Levels:
         found: list[str] = []
         broken = [name for name, valid in known.items() if valid is False]
         for name, level in reversed(list(LEVELS.items())):
-            weaker = implied(name)
+            weaker = implied_levels(name)
             if level.timed and not self._timed:
                 continue
-            if any(name in implied(each) for each in found) or {*broken} & {*weaker}:
+            if any(name in implied_levels(each) for each in found) or {*broken} & {*weaker}:
                 continue
             valid = known.get(name) or self.holds(
                 name, REALTIME_WORK if name == STRICT else BRIEF_WORK
@@ -247,7 +253,7 @@ class Levels:
             elif valid is False:
                 broken.append(name)
         return LevelBounds(
-            found, [name for name in broken if {*broken} & {*implied(name)} == {name}]
+            found, [name for name in broken if {*broken} & {*implied_levels(name)} == {name}]
         )
 
     def holds(self, level: str, work: int = MAX_WORK) -> Valid:
@@ -336,11 +342,11 @@ class Levels:
 
         The search for a stronger level is often faster, as session order or real time guides it.
         """
-        if any(level in implied(each) for each in self._serial_levels):
+        if any(level in implied_levels(each) for each in self._serial_levels):
             return Contradiction()
         # Whether only a cycle could violate the level.
-        is_cyclic = not forbidden(level) & self._core.anomalies().keys()
-        if is_cyclic and any(level in implied(each) for each in self._nearly_serial_levels):
+        is_cyclic = not forbidden_anomalies(level) & self._core.anomalies().keys()
+        if is_cyclic and any(level in implied_levels(each) for each in self._nearly_serial_levels):
             return Contradiction()
         if self._suspects and _is_violated(self._suspects[1], level):
             return Contradiction(self._minimize(level, self._suspects[0]))
@@ -368,7 +374,7 @@ class Levels:
             self.holds(each, REALTIME_WORK if each == STRICT else work) is True
             for each in GUIDING_LEVELS
             if each != level
-            and level in implied(each)
+            and level in implied_levels(each)
             and (self._timed or not LEVELS[each].timed)
             # Under snapshot isolation, deleting a missing key is not a write. The axioms have no
             # such exception, so the implication does not carry over.
@@ -390,14 +396,14 @@ class Levels:
             definition.kinds | REALTIME, definition.snapshots, work
         )
         # Each key may follow its own clock.
-        if exists is None and level in implied("serializable"):
+        if exists is None and level in implied_levels("serializable"):
             exists, _ = self._core.mostly_in_time(DATA | KEYTIME, False, min(work, BRIEF_WORK))
         if exists:
             return Contradiction()
         is_violated = found and _is_violated(self._core.excerpt(found), level)
         return Contradiction(found) if is_violated else None
 
-    def _explain_reads(self, level: str, observed: Observed) -> LevelResult:
+    def _explain_reads(self, level: str, observed: AnalyzedHistory) -> LevelResult:
         """Report a minimal set of reads that no order of the transactions explains."""
         transactions = [replace(t, recorded=()) for t in observed.transactions[1:]]
         known = self._core_of(transactions).anomalies().keys()
@@ -461,19 +467,19 @@ class Levels:
         With `items`, rows that a select did not return are ignored.
         """
         return ExcerptChecker(
-            self._relate({*wanted}, self._core.sources([*wanted]), items), self._timed
+            self._analyze_subset({*wanted}, self._core.sources([*wanted]), items), self._timed
         )
 
-    def _relate(
+    def _analyze_subset(
         self, wanted: Collection[int], sources: Collection[int] = (), items: bool = False
-    ) -> Observed:
+    ) -> AnalyzedHistory:
         """Analyze the `wanted` transactions, together with only the writes of `sources`.
 
         Raises ValueError as `Levels` does.
         """
-        all = self._rows(wanted, sources).definite(items=items)
+        all = self._rows(wanted, sources).with_unambiguous_reads(items=items)
         done = [t for t in all if not t.aborted]
-        return relate(done, [t for t in all if t.aborted], self._initial)
+        return analyze_transactions(done, [t for t in all if t.aborted], self._initial)
 
     def _rows(self, wanted: Collection[int], sources: Collection[int]) -> Rows:
         found: list[Transaction] = []
@@ -500,7 +506,7 @@ def _contradiction(core: _core.Transactions, level: str, work: int) -> Contradic
     if LEVELS[level].items and (items := core.items()) is not None:
         found = _contradiction(core, "monotonic-atomic-view", work)
         return _contradiction(items, level, work) if found.valid is True else found
-    not_allowed = forbidden(level)
+    not_allowed = forbidden_anomalies(level)
     for name, transactions in core.anomalies().items():
         if name in not_allowed:
             return Contradiction(transactions)

@@ -23,8 +23,14 @@ from harness.checkers.isolation.facts import (
     facts_along_cycle,
 )
 from harness.checkers.isolation.graph import KEYTIME, KINDS, RW, WW, Graph, components
-from harness.checkers.isolation.levels import LEVELS, forbidden, implied
-from harness.checkers.isolation.observed import INITIAL, Anomaly, Observed, Transaction, plain_value
+from harness.checkers.isolation.levels import LEVELS, forbidden_anomalies, implied_levels
+from harness.checkers.isolation.observed import (
+    INITIAL,
+    AnalyzedHistory,
+    Anomaly,
+    Transaction,
+    plain_value,
+)
 from harness.checkers.verdict import UNKNOWN, Valid
 
 Undecided = Literal["undecided"]
@@ -72,7 +78,7 @@ class ExcerptChecker:
     `timed` means that the order of its events reflects real time.
     """
 
-    def __init__(self, observed: Observed, timed: bool) -> None:
+    def __init__(self, observed: AnalyzedHistory, timed: bool) -> None:
         self.observed = observed
         self._timed = timed
         self._results: dict[str, LevelResult] = {}
@@ -84,7 +90,7 @@ class ExcerptChecker:
         return self._results[name]
 
     def _check_level(self, name: str) -> LevelResult:
-        not_allowed = forbidden(name)
+        not_allowed = forbidden_anomalies(name)
         for anomaly in self.observed.anomalies:
             if anomaly.name in not_allowed:
                 evidence = as_evidence(anomaly)
@@ -143,7 +149,7 @@ class ExcerptChecker:
         return witness.Edge(
             before=transactions[fact.before].name,
             after=transactions[fact.after].name,
-            why=sentences.why(self.observed, fact),
+            why=sentences.explain_edge(self.observed, fact),
             kind=KINDS[fact.kind],
             operations=(transactions[fact.before].began, transactions[fact.after].began),
             key=fact.key,
@@ -200,7 +206,7 @@ class ExcerptChecker:
             self.observed, graph, level.kinds, searched, level.snapshots
         ).find()
         if found == "undecided":  # a weaker level may still be violated
-            weaker = [each for each in implied(name) if LEVELS[each].weak]
+            weaker = [each for each in implied_levels(name) if LEVELS[each].weak]
             return next(filter(None, map(self._weak_contradiction, weaker)), found)
         return None if found is None else [edge.before for edge in found]
 
@@ -219,7 +225,7 @@ def as_evidence(anomaly: Anomaly) -> dict[str, Any]:
     }
 
 
-def unexplained(observed: Observed, transactions: Sequence[Transaction]) -> LevelResult:
+def unexplained(observed: AnalyzedHistory, transactions: Sequence[Transaction]) -> LevelResult:
     """Report that no order explains the reads of some transactions.
 
     `transactions` took effect, and have only their relevant steps.
@@ -232,7 +238,7 @@ def unexplained(observed: Observed, transactions: Sequence[Transaction]) -> Leve
                 reads.append((t, key, observed.recorded(value, key, of_list=of_list)))
     return LevelResult(
         False,
-        sentences.unexplained(reads),
+        sentences.describe_unexplained_reads(reads),
         operations=[t.began for t in transactions if t.steps],
         reads=[{"operation": t.began, "key": key, "value": value} for t, key, value in reads],
     )

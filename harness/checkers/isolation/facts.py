@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.isolation.graph import KEYTIME, PROCESS, REALTIME, RW, WR, WW
 from harness.checkers.isolation.levels import Level
-from harness.checkers.isolation.observed import INITIAL, Observed, Read
+from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read
 
 # The cheapest cycle is reported, and shorter cycles are cheaper. Among cycles of equal length,
 # those without rw edges are the more severe anomalies, and those with only data edges violate more
@@ -78,7 +78,7 @@ Path = tuple[Fact, ...]
 class Facts:
     """The facts that order a few transactions."""
 
-    def __init__(self, observed: Observed, nodes: Iterable[int]) -> None:
+    def __init__(self, observed: AnalyzedHistory, nodes: Iterable[int]) -> None:
         """`nodes` are transaction indices. The number of facts is quadratic in their count."""
         self._observed = observed
         self._nodes = sorted({*nodes} - {INITIAL})
@@ -247,17 +247,17 @@ class Facts:
         found = [graph.cycle()]
         stale = [(self._step[edge], fact) for edge, fact in self._found.items() if edge[2] == RW]
         for step, fact in [*stale, *self._derive_rw(graph)]:
-            if path := self._visible(level.name, step, fact, seen):
+            if path := self._visibility_path(level.name, step, fact, seen):
                 found.append((fact, *path))
         graph.add(
             _ww_from_read(fact, source, path)
             for step, fact, source in self._unproven
-            if (path := self._visible(level.name, step, fact, seen))
+            if (path := self._visibility_path(level.name, step, fact, seen))
         )
         found.append(graph.cycle())
         return min(filter(None, found), key=_cost, default=())
 
-    def _visible(self, level: str, step: int, stale: Fact, seen: _Graph) -> Path:
+    def _visibility_path(self, level: str, step: int, stale: Fact, seen: _Graph) -> Path:
         """Return the path that made a missed write visible to the reader, or () if it was not."""
         writer, reader = stale.after, stale.before
         if level == "causal":
@@ -269,7 +269,7 @@ class Facts:
         return (own,) if own and level == "read-atomic" else ()
 
 
-def facts_along_cycle(observed: Observed, cycle: Sequence[int], level: Level) -> Path:
+def facts_along_cycle(observed: AnalyzedHistory, cycle: Sequence[int], level: Level) -> Path:
     """Return one fact for each edge of a given cycle of transactions, of any length.
 
     Returns () if an edge depends on other transactions, or if the level allows the resulting cycle.

@@ -24,7 +24,7 @@ from copy import copy
 from itertools import pairwise, product
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.isolation.observed import INITIAL, Observed
+from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory
 
 WW: Final = 1
 WR: Final = 2
@@ -62,7 +62,7 @@ class Graph:
         self.transactions = transactions
         self.successors: Successors = [{} for _ in range(transactions)]
 
-    def order_by_data(self, observed: Observed) -> None:
+    def order_by_data(self, observed: AnalyzedHistory) -> None:
         """Add the ww, wr and rw edges."""
         overwriters: dict[tuple[int, Hashable], list[int]] = {}
         for writer, key, overwriter in observed.overwrote:
@@ -86,8 +86,8 @@ class Graph:
             if versions.is_list:
                 for before, after in pairwise(versions.chain):
                     self.add(before, after, WW)
-                self.precede(versions.chain[-1:], versions.rest, WW)
-            self.precede(
+                self.add_edges_between(versions.chain[-1:], versions.rest, WW)
+            self.add_edges_between(
                 readers.get(key, ()), versions.rest if versions.is_list else versions.writers(), RW
             )
 
@@ -97,16 +97,16 @@ class Graph:
             edges = self.successors[before]
             edges[after] = edges.get(after, 0) | kind
 
-    def point(self) -> int:
+    def add_auxiliary_node(self) -> int:
         """Add a point; return its number."""
         self.successors.append({})
         return len(self.successors) - 1
 
-    def precede(self, some: Collection[int], others: Collection[int], kind: int) -> None:
+    def add_edges_between(self, some: Collection[int], others: Collection[int], kind: int) -> None:
         """Add an edge from every transaction in `some` to every transaction in `others`."""
         explicit = some
         if len(some) > 1 and len(others) > 1:
-            known, point = set(others), self.point()
+            known, point = set(others), self.add_auxiliary_node()
             for after in others:
                 self.add(point, after, kind)
             for before in some:
@@ -155,11 +155,14 @@ class Graph:
     def snapshot_cycle(self, kinds: int, inside: Collection[int]) -> Sequence[Edge] | None:
         """Return a short cycle without adjacent rw edges among the nodes `inside`, or None."""
         other = copy(self)
-        other.successors, other.transactions = self._snapshots(inside), 2 * self.transactions
+        other.successors, other.transactions = (
+            self._split_start_and_commit(inside),
+            2 * self.transactions,
+        )
         edges = other.cycle(DATA | kinds) or ()
         return [Edge(a // 2, b // 2, kind) for a, b, kind in edges if a // 2 != b // 2] or None
 
-    def _snapshots(self, inside: Collection[int]) -> Successors:
+    def _split_start_and_commit(self, inside: Collection[int]) -> Successors:
         """Split each transaction i into its start (2i) and commit (2i + 1).
 
         An rw edge leads from a start to a commit, and every other edge from a commit to a start.
@@ -180,7 +183,7 @@ class Graph:
                     edges[2 * after] = edges.get(2 * after, 0) | kinds & ~RW
         return found
 
-    def order_processes(self, observed: Observed) -> None:
+    def order_processes(self, observed: AnalyzedHistory) -> None:
         """Add session order. Unknown outcomes may commit late, so they get no successors."""
         last: dict[Hashable, int] = {}
         for i, t in enumerate(observed.transactions[1:], 1):
@@ -189,12 +192,12 @@ class Graph:
             if t.ended is not None:
                 last[t.process] = i
 
-    def order_by_time(self, observed: Observed) -> None:
+    def order_by_time(self, observed: AnalyzedHistory) -> None:
         """Add real-time edges: each transaction precedes those that began after it ended."""
         every = range(1, len(observed.transactions))
         self._order_in_time(observed, every, every, REALTIME)
 
-    def order_keys_by_time(self, observed: Observed) -> None:
+    def order_keys_by_time(self, observed: AnalyzedHistory) -> None:
         """Add real-time edges between users of one key, unless both only read the same version."""
         transactions = observed.transactions
         read: dict[Hashable, dict[int, Any]] = {}  # the version that each transaction read, by key
@@ -211,20 +214,20 @@ class Graph:
                     self.add(a, b, KEYTIME)
 
     def _order_in_time(
-        self, observed: Observed, some: Iterable[int], others: Iterable[int], kind: int
+        self, observed: AnalyzedHistory, some: Iterable[int], others: Iterable[int], kind: int
     ) -> None:
         """Add edges from each of `some` to each of `others` that began after it ended."""
         transactions = observed.transactions
         events = [(transactions[i].began, False, i) for i in others]
         events += [(ended, True, i) for i in some if (ended := transactions[i].ended) is not None]
-        point, used = self.point(), False
+        point, used = self.add_auxiliary_node(), False
         for _, ends, i in sorted(events):
             if not ends:
                 self.add(point, i, kind)
                 used = True
                 continue
             if used:  # transactions that have already begun must not follow this one
-                before, point, used = point, self.point(), False
+                before, point, used = point, self.add_auxiliary_node(), False
                 self.add(before, point, kind)
             self.add(i, point, kind)
 
@@ -277,7 +280,7 @@ def components(
     return found
 
 
-def merged(edges: Sequence[Edge]) -> Sequence[Edge]:
+def collapse_consecutive_edges(edges: Sequence[Edge]) -> Sequence[Edge]:
     """Collapse consecutive process edges, or consecutive real-time edges, of a cycle into one."""
     begin = next((i for i, edge in enumerate(edges) if edge.kind not in ORDERS), 0)
     found: list[Edge] = []

@@ -145,14 +145,14 @@ _ALL: Final = (
 LEVELS: Final[Mapping[str, Level]] = {level.name: level for level in _ALL}  # the weakest first
 
 
-def implied(name: str) -> list[str]:
+def implied_levels(name: str) -> list[str]:
     """Return a level and all levels that it implies, transitively."""
     found = {name: None}
     for each in LEVELS[name].implies:
-        found |= dict.fromkeys(implied(each))
+        found |= dict.fromkeys(implied_levels(each))
     return list(found)
 
 
-def forbidden(name: str) -> frozenset[str]:
+def forbidden_anomalies(name: str) -> frozenset[str]:
     """Return the non-cyclic anomalies that a level forbids."""
-    return frozenset(each for level in implied(name) for each in LEVELS[level].forbids)
+    return frozenset(each for level in implied_levels(name) for each in LEVELS[level].forbids)

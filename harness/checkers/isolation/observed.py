@@ -23,9 +23,9 @@ from typing import Any, Final, NamedTuple
 from harness.checkers.isolation.copies import original
 from harness.checkers.isolation.selects import canonical_name, in_group, parse_select
 from harness.history import Op, Pair
-from harness.history.columns import Marker, freeze, split
-from harness.history.moments import are_real
+from harness.history.columns import Marker, freeze, split_key_value
 from harness.history.names import client_name
+from harness.history.timestamps import has_real_timestamps
 from harness.models.initial import PerKey, initial_of, key_name
 
 INITIAL: Final = 0  # the transaction that wrote the initial state
@@ -142,7 +142,7 @@ class Versions:
 
 
 @dataclass(slots=True)
-class Observed:
+class AnalyzedHistory:
     """The reads, version orders and anomalies of a history. Transactions are named by index.
 
     Attributes:
@@ -174,7 +174,9 @@ class Observed:
         return plain_value(value)
 
 
-def observe(pairs: Iterable[Pair], initial: Any = None, *, grouped: bool = False) -> Observed:
+def observe(
+    pairs: Iterable[Pair], initial: Any = None, *, grouped: bool = False
+) -> AnalyzedHistory:
     """Parse and analyze the transactions of a history.
 
     `initial` is the initial value of every register. With `grouped`, values are [group, steps], and
@@ -185,12 +187,12 @@ def observe(pairs: Iterable[Pair], initial: Any = None, *, grouped: bool = False
     for pair in pairs:
         txn = transaction(pair, grouped=grouped)
         (aborted if txn.aborted else done).append(txn)
-    return relate(done, aborted, initial)
+    return analyze_transactions(done, aborted, initial)
 
 
-def relate(
+def analyze_transactions(
     done: Sequence[Transaction], aborted: Sequence[Transaction] = (), initial: Any = None
-) -> Observed:
+) -> AnalyzedHistory:
     """Like `observe`, for parsed transactions. `done` are those that may have taken effect."""
     if initial is not None:
         done = with_nil(done, initial, _list_keys([*done, *aborted]))
@@ -203,7 +205,7 @@ def relate(
     effective = [i for i, t in enumerate(done) if t.known or i in seen]
     number = {old: new for new, old in enumerate(effective, 1)}
     initially = Transaction(None, (), True, -1, -1)
-    observed = Observed([initially, *(done[i] for i in effective)], initial=initial)
+    observed = AnalyzedHistory([initially, *(done[i] for i in effective)], initial=initial)
     live_writes = {v: (number[i], last) for v, (i, last) in writer_of.items() if i in number}
     readers = _ReadAnalyzer(observed, live_writes, aborted_writes, lists)
     for new, t in enumerate(observed.transactions):
@@ -221,7 +223,7 @@ def relate(
 def transaction(pair: Pair, *, grouped: bool) -> Transaction:
     """Return the transaction of an invocation. Raises ValueError for malformed steps."""
     at = pair.invoke.index
-    group, recorded = split(pair.invoke, pair.value) if grouped else (None, pair.value)
+    group, recorded = split_key_value(pair.invoke, pair.value) if grouped else (None, pair.value)
     steps = freeze(recorded) or ()
     if not isinstance(steps, tuple):
         raise ValueError(f"operation {at}: {steps!r} is not a list of transaction steps")
@@ -245,7 +247,13 @@ def transaction(pair: Pair, *, grouped: bool) -> Transaction:
         steps = normalize_steps(steps)
     aborted = pair.type == "fail"
     return Transaction(
-        pair.invoke.process, steps, known, at, ended, when(pair.invoke), aborted=aborted
+        pair.invoke.process,
+        steps,
+        known,
+        at,
+        ended,
+        format_invocation_time(pair.invoke),
+        aborted=aborted,
     )
 
 
@@ -262,9 +270,9 @@ def _of_rows(steps: Sequence[Any], group: str, at: int, *, known: bool) -> tuple
     return tuple(found)
 
 
-def when(op: Op) -> str:
+def format_invocation_time(op: Op) -> str:
     """Return the time of an invocation, such as `, 1.204 s`, or "" if the history has no times."""
-    return f", {op.time / 1e9:.3f} s" if are_real([op]) else ""
+    return f", {op.time / 1e9:.3f} s" if has_real_timestamps([op]) else ""
 
 
 def normalize_steps(steps: Sequence[Any]) -> tuple[Any, ...]:
@@ -420,7 +428,7 @@ class _ReadAnalyzer:
 
     def __init__(
         self,
-        observed: Observed,
+        observed: AnalyzedHistory,
         live_writes: Writers,
         aborted_writes: Mapping[tuple[Hashable, Any], Transaction],
         lists: set[Hashable],
@@ -435,7 +443,7 @@ class _ReadAnalyzer:
         self._orders: dict[Hashable, list[tuple[tuple[Any, ...], int]]] = {}
         # By (key, version): the transactions that read that version and then wrote the key.
         self._overwriters: dict[tuple[Hashable, Any], list[int]] = {}
-        self._written: dict[int, dict[Hashable, dict[Any, int]]] = {}  # see `_wrote`
+        self._written: dict[int, dict[Hashable, dict[Any, int]]] = {}  # see `_values_written`
         self._number = INITIAL
 
     def read_all(self, number: int, transaction: Transaction) -> None:
@@ -474,7 +482,7 @@ class _ReadAnalyzer:
             return
         if own and seen[-len(own) :] != tuple(own):
             self._record_order(key, seen)
-            self._report("internal", key, _misplaced(own, seen))
+            self._report("internal", key, _own_append_mismatch(own, seen))
             return
         before = seen[: len(seen) - len(own)]
         self._check_repeatable(key, before, first)
@@ -538,7 +546,7 @@ class _ReadAnalyzer:
             self._observed.reads.append(Read(self._number, key, writer, value))
             if not last:
                 txn = self._observed.transactions[writer]
-                self._report("G1b", key, (value, self._after(writer, key, value)), txn)
+                self._report("G1b", key, (value, self._next_value_written(writer, key, value)), txn)
 
     def _report(
         self, name: str, key: Hashable, values: Sequence[Any], *others: Transaction
@@ -590,14 +598,14 @@ class _ReadAnalyzer:
         for element in elements:
             writer = self._live_writes[key, element][0]
             if writer in last:
-                place = self._wrote(writer, key)
+                place = self._values_written(writer, key)
                 if place[element] < place[last[writer]]:
                     self._number = writer
                     other = self._observed.transactions[reader]
                     self._report("cyclic-versions", key, (element, last[writer]), other)
             last[writer] = element
 
-    def _wrote(self, transaction: int, key: Hashable) -> dict[Any, int]:
+    def _values_written(self, transaction: int, key: Hashable) -> dict[Any, int]:
         """Return the values that a transaction wrote to a key, each with its sequence number."""
         if transaction not in self._written:
             by_key = self._written[transaction] = {}
@@ -607,9 +615,9 @@ class _ReadAnalyzer:
                     values[value] = len(values)
         return self._written[transaction][key]
 
-    def _after(self, transaction: int, key: Hashable, value: Any) -> Any:
+    def _next_value_written(self, transaction: int, key: Hashable, value: Any) -> Any:
         """Return the next value that a transaction wrote to a key after `value`."""
-        values = self._wrote(transaction, key)
+        values = self._values_written(transaction, key)
         return next(islice(values, values[value] + 1, None))
 
     def order_register(self, key: Hashable, values: Sequence[Any]) -> Versions:
@@ -644,12 +652,12 @@ class _ReadAnalyzer:
             if len(writers) > 1:
                 self._number, other = writers[:2]
                 seen = self._recorded(key, version)
-                wrote = [[*self._wrote(writer, key)][-1] for writer in writers[:2]]
+                wrote = [[*self._values_written(writer, key)][-1] for writer in writers[:2]]
                 txn = self._observed.transactions[other]
                 self._report("lost-update", key, (seen, *wrote), txn)
 
 
-def _misplaced(own: Sequence[Any], seen: Sequence[Any]) -> Sequence[Any]:
+def _own_append_mismatch(own: Sequence[Any], seen: Sequence[Any]) -> Sequence[Any]:
     """Return the evidence that a read of a list contradicts the transaction's own appends.
 
     This is an appended element that is missing, or an appended element with a wrong successor.

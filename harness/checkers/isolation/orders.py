@@ -14,10 +14,10 @@ from collections.abc import Hashable
 from harness.checkers.isolation.graph import (
     Graph,
 )
-from harness.checkers.isolation.observed import INITIAL, Observed, Read
+from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read
 
 
-def finds_serial_order(observed: Observed, graph: Graph, kinds: int) -> bool:
+def finds_serial_order(observed: AnalyzedHistory, graph: Graph, kinds: int) -> bool:
     """Return whether the heuristic finds a serial execution that respects the edges in `kinds`.
 
     Transactions run in order of completion, except that the writer of a register waits for all

@@ -159,5 +159,9 @@ class RepeatedLevels(Levels):
             return Contradiction()
         return Contradiction(undecided=f"not decided: {self._why}")
 
-    def _known(self, level: str) -> LevelBounds:
-        return LevelBounds([level]) if self._guessed is None else self._guessed._known(level)
+    def _known_level_bounds(self, level: str) -> LevelBounds:
+        return (
+            LevelBounds([level])
+            if self._guessed is None
+            else self._guessed._known_level_bounds(level)
+        )

@@ -14,7 +14,7 @@ from typing import Any
 from harness.checkers.isolation import sentences
 from harness.checkers.isolation.excerpt_checker import LevelResult
 from harness.checkers.isolation.observed import Transaction, plain_value
-from harness.checkers.isolation.selects import ALL, Between, Step
+from harness.checkers.isolation.selects import ALL, InclusiveRange, Step
 from harness.history.columns import Marker
 from harness.models.initial import initial_of
 
@@ -56,10 +56,10 @@ class Rows:
         # by key: the versions that others may have read
         self._values: dict[Hashable, list[Any]] = {}
         for t in transactions:
-            for key, value in () if t.aborted else _written(t).items():
+            for key, value in () if t.aborted else _writes_by_key(t).items():
                 self._values.setdefault(key, []).append(value)
 
-    def definite(self, *, items: bool) -> list[Transaction]:
+    def with_unambiguous_reads(self, *, items: bool) -> list[Transaction]:
         """Return the transactions with only the reads whose version is unambiguous.
 
         With `items`, rows that a select did not return are ignored.
@@ -74,17 +74,17 @@ class Rows:
     def unexplained(self, contradicts: Contradicts) -> LevelResult | None:
         """Report the reads that no order explains, or None if no missing key is among them."""
         reduced = _minimize(self.transactions, contradicts)
-        missed = [each for t in reduced for each in _missed(t, reduced)]
-        found = [(t, *each) for t in reduced for each in _found(t)]
+        missed = [each for t in reduced for each in _keys_missed(t, reduced)]
+        found = [(t, *each) for t in reduced for each in _keys_found(t)]
         if not missed:
             return None
         reads = [*((t, key, None) for t, key, *_ in missed), *found]
         keys = {key for _, key, _ in reads}
-        shown = [t.began for t in reduced if not keys.isdisjoint(_written(t))]
+        shown = [t.began for t in reduced if not keys.isdisjoint(_writes_by_key(t))]
         shown += [t.began for t, _, _ in reads]
         return LevelResult(
             False,
-            sentences.missed(missed, found),
+            sentences.describe_missing_keys(missed, found),
             operations=sorted({*shown}),
             reads=[
                 {"operation": t.began, "key": key, "value": plain_value(value)}
@@ -117,7 +117,7 @@ class Rows:
         return seen is None or (is_empty and initial_of(self._initial, key) is None)
 
     def _missing_row(
-        self, key: Hashable, where: Between, own: dict[Hashable, Any]
+        self, key: Hashable, where: InclusiveRange, own: dict[Hashable, Any]
     ) -> Iterator[Step]:
         """Yield a read of the initial state, if no other version explains the missing row."""
         known = [own[key]] if key in own else self._values.get(key, ())
@@ -130,12 +130,12 @@ def _minimize(transactions: Sequence[Transaction], contradicts: Contradicts) -> 
     reduced = [replace(t, recorded=()) for t in transactions]
 
     def still_violates(positions: Collection[tuple[int, int]]) -> bool:
-        return contradicts([_recorded(t) for t in _without(reduced, positions)])
+        return contradicts([_to_native_form(t) for t in _without_steps(reduced, positions)])
 
     if not still_violates(()):
         return reduced
     for kinds in (("r", "select"), ("w",)):
-        seen = {(key, value) for t in reduced for key, value in _found(t)}
+        seen = {(key, value) for t in reduced for key, value in _keys_found(t)}
         left = [
             (i, j)
             for i, t in enumerate(reduced)
@@ -151,11 +151,11 @@ def _minimize(transactions: Sequence[Transaction], contradicts: Contradicts) -> 
                     dropped.update(batch)
                     del left[at : at + size]
             size //= 2
-        reduced = _without(reduced, dropped)
+        reduced = _without_steps(reduced, dropped)
     return reduced
 
 
-def _without(
+def _without_steps(
     transactions: Sequence[Transaction], positions: Collection[tuple[int, int]]
 ) -> list[Transaction]:
     """Return the transactions without the steps at the (transaction, step) `positions`."""
@@ -165,7 +165,7 @@ def _without(
     ]
 
 
-def _recorded(t: Transaction) -> Transaction:
+def _to_native_form(t: Transaction) -> Transaction:
     """Convert a transaction to the form that the native checker reads."""
     steps = [
         (kind, key.recorded() if kind == "select" else key, value) for kind, key, value in t.steps
@@ -173,7 +173,7 @@ def _recorded(t: Transaction) -> Transaction:
     return replace(t, steps=tuple(steps))
 
 
-def _found(t: Transaction) -> Iterator[tuple[Hashable, Any]]:
+def _keys_found(t: Transaction) -> Iterator[tuple[Hashable, Any]]:
     """Yield the keys that a transaction found, with their values."""
     for kind, key, value in t.steps if t.known else ():
         if kind == "select":
@@ -182,7 +182,7 @@ def _found(t: Transaction) -> Iterator[tuple[Hashable, Any]]:
             yield key, value
 
 
-def _missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sentences.Missed]:
+def _keys_missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sentences.MissedKey]:
     """Yield each key that a transaction did not find, although another wrote a match."""
     own: set[Hashable] = set()
     for kind, key, value in t.steps if t.known else ():
@@ -192,7 +192,7 @@ def _missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sentences
             continue
         accounted_for = {*own, *(dict(value) if kind == "select" else ())}
         for other in others:
-            for each, wrote in _written(other).items() if other is not t else ():
+            for each, wrote in _writes_by_key(other).items() if other is not t else ():
                 in_range = key.has_key(each) if kind == "select" else key == each
                 where = key.values if kind == "select" else ALL
                 if (
@@ -202,8 +202,8 @@ def _missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sentences
                     and where.has(wrote)
                 ):
                     accounted_for.add(each)
-                    yield sentences.Missed(t, each, other, wrote)
+                    yield sentences.MissedKey(t, each, other, wrote)
 
 
-def _written(t: Transaction) -> dict[Hashable, Any]:
+def _writes_by_key(t: Transaction) -> dict[Hashable, Any]:
     return {key: value for kind, key, value in t.steps if kind == "w"}

@@ -34,7 +34,7 @@ from harness.checkers.isolation.graph import (
     Edge,
     Graph,
 )
-from harness.checkers.isolation.observed import Observed
+from harness.checkers.isolation.observed import AnalyzedHistory
 
 MAX_GUESSES: Final = 20
 MAX_WRITER_PAIRS: Final = 20_000  # pairs of writers of the same key
@@ -50,7 +50,12 @@ class VersionOrderSearch:
     """A search for the version order of every key. All branches share one limit on guesses."""
 
     def __init__(
-        self, observed: Observed, graph: Graph, kinds: int, inside: Collection[int], snapshots: bool
+        self,
+        observed: AnalyzedHistory,
+        graph: Graph,
+        kinds: int,
+        inside: Collection[int],
+        snapshots: bool,
     ) -> None:
         """Prepare a search.
 

@@ -13,7 +13,7 @@ Step = tuple[str, Any, Any]
 Number = int | float | Decimal
 
 
-class Between(NamedTuple):
+class InclusiveRange(NamedTuple):
     """An inclusive range of numbers. A bound of None is unlimited."""
 
     low: Number | None = None
@@ -31,14 +31,14 @@ class Between(NamedTuple):
         return (self.low is None or self.low <= value) and (self.high is None or value <= self.high)
 
 
-ALL: Final = Between()
+ALL: Final = InclusiveRange()
 
 
 class Predicate(NamedTuple):
     """The ranges of a select. `group` is the prefix of its keys, if keys are grouped."""
 
-    keys: Between
-    values: Between
+    keys: InclusiveRange
+    values: InclusiveRange
     group: str = ""
 
     def has_key(self, key: Hashable) -> bool:
@@ -71,7 +71,9 @@ def parse_select(query: Any, rows: Any, group: str, *, known: bool) -> Step:
             raise ValueError(
                 f"{bounds!r} is not a valid range of keys or values; expected [first, last]"
             )
-    where = Predicate(Between(*(ranges.get("keys") or ())), Between(*(ranges.get("values") or ())))
+    where = Predicate(
+        InclusiveRange(*(ranges.get("keys") or ())), InclusiveRange(*(ranges.get("values") or ()))
+    )
     if not known:
         return "select", where._replace(group=group), ()
     if not _is_list(rows) or not all(_is_list(row) and len(row) == 2 for row in rows):

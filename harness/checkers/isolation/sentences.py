@@ -14,8 +14,8 @@ from harness.checkers.isolation.facts import Fact
 from harness.checkers.isolation.graph import KEYTIME, PROCESS, REALTIME, RW, WR, WW
 from harness.checkers.isolation.observed import (
     INITIAL,
+    AnalyzedHistory,
     Anomaly,
-    Observed,
     Transaction,
     is_delete,
     key_text,
@@ -40,7 +40,7 @@ COMMON_NAMES: Final[Mapping[str, str]] = {
 Naming = Callable[[Transaction], str]
 
 
-def naming(*, timed: bool = True) -> Naming:
+def transaction_namer(*, timed: bool = True) -> Naming:
     """Return a function that names a transaction by its client and event.
 
     With `timed`, the first mention of each transaction includes its time.
@@ -58,24 +58,27 @@ def naming(*, timed: bool = True) -> Naming:
 # --- cycles
 
 
-def cycle(observed: Observed, facts: Sequence[Fact]) -> str:
+def cycle(observed: AnalyzedHistory, facts: Sequence[Fact]) -> str:
     """Explain a cycle in one sentence."""
     begin = next((i for i, fact in enumerate(facts) if fact.kind == RW), 0)
     facts = [*facts[begin:], *facts[:begin]]
-    return _join_clauses(lambda name: _of_cycle(observed, facts, name))
+    return _join_clauses(lambda name: _cycle_sentence(observed, facts, name))
 
 
-def _of_cycle(observed: Observed, facts: Sequence[Fact], name: Naming) -> list[str]:
+def _cycle_sentence(observed: AnalyzedHistory, facts: Sequence[Fact], name: Naming) -> list[str]:
     back = facts[-1]
     is_stale = len(facts) == 2 and facts[0].kind == RW and not back.kind & (RW | WW)
     if is_stale and not is_delete(back.value):
-        return [_stale(observed, facts[0], facts[1], name), *_because(observed, facts[0], name)]
+        return [
+            _describe_stale_read(observed, facts[0], facts[1], name),
+            *_version_order_clauses(observed, facts[0], name),
+        ]
     if len(facts) == 2 and facts[0].reader is not None and facts[0].reader == facts[1].reader:
         return [_fractured_read(observed, facts[0], facts[1], name)]
     return [each for fact in facts for each in _clauses(observed, fact, name)]
 
 
-def _fractured_read(observed: Observed, one: Fact, other: Fact, name: Naming) -> str:
+def _fractured_read(observed: AnalyzedHistory, one: Fact, other: Fact, name: Naming) -> str:
     """Describe a fractured read: one key from each of two transactions that both wrote both keys.
 
     `one` and `other` are the ww facts that the read implies for the two keys.
@@ -84,27 +87,27 @@ def _fractured_read(observed: Observed, one: Fact, other: Fact, name: Naming) ->
         observed.transactions[t] for t in (one.reader or 0, one.before, one.after)
     )
     seen = f"{value_or_nothing(other.later)} from {key_text(other.key)}"
-    seen += f" and {_later(one)} from {key_text(one.key)}"
+    seen += f" and {_later_value_text(one)} from {key_text(one.key)}"
     return (
         f"{name(reader)} read {seen}, but {name(first)} set them to "
         f"{value_or_nothing(other.later)} and {value_or_nothing(one.value)}, and "
-        f"{name(second)} to {value_or_nothing(other.value)} and {_later(one)}"
+        f"{name(second)} to {value_or_nothing(other.value)} and {_later_value_text(one)}"
     )
 
 
-def why(observed: Observed, fact: Fact) -> str:
+def explain_edge(observed: AnalyzedHistory, fact: Fact) -> str:
     """Explain one edge, calling its two transactions `it` and `the second`."""
-    name = naming()
+    name = transaction_namer()
     one, other = observed.transactions[fact.before], observed.transactions[fact.after]
     names = {one.began: "it", other.began: "the second"}
     return "; ".join(_clauses(observed, fact, lambda txn: names.get(txn.began) or name(txn)))
 
 
-def _clauses(observed: Observed, fact: Fact, name: Naming) -> list[str]:
-    return [_clause(observed, fact, name), *_because(observed, fact, name)]
+def _clauses(observed: AnalyzedHistory, fact: Fact, name: Naming) -> list[str]:
+    return [_clause(observed, fact, name), *_version_order_clauses(observed, fact, name)]
 
 
-def _clause(observed: Observed, fact: Fact, name: Naming) -> str:
+def _clause(observed: AnalyzedHistory, fact: Fact, name: Naming) -> str:
     """Describe a fact without its premises."""
     one, other = observed.transactions[fact.before], observed.transactions[fact.after]
     reader = observed.transactions[fact.reader or INITIAL]
@@ -116,25 +119,31 @@ def _clause(observed: Observed, fact: Fact, name: Naming) -> str:
     if fact.kind == PROCESS:
         return f"{name(one)} came before {name(other)} in the same session"
     if fact.kind == RW:
-        return f"{_missed(observed, fact, name)}, which {name(other)} {_changed(observed, fact)}"
+        return (
+            f"{_describe_missed_write(observed, fact, name)}, which {name(other)} "
+            f"{_changed(observed, fact)}"
+        )
     key, value = key_text(fact.key), value_or_nothing(fact.value)
     if fact.reader is not None:
-        read = f"{name(other)} wrote {_later(fact)}, which {name(reader)} read"
+        read = f"{name(other)} wrote {_later_value_text(fact)}, which {name(reader)} read"
         return f"{name(one)} wrote {value} to {key} before {read}"
     if fact.kind == WW and fact.because:
         return f"{name(one)} and {name(other)} both wrote {key}"
     if fact.kind == WW:
-        return f"{name(one)} appended {value} to {key} before {name(other)} appended {_later(fact)}"
+        return (
+            f"{name(one)} appended {value} to {key} before {name(other)} appended "
+            f"{_later_value_text(fact)}"
+        )
     if is_delete(fact.value):
         return f"{name(one)} deleted {key}, which {name(other)} did not find"
     did = "appended" if _is_list(observed, fact) else "wrote"
     return f"{name(one)} {did} {value} to {key}, which {name(other)} read"
 
 
-def _stale(observed: Observed, stale: Fact, back: Fact, name: Naming) -> str:
+def _describe_stale_read(observed: AnalyzedHistory, stale: Fact, back: Fact, name: Naming) -> str:
     """Describe a read that missed the write of a transaction that precedes it."""
     reader, writer = observed.transactions[stale.before], observed.transactions[stale.after]
-    missed, changed = _missed(observed, stale, name), _changed(observed, stale)
+    missed, changed = _describe_missed_write(observed, stale, name), _changed(observed, stale)
     if back.kind == PROCESS:
         return f"{missed}, which the same client had {changed} before, at event {writer.began}"
     if back.kind in (REALTIME, KEYTIME):
@@ -146,29 +155,29 @@ def _stale(observed: Observed, stale: Fact, back: Fact, name: Naming) -> str:
     )
 
 
-def _missed(observed: Observed, fact: Fact, name: Naming) -> str:
+def _describe_missed_write(observed: AnalyzedHistory, fact: Fact, name: Naming) -> str:
     reader = name(observed.transactions[fact.before])
     if _is_list(observed, fact):
-        return f"{reader} read {key_text(fact.key)} without {_later(fact)}"
+        return f"{reader} read {key_text(fact.key)} without {_later_value_text(fact)}"
     return f"{reader} read {value_or_nothing(fact.value)} from {key_text(fact.key)}"
 
 
-def _changed(observed: Observed, fact: Fact) -> str:
+def _changed(observed: AnalyzedHistory, fact: Fact) -> str:
     if is_delete(fact.later):
         return "deleted"
-    return "appended" if _is_list(observed, fact) else f"set to {_later(fact)}"
+    return "appended" if _is_list(observed, fact) else f"set to {_later_value_text(fact)}"
 
 
-def _later(fact: Fact) -> str:
+def _later_value_text(fact: Fact) -> str:
     return value_or_nothing(fact.later)
 
 
-def _is_list(observed: Observed, fact: Fact) -> bool:
+def _is_list(observed: AnalyzedHistory, fact: Fact) -> bool:
     versions = observed.versions.get(fact.key)
     return versions is not None and versions.is_list
 
 
-def _because(observed: Observed, fact: Fact, name: Naming) -> list[str]:
+def _version_order_clauses(observed: AnalyzedHistory, fact: Fact, name: Naming) -> list[str]:
     """Return clauses that explain why a version is later than the one that was read."""
     if not fact.because:
         return []
@@ -185,7 +194,7 @@ def _because(observed: Observed, fact: Fact, name: Naming) -> list[str]:
 
     mentions_write = (first.kind, first.key, first.value) == (WR, fact.key, fact.value)
     found = [_clause(observed, first, name if mentions_write else author)]
-    found += _because(observed, first, name)
+    found += _version_order_clauses(observed, first, name)
     return found + [
         each for premise in fact.because[1:] for each in _clauses(observed, premise, name)
     ]
@@ -193,9 +202,9 @@ def _because(observed: Observed, fact: Fact, name: Naming) -> list[str]:
 
 def _join_clauses(make_clauses: Callable[[Naming], Sequence[str]]) -> str:
     """Join clauses to a sentence. If it is too long, drop the times, and then the last clauses."""
-    clauses = make_clauses(naming())
+    clauses = make_clauses(transaction_namer())
     if len("; ".join(clauses)) > MAX_SENTENCE_CHARS:
-        clauses = make_clauses(naming(timed=False))
+        clauses = make_clauses(transaction_namer(timed=False))
     text = "; ".join(clauses)
     for count in range(min(len(clauses) - 1, MAX_SENTENCE_CHARS), 1, -1):
         if len(text) <= MAX_SENTENCE_CHARS:
@@ -207,7 +216,7 @@ def _join_clauses(make_clauses: Callable[[Naming], Sequence[str]]) -> str:
 # --- non-cyclic anomalies
 
 
-class Missed(NamedTuple):
+class MissedKey(NamedTuple):
     """`reader` did not find `key`, which `writer` set to `value`."""
 
     reader: Transaction
@@ -216,16 +225,18 @@ class Missed(NamedTuple):
     value: Any
 
 
-def unexplained(reads: Sequence[tuple[Transaction, Hashable, Any]]) -> str:
+def describe_unexplained_reads(reads: Sequence[tuple[Transaction, Hashable, Any]]) -> str:
     """State that no order explains some reads, each a (transaction, key, value)."""
     return f"no transaction order explains that {_join_clauses(lambda name: _reads(reads, name))}"
 
 
-def missed(missing: Sequence[Missed], reads: Sequence[tuple[Transaction, Hashable, Any]]) -> str:
+def describe_missing_keys(
+    missing: Sequence[MissedKey], reads: Sequence[tuple[Transaction, Hashable, Any]]
+) -> str:
     """State that no order explains some missing keys together with some reads."""
     if len(missing) == 1 and not reads:
         (miss,) = missing
-        name = naming()
+        name = transaction_namer()
         return (
             f"{name(miss.reader)} did not find {key_text(miss.key)}, which {name(miss.writer)} "
             f"set to {value_or_nothing(miss.value)}: no delete or transaction order explains that"
@@ -244,12 +255,14 @@ def _reads(reads: Sequence[tuple[Transaction, Hashable, Any]], name: Naming) -> 
     by_reader = [list(group) for _, group in groupby(reads, key=lambda read: read[0].began)]
     return [
         f"{name(group[0][0])} read "
-        + " and ".join(f"{_seen(value)} from {key_text(key)}" for _, key, value in group)
+        + " and ".join(
+            f"{_describe_read_result(value)} from {key_text(key)}" for _, key, value in group
+        )
         for group in by_reader
     ]
 
 
-def _seen(value: Any) -> str:
+def _describe_read_result(value: Any) -> str:
     """Describe the result of a read. A list is identified by its last element."""
     return (
         f"a list ending in {value_or_nothing(value[-1])}"
@@ -260,7 +273,7 @@ def _seen(value: Any) -> str:
 
 def anomaly(found: Anomaly) -> str:
     """Explain a non-cyclic anomaly in one sentence."""
-    name = naming()
+    name = transaction_namer()
     who, *others = [name(each) for each in found.transactions]
     # Here nil is an element of a list, not the absence of a value.
     is_element = found.of_list and found.name in ("internal", "thin-air", "duplicate-elements")

@@ -18,7 +18,12 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetExceeded
-from harness.checkers.linearizability.deciders import decide, decide_keys, needs_search, suited
+from harness.checkers.linearizability.deciders import (
+    decide,
+    decide_keys,
+    needs_search,
+    simplest_equivalent_model,
+)
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import (
     Budget,
@@ -33,7 +38,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, Columns, columns_of, freeze
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.base import (
     INCONSISTENT,
     Model,
@@ -70,7 +75,7 @@ def decide_entries(
     entries: Sequence[Entry], model: Model, budget: Budget, *, zones: bool = True
 ) -> Outcome:
     """Return the outcome of one key. `zones=False` forces the general search."""
-    model = suited(model, {e.f for e in entries})
+    model = simplest_equivalent_model(model, {e.f for e in entries})
     return decide_keys([entries], model, budget, zones=zones, orders=True)[0]
 
 
@@ -82,7 +87,7 @@ def decide_by_key(
     Every key gets a small budget first, and the hard keys share the rest. Once a key is found
     invalid, the hard keys stay undecided.
     """
-    model = suited(model, {e.f for entries in by_key.values() for e in entries})
+    model = simplest_equivalent_model(model, {e.f for entries in by_key.values() for e in entries})
     outcomes = decide_keys(list(by_key.values()), model, budget, zones=True, orders=False)
     return dict(zip(by_key, outcomes, strict=True))
 
@@ -118,7 +123,7 @@ def _decide_all(
 ) -> tuple[Keys, int, list[Outcome]]:
     """Return (the keys, the number of operations, one outcome per key), see `decide_columns`."""
     _reject_unsupported(columns, model)
-    model = suited(model, columns.names)
+    model = simplest_equivalent_model(model, columns.names)
     keys = ColumnKeys(columns)
     outcomes = decide(Problem(keys, model, budget, zones, orders))
     return keys, keys.operations if needs_search(model) else len(columns), outcomes
@@ -182,7 +187,7 @@ def if_observed(
     If every result is also legal in the initial state, the run could not have shown a violation.
     `besides` names a synthetic operation to ignore, which no client issued.
     """
-    model = suited(model, columns.names)
+    model = simplest_equivalent_model(model, columns.names)
     initial = model.init()
     if verdict.valid is not True or any(
         columns.ret[row] != OPEN
@@ -246,10 +251,10 @@ def check_columns(
     `pairs` returns the operations by the position of their invocation, and is called only to
     describe counterexamples. `models` has one model per key, if the initial values differ.
     """
-    model = suited(model, columns.names)
+    model = simplest_equivalent_model(model, columns.names)
     budget = budget or budget_of(len(columns))
     names = columns.keys or [None]
-    models = [suited(each, columns.names) for each in models]
+    models = [simplest_equivalent_model(each, columns.names) for each in models]
     keys, operations, outcomes = (
         _decide_with_model_per_key(columns, models, budget)
         if models
@@ -289,7 +294,7 @@ def check_columns(
             evidence=evidence,
             why=(
                 f"linearizability was not decided for {len(undecided)} of "
-                f"{counted(len(outcomes), 'key')}: {', '.join(reasons)}; "
+                f"{format_count(len(outcomes), 'key')}: {', '.join(reasons)}; "
                 f"{'key ' + next(iter(hard)) + ': ' if columns.keys else ''}"
                 f"{hardness_text(next(iter(hard.values())))}"
             ),
@@ -297,7 +302,7 @@ def check_columns(
     if all(ret == OPEN for ret in columns.ret):
         why = "no operation completed successfully, so there is nothing to check"
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-    checked = f"{counted(operations, 'operation')} on {counted(evidence['keys'], 'key')}"
+    checked = f"{format_count(operations, 'operation')} on {format_count(evidence['keys'], 'key')}"
     why = f"{checked} {'is' if operations == 1 else 'are'} linearizable"
     return Verdict(valid=True, why=why, evidence=evidence)
 

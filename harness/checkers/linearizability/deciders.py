@@ -43,14 +43,14 @@ from harness.history.columns import OPEN
 from harness.models.base import (
     Constrained,
     Container,
-    Deciding,
-    Growing,
+    DecidesWithoutSearch,
+    InfersIntervals,
     Model,
-    Parted,
-    Placing,
+    MonotonicModel,
+    Partitionable,
     Projectable,
-    Suited,
-    offers,
+    Simplifiable,
+    implements_protocol,
     only_reads,
 )
 from harness.models.counter import Counter
@@ -92,11 +92,11 @@ def _by_parts(problem: Problem) -> OutcomesByKey:
     decided = decide(Problem(keys, model.part_model, problem.budget))
     outcomes = {k: Outcome(True, "nothing to check") for k in range(len(problem.keys))}
     for (k, indices, _), outcome in zip(parts.values(), decided, strict=True):
-        outcomes[k] = _worse(outcomes[k], with_indices_mapped(outcome, indices.__getitem__))
+        outcomes[k] = _worse_outcome(outcomes[k], with_indices_mapped(outcome, indices.__getitem__))
     return outcomes
 
 
-def _worse(first: Outcome, second: Outcome) -> Outcome:
+def _worse_outcome(first: Outcome, second: Outcome) -> Outcome:
     """Return the worse outcome of two parts (invalid > undecided > valid), with the costs added."""
     worst = max(
         first, second, key=lambda o: (o.valid is False, o.valid is None, bool(o.configurations))
@@ -116,7 +116,7 @@ def _by_snapshots(problem: Problem) -> OutcomesByKey:
 
 def _by_model(problem: Problem) -> OutcomesByKey:
     def decided(entries: Sequence[Entry]) -> Outcome | None:
-        valid = cast(Deciding, problem.model).decided(entries)
+        valid = cast(DecidesWithoutSearch, problem.model).decided(entries)
         return None if valid is None else Outcome(valid, "order")
 
     return _decide_each_key(problem, decided)
@@ -193,9 +193,9 @@ def _by_insertions(problem: Problem) -> OutcomesByKey:
         return {}
     kinds, values = keys.contents(model)
     decided = _core.containers(
-        model.discipline, *keys.times(), keys.numbers(), kinds, values, len(keys)
+        model.discipline, *keys.times(), keys.key_numbers(), kinds, values, len(keys)
     )
-    outcomes = keys.placed([outcome_of(*result) for result in decided])
+    outcomes = keys.with_key_local_indices([outcome_of(*result) for result in decided])
     wanted = (False,) if problem.orders else (False, True)
     return {k: outcome for k, outcome in enumerate(outcomes) if outcome.valid in wanted}
 
@@ -246,7 +246,7 @@ def _by_rounds(problem: Problem) -> OutcomesByKey:
 
 def _by_remainder(problem: Problem) -> OutcomesByKey:
     """Search after dropping or bounding operations of unknown outcome."""
-    remaining = [_remaining(entries, problem.model) for entries in problem.keys.entries]
+    remaining = [_unordered_operations(entries, problem.model) for entries in problem.keys.entries]
     keys = Keys([e for _, e in of_key] for of_key in remaining)
     return {
         k: with_indices_mapped(outcome, [i for i, _ in remaining[k]].__getitem__)
@@ -254,12 +254,12 @@ def _by_remainder(problem: Problem) -> OutcomesByKey:
     }
 
 
-def _remaining(entries: Sequence[Entry], model: Model) -> list[tuple[int, Entry]]:
+def _unordered_operations(entries: Sequence[Entry], model: Model) -> list[tuple[int, Entry]]:
     """Return the operations that the search must still order, with their indices."""
     if not _has_open_result(entries):
         if isinstance(model, Transactions):
             return [(i, entries[i]) for i in dependencies.relevant_indices(entries)]
-        spans = cast(Placing, model).placed(entries)
+        spans = cast(InfersIntervals, model).placed(entries)
         if spans is not None:
             return [(i, replace(entries[i], call=call, ret=ret)) for i, call, ret in spans]
     return list(enumerate(entries))
@@ -267,7 +267,7 @@ def _remaining(entries: Sequence[Entry], model: Model) -> list[tuple[int, Entry]
 
 def _by_search(problem: Problem) -> OutcomesByKey:
     # The zone algorithm needs unique values, and containers with those are already decided.
-    zones = problem.zones and not offers(problem.model, Container)
+    zones = problem.zones and not implements_protocol(problem.model, Container)
     return dict(enumerate(search(replace(problem, zones=zones))))
 
 
@@ -291,18 +291,18 @@ class Decider(NamedTuple):
 
     def takes(self, model: Model) -> bool:
         """Return whether this decider supports the model."""
-        return offers(model, self.of) if self.derived else type(model) is self.of
+        return implements_protocol(model, self.of) if self.derived else type(model) is self.of
 
 
 DECIDERS: Final[Sequence[Decider]] = (
     # Objects with independent parts, if no operation covers the whole object. The history is
     # linearizable if each part's is (Herlihy & Wing 1990; for sets, Horn & Kroening 2015).
-    Decider(Parted, _by_parts),
+    Decider(Partitionable, _by_parts),
     # Sets with unique elements: reads of all members order the changes, and the constructed order
     # is verified (snapshots.py).
     Decider(Set, _by_snapshots, derived=False, work=MAX_SET_WORK),
     # Models that decide some histories directly. Each model's file has the correctness argument.
-    Decider(Deciding, _by_model),
+    Decider(DecidesWithoutSearch, _by_model),
     # Transactions on registers for which a short search finds a linearization.
     Decider(Transactions, _by_short_search),
     # Transactions that write unique values. They are linearizable if and only if they are strictly
@@ -321,7 +321,7 @@ DECIDERS: Final[Sequence[Decider]] = (
     # without pruning.
     Decider(Constrained, _by_rounds, always=True),
     # Operations of unknown outcome that nothing observed can be left out of the search.
-    Decider(Placing, _by_remainder),
+    Decider(InfersIntervals, _by_remainder),
     Decider(Transactions, _by_remainder),
     # The fallback: the zone algorithm for registers with unique values (Gibbons & Korach 1997),
     # otherwise depth-first search (Wing & Gong 1993); see native/linearizability/key_checker.hpp.
@@ -381,10 +381,14 @@ def decide_keys(
 
 def needs_search(model: Model) -> bool:
     """Return whether a model goes straight to the search, with its operations unchanged."""
-    merged = offers(model, Growing) and offers(model, Projectable)
+    merged = implements_protocol(model, MonotonicModel) and implements_protocol(model, Projectable)
     return not merged and not any(decider.takes(model) for decider in DECIDERS[:-1])
 
 
-def suited(model: Model, names: Collection[str]) -> Model:
+def simplest_equivalent_model(model: Model, names: Collection[str]) -> Model:
     """Return the simplest model that is equivalent for histories of only the named operations."""
-    return cast(Suited, model).suited(names) if offers(model, Suited) else model
+    return (
+        cast(Simplifiable, model).suited(names)
+        if implements_protocol(model, Simplifiable)
+        else model
+    )

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.excerpt_checker import LevelResult
-from harness.checkers.isolation.observed import Transaction, normalize_steps, when
+from harness.checkers.isolation.observed import Transaction, format_invocation_time, normalize_steps
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Outcome
 from harness.checkers.verdict import UNKNOWN
@@ -29,7 +29,7 @@ def decide(entries: Sequence[Entry], model: Transactions) -> Outcome | None:
     That happens if a value was written twice, or if registers leave too many version orders open.
     """
     try:
-        result = _levels(entries, model).check_level(STRICT)
+        result = _isolation_checker(entries, model).check_level(STRICT)
     except ValueError:
         return None
     if result.valid == UNKNOWN:
@@ -63,7 +63,9 @@ def relevant_indices(entries: Sequence[Entry]) -> list[int]:
     ]
 
 
-def contradicting(entries: Sequence[Entry], model: Transactions) -> tuple[list[Entry], LevelResult]:
+def find_conflicting_transactions(
+    entries: Sequence[Entry], model: Transactions
+) -> tuple[list[Entry], LevelResult]:
     """Return a few transactions that contradict each other, and the anomaly that they show.
 
     `entries` must be non-linearizable and have their pairs. In the anomaly, keys are prefixed with
@@ -75,16 +77,20 @@ def contradicting(entries: Sequence[Entry], model: Transactions) -> tuple[list[E
         else e
         for e in entries
     ]
-    result = _levels(named, model).check_and_name(STRICT)
+    result = _isolation_checker(named, model).check_and_name(STRICT)
     return [e for e in entries if e.call in result.operations], result
 
 
-def _levels(entries: Sequence[Entry], model: Transactions) -> Levels:
+def _isolation_checker(entries: Sequence[Entry], model: Transactions) -> Levels:
     """Return an isolation checker. Raises ValueError if a value is written twice."""
     transactions = []
     for i, e in enumerate(entries):
         steps: Any = e.value or ()
-        process, at = (i, "") if e.pair is None else (e.pair.invoke.process, when(e.pair.invoke))
+        process, at = (
+            (i, "")
+            if e.pair is None
+            else (e.pair.invoke.process, format_invocation_time(e.pair.invoke))
+        )
         returned = e.ret != OPEN
         ended = e.ret if returned else None
         transactions.append(

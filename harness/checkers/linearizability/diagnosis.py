@@ -20,18 +20,18 @@ from harness.checkers.linearizability.operation_text import (
 from harness.checkers.linearizability.prefixes import Prefix
 from harness.checkers.linearizability.shrink import Core
 from harness.checkers.linearizability.wrong_values import (
-    Missing,
+    MissingValue,
     duplicate,
+    find_unwritten_value,
     missing_value,
-    unwritten,
 )
 from harness.checkers.witness import Diagnosis, Witness
 from harness.history import Pair
 from harness.history.columns import OPEN, Marker, freeze
-from harness.history.moments import are_real
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
-from harness.history.wording import decimals
+from harness.history.sentences import format_count
+from harness.history.timestamps import has_real_timestamps
+from harness.history.wording import timestamp_decimals
 from harness.models.base import ANY, KEEP, Versioned
 from harness.violations import TYPES
 from harness.violations.wording import render, subject
@@ -48,8 +48,8 @@ class Timeline:
         self._core = core
         pairs = [e.pair for e in core.entries if e.pair is not None]
         shown = [*(p.invoke for p in pairs), *(p.done for p in pairs if p.done is not None)]
-        self._timed = are_real(shown)
-        self._decimals = decimals(op.time for op in shown)
+        self._timed = has_real_timestamps(shown)
+        self._decimals = timestamp_decimals(op.time for op in shown)
 
     def lines(self) -> list[str]:
         """Return one line per operation. A long timeline is abbreviated in the middle."""
@@ -65,7 +65,7 @@ class Timeline:
         for e in core:
             if left_out and e is left_out[0]:
                 lines.append(
-                    f"… {counted(len(left_out), 'more operation')}, from "
+                    f"… {format_count(len(left_out), 'more operation')}, from "
                     f"{self.call_time(left_out[0])} to {self.call_time(left_out[-1])} …"
                 )
             if id(e) not in hidden:
@@ -127,10 +127,13 @@ class Diagnoser:
     def diagnose(self, stuck: Entry) -> Diagnosed:
         """Return the most specific diagnosis. `stuck` is the completed operation invoked last."""
         return (
-            self.duplicate() or self.missing() or self._unwritten(stuck) or self.unexplained(stuck)
+            self.diagnose_duplicate()
+            or self.diagnose_missing_value()
+            or self._diagnose_unwritten_value(stuck)
+            or self.generic_diagnosis(stuck)
         )
 
-    def duplicate(self) -> Diagnosed | None:
+    def diagnose_duplicate(self) -> Diagnosed | None:
         found = duplicate(self._history, self._core)
         if found is None:
             return None
@@ -138,7 +141,7 @@ class Diagnoser:
             "duplicated-write", found.wrong, found.first, found.value, found.part, times=found.times
         )
 
-    def missing(self, prefer: Sequence[Any] = ()) -> Diagnosed | None:
+    def diagnose_missing_value(self, prefer: Sequence[Any] = ()) -> Diagnosed | None:
         """Diagnose a stale or lost value, if there is one. See `missing_value` for `prefer`."""
         found = missing_value(self._history, self._core, prefer)
         if found is None:
@@ -151,7 +154,7 @@ class Diagnoser:
             later_start=later and self._times.call_time(later), is_lost=found.is_lost,
         )  # fmt: skip
 
-    def unexplained(self, stuck: Entry) -> Diagnosed:
+    def generic_diagnosis(self, stuck: Entry) -> Diagnosed:
         """Return the generic `not-linearizable` diagnosis, for when no specific one applies."""
         model = self._model
         versions = (
@@ -171,8 +174,8 @@ class Diagnoser:
             by_client=stuck.pair is not None and stuck.f != "expire",
         )  # fmt: skip
 
-    def _unwritten(self, stuck: Entry) -> Diagnosed | None:
-        found = unwritten(self._history, self._core, stuck)
+    def _diagnose_unwritten_value(self, stuck: Entry) -> Diagnosed | None:
+        found = find_unwritten_value(self._history, self._core, stuck)
         if found is None:
             return None
         write, collection = found.write, found.is_element
@@ -259,11 +262,11 @@ def stored_diagnosis(witness: Witness, recorded: Recorded) -> Diagnosis | None:
     shown = frozenset(witness.operations)
     core = Core([e for e in of_key if e.call in shown], None, minimal=False)
     history = KeyHistory(of_key, recorded.by_index, None)
-    found = Diagnoser(core, witness.key, history).missing()
+    found = Diagnoser(core, witness.key, history).diagnose_missing_value()
     return None if found is None else found[0]
 
 
-def _type_of(found: Missing) -> str:
+def _type_of(found: MissingValue) -> str:
     if found.known.removed:
         return "lost-removal" if found.is_lost else "stale-removal"
     if found.is_lost:

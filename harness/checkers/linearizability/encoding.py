@@ -20,13 +20,13 @@ from harness.models.base import (
     INCONSISTENT,
     KEEP,
     AllBut,
-    Growing,
     Model,
-    Texts,
+    MonotonicModel,
+    StringModel,
     Versioned,
-    offers,
+    can_revisit_state,
+    implements_protocol,
     only_reads,
-    recurs,
 )
 
 DistinctOp = tuple[str, Hashable, bool]
@@ -55,7 +55,7 @@ class EncodedModel:
         Raises `OutOfMemory` if the states exceed the budget. Errors of the model propagate.
         """
         self._model = model
-        self._versioned = cast(Versioned, model) if offers(model, Versioned) else None
+        self._versioned = cast(Versioned, model) if implements_protocol(model, Versioned) else None
         self._distinct_ops = distinct_ops
         self._states: dict[Hashable, int] = {}
         self._by_id: list[Hashable] = []
@@ -68,7 +68,7 @@ class EncodedModel:
             requires, installs = self._versions(op)
             self.requires.append(requires)
             self.installs.append(installs)
-        finite = recurs(model) and not offers(model, Texts)
+        finite = can_revisit_state(model) and not implements_protocol(model, StringModel)
         finite = finite and not any(isinstance(s, Marker) for s in self._by_id)  # such as NEVER
         if _OPAQUE in self.requires and getattr(model, "cost", 1) == 1 and finite:
             self._explore(4 * operations)
@@ -87,7 +87,7 @@ class EncodedModel:
             return -2
 
     def reaches(self, state: int, later: int) -> bool:
-        assert isinstance(self._model, Growing)
+        assert isinstance(self._model, MonotonicModel)
         return self._model.reaches(self._by_id[state], self._by_id[later])
 
     def decode(self, requires: int, installs: int) -> tuple[Any, Any] | None:
@@ -107,9 +107,9 @@ class EncodedModel:
 
         With these, the native search appends strings itself and does not call `step`.
         """
-        if not offers(self._model, Texts):
+        if not implements_protocol(self._model, StringModel):
             return None
-        model = cast(Texts, self._model)
+        model = cast(StringModel, self._model)
         states = self._by_id
         suffixes = [model.appended(f, value) for f, value, _ in self._distinct_ops]
         if not all(type(s) is str for s in (*states, *suffixes)):

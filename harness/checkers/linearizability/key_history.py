@@ -17,7 +17,7 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import shown_value
 from harness.history import Pair
 from harness.history.columns import OPEN, freeze
-from harness.models.base import Model, Registers, Texts
+from harness.models.base import Model, Registers, StringModel
 from harness.models.fields import Hash, SortedSet
 
 
@@ -51,7 +51,7 @@ class KeyHistory:
     @cached_property
     def is_text(self) -> bool:
         """Whether the key is a string to which clients append."""
-        return isinstance(self.model, Texts) and "append" in self._names
+        return isinstance(self.model, StringModel) and "append" in self._names
 
     @cached_property
     def is_register(self) -> bool:
@@ -86,7 +86,7 @@ class KeyHistory:
     def with_pair(self, e: Entry) -> Entry:
         return replace(e, pair=self._pairs[e.call], model=self.model)
 
-    def mentioning(self, value: Any, reader: Entry, after: int = -1) -> Iterator[Entry]:
+    def operations_involving(self, value: Any, reader: Entry, after: int = -1) -> Iterator[Entry]:
         """Yield, with their pairs, the operations invoked after `after` that may involve a value.
 
         `reader` is any operation that reads the key.
@@ -101,7 +101,12 @@ class KeyHistory:
     def writers(self, part: Any, value: Any, reader: Entry) -> list[Entry]:
         """Return an operation for each time that a value was, or may have been, written."""
         wanted = part, freeze(value)
-        return [e for e in self.mentioning(value, reader) for w in self.writes(e) if w == wanted]
+        return [
+            e
+            for e in self.operations_involving(value, reader)
+            for w in self.writes(e)
+            if w == wanted
+        ]
 
 
 def start(e: Entry) -> int:

@@ -12,7 +12,7 @@ from typing import Any, Final
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import DIFFERED, freeze
 from harness.history.names import client_name
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.bank import TRANSFERS, Bank
 from harness.models.base import Model
 from harness.models.lease import Lease
@@ -169,7 +169,7 @@ def _read_text(e: Entry) -> str:
         and len(recorded) > MAX_LISTED_VALUES
     ):
         among = f", {brief(e.value)} among them" if e.value and len(e.value) < len(recorded) else ""
-        return f"read {counted(len(recorded), 'value')}{among}"
+        return f"read {format_count(len(recorded), 'value')}{among}"
     return f"read {brief(recorded)}"
 
 

@@ -15,7 +15,7 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import brief
 from harness.checkers.linearizability.shrink import OTHER, Core
 from harness.history.columns import OPEN, Marker
-from harness.models.base import ANY, INCONSISTENT, KEEP, AllBut, Model, Versioned, Worded
+from harness.models.base import ANY, INCONSISTENT, KEEP, AllBut, FormatsStates, Model, Versioned
 
 MAX_CONFIGURATIONS: Final = 20_000
 MAX_PREFIXES: Final = 3
@@ -64,7 +64,9 @@ def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
             tried += 1
             extended = False
             # Push completed operations last, so that they are tried first.
-            for i in sorted(_enabled(entries, done), key=lambda i: (entries[i].ret != OPEN, -i)):
+            for i in sorted(
+                _next_candidates(entries, done), key=lambda i: (entries[i].ret != OPEN, -i)
+            ):
                 e = entries[i]
                 after = _step(model, state, e)
                 if after is not INCONSISTENT:
@@ -83,7 +85,9 @@ def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
         states = _states(model, first, [entries[i] for i in order])
         state = states[-1]
         rejected = [
-            i for i in _enabled(entries, sum(1 << i for i in order)) if entries[i].ret != OPEN
+            i
+            for i in _next_candidates(entries, sum(1 << i for i in order))
+            if entries[i].ret != OPEN
         ]
         prefix = Prefix(
             [entries[i] for i in order],
@@ -112,7 +116,7 @@ def as_recorded(e: Entry) -> Entry:
     return replace(e, ret=pair.done.index)
 
 
-def _enabled(entries: list[Entry], done: int) -> list[int]:
+def _next_candidates(entries: list[Entry], done: int) -> list[int]:
     """Return the indices of the entries that real time allows next."""
     left = [i for i in range(len(entries)) if not done >> i & 1]
     deadline = min((entries[i].ret for i in left), default=OPEN)
@@ -163,7 +167,7 @@ def _difference_text(required: Any, state: Any) -> str:
 def state_text(model: Model, state: Any) -> str:
     if state is OTHER:
         return "some other value"
-    if isinstance(model, Worded):
+    if isinstance(model, FormatsStates):
         return model.told(state)
     return _values_text(state) if isinstance(state, tuple) else brief(state)
 

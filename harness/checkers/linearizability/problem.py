@@ -63,7 +63,7 @@ class Keys:
         all_rows = [e for entries in self.entries for e in entries]
         return array("q", [e.call for e in all_rows]), array("q", [e.ret for e in all_rows])
 
-    def numbers(self) -> Any:
+    def key_numbers(self) -> Any:
         """Return the key number of each row, or None if there is only one key."""
         if len(self) == 1:
             return None
@@ -87,15 +87,15 @@ class Keys:
         return None
 
     def contents(self, model: Container) -> tuple[Any, Any]:
-        """Return (INSERT or REMOVE, the number of the value) of each row. See `_numbered`."""
+        """Return (INSERT or REMOVE, the number of the value) of each row. See `_number_values`."""
         all_rows = [e for entries in self.entries for e in entries]
         kinds = array("i", [model.container_roles[e.f] for e in all_rows])
         values = array("i")
         for entries in self.entries:
-            values.extend(_numbered([e.value for e in entries], model))
+            values.extend(_number_values([e.value for e in entries], model))
         return kinds, values
 
-    def placed(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
+    def with_key_local_indices(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
         """Convert the row numbers in each key's outcome to indices within that key."""
         return [
             with_indices_mapped(o, partial(bisect_left, self.rows[k])) if o.names_operations else o
@@ -129,7 +129,7 @@ class ColumnKeys(Keys):
     def times(self) -> tuple[Any, Any]:
         return self._columns.call, self._columns.ret
 
-    def numbers(self) -> Any:
+    def key_numbers(self) -> Any:
         return self._columns.key if len(self) > 1 else None
 
     def letters(self) -> tuple[Any, list[DistinctOp]]:
@@ -163,18 +163,18 @@ class ColumnKeys(Keys):
         if model.discipline == LEAST and columns.keys:  # values are ranked within each key
             values = array("i", bytes(4 * len(columns)))
             for rows in self.rows:
-                ranks = _numbered([columns.value(row) for row in rows], model)
+                ranks = _number_values([columns.value(row) for row in rows], model)
                 for row, rank in zip(rows, ranks, strict=True):
                     values[row] = rank
             return kinds, values
         if all(shape == WHOLE for shape in columns.shape):
-            numbers = _numbered(columns.values, model)
+            numbers = _number_values(columns.values, model)
             return kinds, array("i", [numbers[a] for a in columns.a])
         all_rows = [columns.value(row) for row in range(len(columns))]
-        return kinds, array("i", _numbered(all_rows, model))
+        return kinds, array("i", _number_values(all_rows, model))
 
 
-def _numbered(values: Sequence[Any], model: Container) -> list[int]:
+def _number_values(values: Sequence[Any], model: Container) -> list[int]:
     """Return a number per value, its rank where the model compares values; -1 for None."""
     distinct = list(dict.fromkeys(v for v in values if v is not None))
     if model.discipline == LEAST:

@@ -29,7 +29,7 @@ from harness.checkers.linearizability.outcome import Outcome
 from harness.checkers.linearizability.search import outcome_of
 from harness.history.columns import OPEN
 from harness.models.base import FIRST, INSERT, REMOVE, last_read
-from harness.models.list_queue import pushed
+from harness.models.list_queue import parse_push
 from harness.native import _core
 
 MAX_ELEMENTS: Final = 1_000  # larger keys are left to the search
@@ -68,13 +68,13 @@ def decide(keys: Sequence[Sequence[Entry]]) -> list[Outcome | None]:
 
 def _decide_or_prepare(entries: Sequence[Entry]) -> Outcome | _OrderFinder | None:
     """Return one key's outcome, an `_OrderFinder` if it needs a construction, or else None."""
-    names = [pushed(e.value)[0] for e in entries if e.f == "push"]
+    names = [parse_push(e.value)[0] for e in entries if e.f == "push"]
     if len(set(names)) != len(names):
         return None
     certain = [e for e in entries if e.known and e.ret != OPEN]
     last = cast(Entry | None, last_read(certain))
     is_plain_fifo = not any(
-        (e.f == "push" and pushed(e.value)[1] is not None)
+        (e.f == "push" and parse_push(e.value)[1] is not None)
         or (e.f == "read" and e.known and e is not last)
         or (e.known and e.ret == OPEN)
         for e in entries
@@ -88,7 +88,7 @@ def _decide_or_prepare(entries: Sequence[Entry]) -> Outcome | _OrderFinder | Non
                                         for e in entries):  # fmt: skip
         return None
     # A construction indexes its tables by length, so an impossible one is left to the search.
-    lengths = (pushed(e.value)[1] for e in entries if e.f == "push")
+    lengths = (parse_push(e.value)[1] for e in entries if e.f == "push")
     if any(n is not None and not (0 < n <= len(names) and type(n) is int) for n in lengths):
         return None
     return _OrderFinder(entries, last)
@@ -122,14 +122,16 @@ class _OrderFinder:
             _Element(e, pops.get(name), left.get(name, unread), end)
             for e in entries
             if e.f == "push"
-            for name in pushed(e.value)[:1]
+            for name in parse_push(e.value)[:1]
             if e.ret != OPEN or name in pops or name in left
         ]
         self.work = len(self._elements) ** 2
 
     def try_construct(self, attempt: int) -> bool:
         """Return whether this attempt finds a linearization. `attempt` seeds the heuristic."""
-        construction = _Construction(self._elements, self._empty_pops, self._unknown_pops, attempt)
+        construction = _PushOrderAttempt(
+            self._elements, self._empty_pops, self._unknown_pops, attempt
+        )
         if not construction.succeeds(int(TRIES_PER_ELEMENT * len(self._elements))):
             return False
         return is_linearization([*construction.order(), *self._last], self._entries)
@@ -146,7 +148,7 @@ def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
         if now > e.ret:
             return False
         if e.f == "push":
-            element, length = pushed(e.value)
+            element, length = parse_push(e.value)
             queue.append(element)
             if e.known and length not in (None, len(queue)):
                 return False
@@ -178,7 +180,7 @@ def _check_as_fifo(entries: Sequence[Entry], last: Entry | None) -> Outcome:
     for e in entries:
         end = OPEN if e.ret == OPEN else e.ret * scale
         if e.f == "push":
-            add(e.call * scale, end, INSERT, pushed(e.value)[0])
+            add(e.call * scale, end, INSERT, parse_push(e.value)[0])
         elif e.f == "pop":
             add(e.call * scale, end, REMOVE, e.value if e.ret != OPEN else None)
     if last is not None:
@@ -210,7 +212,7 @@ class _Element:
         self.in_call, self.in_ret = push.call, push.ret
         self.latest: float = OPEN
         self.earlier = 0
-        self.length = pushed(push.value)[1] if push.ret != OPEN else None
+        self.length = parse_push(push.value)[1] if push.ret != OPEN else None
         self.taken = pop is None and final_index is None
         self.out_call, self.out_ret = push.call, last
         if pop is not None:
@@ -236,7 +238,7 @@ class _Step(NamedTuple):
     others: list[tuple[_Element, int, int]]
 
 
-class _Construction:
+class _PushOrderAttempt:
     """One attempt to order the pushes of a key, with limited backtracking.
 
     Each length implies how many pops preceded its push, so the order of pushes orders all

@@ -16,7 +16,14 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.checkers.linearizability.problem import Keys, Problem
 from harness.history.columns import OPEN
-from harness.models.base import Growing, Model, Projectable, Registers, offers, recurs
+from harness.models.base import (
+    Model,
+    MonotonicModel,
+    Projectable,
+    Registers,
+    can_revisit_state,
+    implements_protocol,
+)
 from harness.native import _core
 
 _ret = attrgetter("ret")
@@ -27,12 +34,14 @@ def search(problem: Problem) -> list[Outcome]:
     keys, model, budget = problem.keys, problem.model, problem.budget
     if not len(keys):
         return []
-    if offers(model, Growing) and offers(model, Projectable):
+    if implements_protocol(model, MonotonicModel) and implements_protocol(model, Projectable):
         keys = Keys(_merge_unobserved(entries, model) for entries in keys.entries)
     call, ret = keys.times()
     op_numbers = step = reaches = texts = None
     states = None
-    if offers(model, Registers) and model.init() is None:  # the native encoding starts from None
+    if (
+        implements_protocol(model, Registers) and model.init() is None
+    ):  # the native encoding starts from None
         states = keys.states(cast(Registers, model))
     if states is None:
         op_numbers, distinct = keys.letters()
@@ -43,18 +52,18 @@ def search(problem: Problem) -> list[Outcome]:
         states = encoded.requires, encoded.installs, encoded.states
         if encoded.needs_step:
             step, texts = encoded.step, encoded.texts()
-        if offers(model, Growing):
+        if implements_protocol(model, MonotonicModel):
             reaches = encoded.reaches
     requires, installs, count = states
     keys.operations, decided = _core.check(
         call,
         ret,
-        keys.numbers(),
+        keys.key_numbers(),
         op_numbers,
         requires,
         installs,
         count,
-        recurs(model),
+        can_revisit_state(model),
         step if texts is None else None,
         reaches if texts is None else None,
         texts,
@@ -68,7 +77,7 @@ def search(problem: Problem) -> list[Outcome]:
     outcomes = [outcome_of(*result) for result in decided]
     while len(outcomes) < len(keys):  # the native code omits trailing keys without rows
         outcomes.append(Outcome(True, "nothing to check"))
-    return keys.placed(outcomes)
+    return keys.with_key_local_indices(outcomes)
 
 
 def _merge_unobserved(entries: Sequence[Entry], model: Any) -> Sequence[Entry]:
@@ -103,7 +112,7 @@ def outcome_of(
     return outcome
 
 
-class Subsets:
+class SubsetChecker:
     """Decides subsets of one key's operations, for shrinking, without encoding them again.
 
     An operation in a subset may have lost its completion.
@@ -117,7 +126,7 @@ class Subsets:
         encoded = EncodedModel(model, list(numbers), len(entries), Budget())
         texts = encoded.texts() if encoded.needs_step else None
         # Shrinking changes operation values only for projectable models.
-        names = ("call", "f", "value") if offers(model, Projectable) else ("call",)
+        names = ("call", "f", "value") if implements_protocol(model, Projectable) else ("call",)
         self._identity = attrgetter(*names)
         self._rows = {identity: i for i, identity in enumerate(map(self._identity, entries))}
         self._distinct = len(self._rows) == len(entries)
@@ -128,9 +137,11 @@ class Subsets:
             encoded.requires,
             encoded.installs,
             encoded.states,
-            recurs(model),
+            can_revisit_state(model),
             encoded.step if encoded.needs_step and texts is None else None,
-            encoded.reaches if texts is None and offers(model, Growing) else None,
+            encoded.reaches
+            if texts is None and implements_protocol(model, MonotonicModel)
+            else None,
             texts,
         )
 

@@ -97,7 +97,7 @@ class SetObservations:
         for e in removes:
             self._remove(e)
         self.queries.sort(key=lambda as_query: as_query[0].call)
-        self._narrow()
+        self._tighten_lifetimes()
 
     def _remove(self, e: Entry) -> None:
         element, removed = split(e.value)
@@ -118,7 +118,7 @@ class SetObservations:
         else:
             raise UnsupportedHistory
 
-    def _narrow(self) -> None:
+    def _tighten_lifetimes(self) -> None:
         """Tighten the bounds of each lifetime with the results of the queries."""
         lifetimes = self.lifetimes
         for e, element in self.seen():
@@ -142,7 +142,7 @@ class SetObservations:
                 if inside and element is not SIZE]  # fmt: skip
         return seen + [(s.entry, element) for s in self.snapshots for element in s.members]
 
-    def contradicted(self) -> tuple[Hashable, ...]:
+    def find_contradictory_element(self) -> tuple[Hashable, ...]:
         """Return an element with contradictory observations, or () if there is none.
 
         The element is wrapped in a tuple because None can be an element.
@@ -178,7 +178,7 @@ class SetObservations:
                     return (element,)
         return ()
 
-    def miscounted(self) -> list[Entry]:
+    def find_impossible_size(self) -> list[Entry]:
         """Find a `size` whose result was impossible throughout its interval.
 
         Returns the changes that prove it, if any do alone, followed by that operation. Returns an
@@ -201,10 +201,10 @@ class SetObservations:
                 if least <= size <= most:
                     break
             else:
-                return [*self._counted(e, size), e]
+                return [*self._changes_refuting_size(e, size), e]
         return []
 
-    def _counted(self, e: Entry, size: int) -> list[Entry]:
+    def _changes_refuting_size(self, e: Entry, size: int) -> list[Entry]:
         """Return the changes that prove a size wrong, or an empty list.
 
         If the size is too small, these are `size + 1` additions of elements that were present

@@ -79,7 +79,8 @@ class _SegmentSearch:
         self._query_mask = sum(self._queries)
         self._changes = [
             _Change(
-                bit, self._entry(bit).call, element, adds, self._needing(element, not adds),
+                bit, self._entry(bit).call, element, adds,
+                self._queries_requiring(element, not adds),
                 change_bits.get((element, False), 0) if adds else 0,
                 0 if adds else change_bits.get((element, True), 0),
             )
@@ -90,7 +91,7 @@ class _SegmentSearch:
     def _entry(self, bit: int) -> Entry:
         return self._entries[bit.bit_length() - 1]
 
-    def _needing(self, element: Hashable, present: bool) -> int:
+    def _queries_requiring(self, element: Hashable, present: bool) -> int:
         """Return the queries that require an element to be present, or to be absent."""
         found = 0
         for bit, (subject, result) in self._queries.items():
@@ -129,7 +130,7 @@ class _SegmentSearch:
         """Linearize every query that real time allows next and whose result matches the members."""
         before = -1
         while before != done != self._all:
-            before, due = done, self._due(done)
+            before, due = done, self._earliest_pending_completion(done)
             pending = self._query_mask & ~done
             while pending:
                 bit = pending & -pending
@@ -139,7 +140,7 @@ class _SegmentSearch:
                     self._order.append(bit)
         return _State(done, members, len(self._order))
 
-    def _due(self, done: int) -> int:
+    def _earliest_pending_completion(self, done: int) -> int:
         """Return the earliest completion among the operations that are not linearized yet."""
         pending = self._all & ~done
         return self._entry(pending & -pending).ret
@@ -148,7 +149,7 @@ class _SegmentSearch:
         """Yield the possible next changes, starting with those that help the most urgent query."""
         if state.done == self._all:
             return
-        due, pending = self._due(state.done), self._all & ~state.done
+        due, pending = self._earliest_pending_completion(state.done), self._all & ~state.done
         possible = [
             c
             for c in self._changes

@@ -41,11 +41,15 @@ from typing import Any, cast
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.checkers.linearizability.deciders import decide_keys, needs_search, suited
+from harness.checkers.linearizability.deciders import (
+    decide_keys,
+    needs_search,
+    simplest_equivalent_model,
+)
 from harness.checkers.linearizability.encoding import EncodedModel, OutOfMemory
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
-from harness.checkers.linearizability.search import Subsets
+from harness.checkers.linearizability.search import SubsetChecker
 from harness.checkers.linearizability.slicing import backward_slice
 from harness.history.columns import OPEN, Marker
 from harness.models.base import (
@@ -54,16 +58,16 @@ from harness.models.base import (
     KEEP,
     REMOVED,
     AllBut,
-    Growing,
     Model,
-    Parted,
+    MonotonicModel,
+    Partitionable,
     Projectable,
     Registers,
-    Suited,
-    Texts,
-    Touching,
+    ReportsAccessedKeys,
+    Simplifiable,
+    StringModel,
     Versioned,
-    offers,
+    implements_protocol,
     only_reads,
 )
 
@@ -112,14 +116,18 @@ def shrink_to_core(
         of_reads: Prefer reads that contradict each other to a core with an acknowledged write.
         work: The limit for all checks together, in entries plus configurations.
     """
-    if offers(model, Suited):
-        model = suited(model, {e.f for e in entries})
+    if implements_protocol(model, Simplifiable):
+        model = simplest_equivalent_model(model, {e.f for e in entries})
     if outcome.counted:
         return Core([entries[i] for i in sorted(outcome.core)], None, minimal=False)
     shrinker = _Shrinker([], model, work)
     if _steps_in_python(entries, model):
         shrinker.weight = STEP_COST
-    if offers(model, Touching) and outcome.stuck >= 0 and shrinker.slice(entries, outcome.stuck):
+    if (
+        implements_protocol(model, ReportsAccessedKeys)
+        and outcome.stuck >= 0
+        and shrinker.slice(entries, outcome.stuck)
+    ):
         return shrinker.run()
     short = len(entries) <= WINDOW_SIZES[-1]
     if short:
@@ -133,7 +141,7 @@ def shrink_to_core(
 
 def _steps_in_python(entries: Sequence[Entry], model: Model) -> bool:
     """Return whether a `Versioned` model needs `step` for some operations, as a set does."""
-    if not offers(model, Versioned) or offers(model, Texts):
+    if not implements_protocol(model, Versioned) or implements_protocol(model, StringModel):
         return False
     return any(cast(Versioned, model).versions(e.f, e.value, e.known) is None for e in entries)
 
@@ -146,11 +154,11 @@ class _Shrinker:
         self.model = model
         self.initial: Sequence[Hashable] | None = None
         self.cumulative: bool = getattr(model, "cumulative", False)
-        self.versioned = offers(model, Versioned)
+        self.versioned = implements_protocol(model, Versioned)
         self.supports_windows = self.versioned and not (
-            offers(model, Growing) or offers(model, Parted)
+            implements_protocol(model, MonotonicModel) or implements_protocol(model, Partitionable)
         )
-        self.projectable = cast(Any, model) if offers(model, Projectable) else None
+        self.projectable = cast(Any, model) if implements_protocol(model, Projectable) else None
         self.needed = _needed_for(model)
         step_cost = 1 if self.versioned else STEP_COST
         self.work_left = work // (getattr(model, "cost", 1) * step_cost)
@@ -158,13 +166,13 @@ class _Shrinker:
         self.cheap_checks = False  # limit each check to about twice the cost of refuting the core
         self.undecided = False  # whether a check reached its limit
         self.core_cost = MAX_CONFIGURATIONS  # configurations it took to refute the core
-        self._subsets: Subsets | None = None
+        self._subsets: SubsetChecker | None = None
 
     @property
     def exhausted(self) -> bool:
         return self.work_left <= 0
 
-    def refuted(self, candidate: list[Entry], initial: Sequence[Hashable] | None) -> bool:
+    def is_violation(self, candidate: list[Entry], initial: Sequence[Hashable] | None) -> bool:
         """Return whether the candidate is a violation from each of the initial states."""
         models = [self.model]
         if initial is not None:
@@ -199,11 +207,11 @@ class _Shrinker:
             found = outcome.valid, outcome.configurations
         return found
 
-    def attempt(self, candidate: list[Entry] | None) -> bool:
+    def try_candidate(self, candidate: list[Entry] | None) -> bool:
         """Make the candidate the core if it is a violation; return whether it is."""
         if candidate is None or candidate == self.core:
             return False
-        if not self.refuted(candidate, self.initial):
+        if not self.is_violation(candidate, self.initial):
             return False
         self.core = candidate
         return True
@@ -219,7 +227,7 @@ class _Shrinker:
         reported = sorted((entries[i] for i in outcome.core), key=lambda e: e.call)
         if self.cumulative:
             reported = []
-        if reported and len(reported) <= WINDOW_SIZES[0] and self.attempt(reported):
+        if reported and len(reported) <= WINDOW_SIZES[0] and self.try_candidate(reported):
             return
         stuck = entries[outcome.stuck] if outcome.stuck >= 0 else None
         if stuck is not None and stuck.ret != OPEN:
@@ -227,10 +235,10 @@ class _Shrinker:
         else:
             end = max((e.ret for e in reported or entries if e.ret != OPEN), default=OPEN)
         stop = bisect_right(range(len(entries)), end, key=lambda i: entries[i].call)
-        if self._find_window(entries, stop, end) or (reported and self.attempt(reported)):
+        if self._find_window(entries, stop, end) or (reported and self.try_candidate(reported)):
             return
         self.core = list(entries)
-        if self.attempt(self._truncate(self.core[:stop], end)):
+        if self.try_candidate(self._truncate(self.core[:stop], end)):
             return
         last = max((e.ret for e in entries if e.ret != OPEN), default=end)
         if end != last and self._find_window(entries, len(entries), last):
@@ -240,11 +248,11 @@ class _Shrinker:
 
     def slice(self, entries: Sequence[Entry], stuck: int) -> bool:
         """Try the backward slice of the stuck operation as the core, first without other reads."""
-        last, model = entries[stuck], cast(Touching, self.model)
+        last, model = entries[stuck], cast(ReportsAccessedKeys, self.model)
         truncated = self._truncate([e for e in entries if e.call < last.ret], last.ret)
-        return self.attempt(
+        return self.try_candidate(
             backward_slice(last, truncated, model, lambda e: not self._is_read_only(e))
-        ) or self.attempt(backward_slice(last, truncated, model, lambda e: True))
+        ) or self.try_candidate(backward_slice(last, truncated, model, lambda e: True))
 
     def _restrict_to(self, entries: Sequence[Entry], about: Sequence[Hashable]) -> bool:
         """Try the history restricted to the values in `about` as the core."""
@@ -252,7 +260,7 @@ class _Shrinker:
         if model is None:
             return False
         others = {v for e in entries for v in model.mentions(e.f, e.value, e.known)} - {*about}
-        return self.attempt(_project(list(entries), model, [*others]))
+        return self.try_candidate(_remove_values(list(entries), model, [*others]))
 
     def _truncate(self, entries: Sequence[Entry], end: int) -> list[Entry]:
         """Truncate the history at `end`: open the writes in flight, and drop such reads."""
@@ -300,7 +308,7 @@ class _Shrinker:
             *self._truncate(entries[begin:stop], end),
         ]
         states = _required_states(candidate, cast(Versioned, self.model))
-        if states is None or not self.refuted(candidate, states):
+        if states is None or not self.is_violation(candidate, states):
             return False
         self.core, self.initial = candidate, states
         return True
@@ -309,7 +317,7 @@ class _Shrinker:
         """Encode the core once, so that the native search can check its subsets quickly."""
         if needs_search(self.model):
             with contextlib.suppress(OutOfMemory):
-                self._subsets = Subsets(self.core, self.model)
+                self._subsets = SubsetChecker(self.core, self.model)
 
     def run(self) -> Core:
         self._shrink()
@@ -321,7 +329,7 @@ class _Shrinker:
         if self.initial is None and self._subsets is None:
             self.prepare()
         if self.core_cost == MAX_CONFIGURATIONS:
-            self.refuted(self.core, self.initial)
+            self.is_violation(self.core, self.initial)
         self.cheap_checks = True
         while not self.exhausted:
             before = self.core
@@ -340,13 +348,13 @@ class _Shrinker:
     def forget_all(self) -> bool:
         """Try forgetting the results of all writes, which gives the simplest explanation."""
         model = self.projectable
-        return model is not None and self.attempt(
+        return model is not None and self.try_candidate(
             [replace(e, value=model.forget(e.f, e.value, e.known)) for e in self.core]
         )
 
     def open_all(self) -> bool:
         """Try opening all writes, so that only reads contradict each other."""
-        return self.attempt(
+        return self.try_candidate(
             [e if self._is_read_only(e) else replace(e, ret=OPEN) for e in self.core]
         )
 
@@ -360,14 +368,14 @@ class _Shrinker:
         size = len(pending)
         while pending and not self.exhausted:
             size = min(size, len(pending))
-            if self.attempt(relax(pending[-size:])):
+            if self.try_candidate(relax(pending[-size:])):
                 del pending[-size:]
                 size *= 2
                 continue
             relaxed = 0
             while size > 1:  # one of the last `size` pending items is needed
                 half = size // 2
-                if self.attempt(relax(pending[-half:])):
+                if self.try_candidate(relax(pending[-half:])):
                     del pending[-half:]
                     size, relaxed = size - half, relaxed + half
                 else:
@@ -388,7 +396,7 @@ class _Shrinker:
                 if id(e) not in found and (versions := versions_of(e)) and versions[1] is KEEP
             ]  # fmt: skip
         reads.sort(key=lambda e: e.ret, reverse=True)
-        if not self.attempt(self._without(reads[1:])):  # the last one often suffices
+        if not self.try_candidate(self._without(reads[1:])):  # the last one often suffices
             self._relax_all(reads, self._without)
 
     def _without(self, chunk: list[Entry]) -> list[Entry]:
@@ -419,7 +427,7 @@ class _Shrinker:
             for e in self.core
             for v in sorted(model.mentions(e.f, e.value, e.known), key=repr)
         }
-        self._relax_all(list(values), lambda chunk: _project(self.core, model, chunk))
+        self._relax_all(list(values), lambda chunk: _remove_values(self.core, model, chunk))
 
     def _open_outcomes(self) -> None:
         """Open operations; drop those that could not make any other operation legal."""
@@ -502,7 +510,7 @@ def _versions_of(core: Sequence[Entry], model: Model) -> Callable[[Entry], Versi
     return lambda e: found[e.f, e.value, e.known]
 
 
-def _project(
+def _remove_values(
     core: list[Entry], model: Projectable, dropped: Sequence[Hashable]
 ) -> list[Entry] | None:
     """Remove every trace of the dropped values. Return None if the model does not allow that."""
@@ -519,9 +527,9 @@ def _project(
 
 def _needed_for(model: Model) -> Callable[[Sequence[Entry], Any], Callable[[Entry], bool]]:
     """Choose the model's test for whether an open operation could help to linearize a core."""
-    if offers(model, Projectable) and not offers(model, Registers):
+    if implements_protocol(model, Projectable) and not implements_protocol(model, Registers):
         return _needed_in_a_collection
-    return _needed_in_a_text if offers(model, Texts) else _needed_by_states
+    return _needed_in_a_text if implements_protocol(model, StringModel) else _needed_by_states
 
 
 def _needed_by_states(core: Sequence[Entry], model: Model) -> Callable[[Entry], bool]:

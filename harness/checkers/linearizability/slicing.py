@@ -13,11 +13,14 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Sequence
 
 from harness.checkers.linearizability.entry import Entry
-from harness.models.base import Touching
+from harness.models.base import ReportsAccessedKeys
 
 
 def backward_slice(
-    last: Entry, entries: Sequence[Entry], model: Touching, include: Callable[[Entry], bool]
+    last: Entry,
+    entries: Sequence[Entry],
+    model: ReportsAccessedKeys,
+    include: Callable[[Entry], bool],
 ) -> list[Entry] | None:
     """Return `last` and the operations that it depends on, in the order of `entries`.
 

@@ -69,16 +69,16 @@ def order_snapshots(guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Life
         if search.failures > max_failures:
             return Order(None)
         if search.failures > next_test:
-            about = search.blocking()
-            if _refuted(guess, lifetimes, about):
+            about = search.blocking_elements()
+            if _has_no_order(guess, lifetimes, about):
                 return Order(None, about)
             next_test *= 4
     if len(search.steps) < len(guess):
-        return Order(None, search.blocking())
+        return Order(None, search.blocking_elements())
     return Order([(guess[step.snapshot], step.begun) for step in search.steps])
 
 
-def _refuted(
+def _has_no_order(
     guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime], about: Collection[Hashable]
 ) -> bool:
     """Return whether the history restricted to the elements in `about` has no order.
@@ -141,7 +141,7 @@ class _Search:
             self.undo(step)
         return True
 
-    def blocking(self) -> tuple[Hashable, ...]:
+    def blocking_elements(self) -> tuple[Hashable, ...]:
         """Return the elements that blocked attempts at the current depth or deeper."""
         return tuple(e for e, depth in self._blocking.items() if depth >= len(self.steps))
 
@@ -174,13 +174,13 @@ class _Search:
         now, cause = max(self._now, entry.call), None
         for element in self._members - members:
             if not all(map(is_placed.__getitem__, self._showing[element])):
-                return self._blocked(element)
+                return self._record_blockers(element)
             if lifetimes[element].ending > now:
                 now, cause = lifetimes[element].ending, element
         begun = [*(members - self._members)]
         for element in begun:
-            if not all(map(is_placed.__getitem__, self._earlier(element))):
-                return self._blocked(element)
+            if not all(map(is_placed.__getitem__, self._snapshots_before_add(element))):
+                return self._record_blockers(element)
             if lifetimes[element].begins > now:
                 now, cause = lifetimes[element].begins, element
         by_begun, at_begun = self._by_begun, cursors.by_begun
@@ -190,22 +190,22 @@ class _Search:
             if element in self._begun or element in members:
                 continue
             if element in self._showing:
-                return self._blocked(element, cause)
+                return self._record_blockers(element, cause)
             begun.append(element)  # added and removed without any snapshot seeing it
             if lifetimes[element].ending > now:
                 now, cause = lifetimes[element].ending, element
         if now > entry.ret:
-            return self._blocked(cause)
+            return self._record_blockers(cause)
         by_ended, at_ended = self._by_ended, cursors.by_ended
         while at_ended < len(by_ended) and lifetimes[by_ended[at_ended]].ended < now:
             if by_ended[at_ended] in members:
-                return self._blocked(by_ended[at_ended], cause)
+                return self._record_blockers(by_ended[at_ended], cause)
             at_ended += 1
         is_placed[index] = True
         at_ret = _next_unplaced(self._by_ret, cursors.by_ret, is_placed)
         if at_ret < len(is_placed) and self._guess[self._by_ret[at_ret]].entry.ret < now:
             is_placed[index] = False
-            return self._blocked(cause)
+            return self._record_blockers(cause)
         step = _Step(index, self._others, self._members, self._now, cursors, begun)
         at_guess = is_placed.find(0, cursors.guess)
         self._cursors = _Cursors(
@@ -216,7 +216,7 @@ class _Search:
         self._members, self._now = members, now
         return step
 
-    def _earlier(self, element: Hashable) -> list[int]:
+    def _snapshots_before_add(self, element: Hashable) -> list[int]:
         """Return the snapshots that must precede an element's addition.
 
         They lack the element, and completed before it can have been removed.
@@ -230,7 +230,7 @@ class _Search:
                 found.append(i)
         return found
 
-    def _blocked(self, *elements: Hashable) -> _Step | None:
+    def _record_blockers(self, *elements: Hashable) -> _Step | None:
         """Record the elements that prevent a snapshot from coming next, and return None."""
         for element in elements:
             if element is not None:

@@ -53,10 +53,10 @@ def decide(entries: Sequence[Entry]) -> Outcome | None:
         observations = SetObservations(entries)
     except UnsupportedHistory:
         return None
-    contradicted = observations.contradicted()
+    contradicted = observations.find_contradictory_element()
     if contradicted:
         return Outcome(False, "element", about=contradicted)
-    miscounted = observations.miscounted()
+    miscounted = observations.find_impossible_size()
     if miscounted:
         core = [entries.index(e) for e in miscounted]
         return Outcome(False, "size", core=core, stuck=core[-1], counted=len(core) > 1)

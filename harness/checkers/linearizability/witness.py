@@ -105,7 +105,7 @@ def witness_of_transactions(
 
     `entries` are all transactions of one key, with their pairs. They are shown as recorded.
     """
-    involved, anomaly = dependencies.contradicting(entries, model)
+    involved, anomaly = dependencies.find_conflicting_transactions(entries, model)
     outcome = dependencies.decide(involved, model)
     if outcome is not None and outcome.valid is False:
         minimal = len(shrink_to_core(involved, model, outcome).entries) == len(involved)
@@ -119,9 +119,13 @@ def witness_of_transactions(
     # A missing value is more informative than the name of the cycle that it causes.
     overwritten = [(edge.key, edge.later) for edge in anomaly.cycle if edge.kind == "rw"]
     diagnoser = Diagnoser(shown, key, history)
-    found = None if anomaly.name == "duplicate-elements" else diagnoser.missing(overwritten)
+    found = (
+        None
+        if anomaly.name == "duplicate-elements"
+        else diagnoser.diagnose_missing_value(overwritten)
+    )
     if found is None and not anomaly.name:
-        found = diagnoser.unexplained(last)
+        found = diagnoser.generic_diagnosis(last)
     return _build_witness(
         involved, last, key=key, sentence=anomaly.why, words=Timeline(shown).lines(),
         minimal=minimal, edges=anomaly.cycle,

@@ -22,7 +22,7 @@ from harness.models.bank import TRANSFERS
 MAX_READS_TRIED: Final = 20  # a counterexample can be large if shrinking ran out of budget
 
 
-class Missing(NamedTuple):
+class MissingValue(NamedTuple):
     """A read that fails to show an earlier write, read or removal of a value.
 
     Attributes:
@@ -48,7 +48,7 @@ class Missing(NamedTuple):
 
 def missing_value(
     history: KeyHistory, core: Sequence[Entry], prefer: Sequence[Any] = ()
-) -> Missing | None:
+) -> MissingValue | None:
     """Return the value that a read in the core is missing, if any.
 
     If several are missing, choose a (part, value) that is listed in `prefer`.
@@ -60,7 +60,7 @@ def missing_value(
         found = [
             each
             for seen in history.accesses(wrong)
-            if seen.read and (each := _lacking(history, core, wrong, seen, earlier))
+            if seen.read and (each := _missing_effect(history, core, wrong, seen, earlier))
         ]
         if found:
             preferred = (m for m in found if (m.known.part, m.known.value) in prefer)
@@ -68,9 +68,9 @@ def missing_value(
     return None
 
 
-def _lacking(
+def _missing_effect(
     history: KeyHistory, core: Sequence[Entry], wrong: Entry, seen: Access, earlier: Sequence[Entry]
-) -> Missing | None:
+) -> MissingValue | None:
     """Return the effect of an `earlier` operation that the access `seen` fails to show.
 
     `earlier` has the operations that completed before `wrong` was invoked, the latest first.
@@ -83,18 +83,18 @@ def _lacking(
                 continue
             if not seen.collection:
                 is_older = _is_older(history, core, seen, known, first)
-                return Missing(first, wrong, known, seen) if is_older else None
+                return MissingValue(first, wrong, known, seen) if is_older else None
             values = known.value if known.read and is_list else [known.value]
             for value in reversed(values) if known.collection else ():
                 if (freeze(value) in present) == known.removed:
-                    found = Missing(first, wrong, known._replace(value=value), seen)
+                    found = MissingValue(first, wrong, known._replace(value=value), seen)
                     before = (e for e in core if start(e) < end(wrong))
                     if not any(_may_undo(history, e, found) for e in before):
                         return found
     return None
 
 
-def _may_undo(history: KeyHistory, e: Entry, found: Missing) -> bool:
+def _may_undo(history: KeyHistory, e: Entry, found: MissingValue) -> bool:
     """Return whether an operation may have undone what `first` did to an element."""
     known = found.known
     if start(e) == start(found.first) or end(e) < start(found.first):
@@ -131,26 +131,26 @@ def _is_older(
     return was_read and len(writers) == 1 and seen.value is not None
 
 
-def _with_later_replies(history: KeyHistory, found: Missing) -> Missing:
+def _with_later_replies(history: KeyHistory, found: MissingValue) -> MissingValue:
     known, wrong = found.known, found.wrong
     # A removal is visible as the absence of the element, so any read may show it.
     candidates = (
         (history.with_pair(e) for e in history.entries if e.call > wrong.call)
         if known.removed
-        else history.mentioning(known.value, wrong, wrong.call)
+        else history.operations_involving(known.value, wrong, wrong.call)
     )
     may_be_lost = True
     for e in (each for each in candidates if end(each) != OPEN):
-        shows = _shows(history, e, known)
+        shows = _reply_shows_effect(history, e, known)
         if shows:
             return found._replace(returned_by=e)
         may_be_lost = may_be_lost and shows is not None
     return found._replace(
-        may_be_lost=may_be_lost, is_lost=may_be_lost and _persists(history, found)
+        may_be_lost=may_be_lost, is_lost=may_be_lost and _error_persists(history, found)
     )
 
 
-def _shows(history: KeyHistory, e: Entry, known: Access) -> bool | None:
+def _reply_shows_effect(history: KeyHistory, e: Entry, known: Access) -> bool | None:
     """Return whether a reply shows the effect of an access; None if it is not understood."""
     value = shown_value(e)
     found = [each for each in history.accesses(e) if each.part == known.part]
@@ -168,7 +168,7 @@ def _shows(history: KeyHistory, e: Entry, known: Access) -> bool | None:
     return bool(element_of(value) == known.value) and is_present != known.removed
 
 
-def _persists(history: KeyHistory, found: Missing) -> bool:
+def _error_persists(history: KeyHistory, found: MissingValue) -> bool:
     """Return whether the error of the wrong read persists to the end of the history."""
     last = next(
         _replies_from_the_end(history, found), found.seen if found.known.collection else None
@@ -185,7 +185,7 @@ def _persists(history: KeyHistory, found: Missing) -> bool:
     return not any(_may_undo(history, e, found) for e in later)
 
 
-def _replies_from_the_end(history: KeyHistory, found: Missing) -> Iterator[Access]:
+def _replies_from_the_end(history: KeyHistory, found: MissingValue) -> Iterator[Access]:
     """Yield the accesses after the wrong read whose replies depend on the state of its object."""
     for entry in reversed(history.entries):
         if entry.call <= found.wrong.call:
@@ -205,7 +205,7 @@ def _result(value: Any) -> Any:
 MAX_DUPLICATES_TRIED: Final = 20  # each takes a pass over the history
 
 
-class Duplicate(NamedTuple):
+class DuplicateValue(NamedTuple):
     """The read `wrong` returned a value `times` times, although only `first` inserted it."""
 
     first: Entry
@@ -215,7 +215,7 @@ class Duplicate(NamedTuple):
     times: int
 
 
-class Unwritten(NamedTuple):
+class UnwrittenValue(NamedTuple):
     """A value that a read returned although every write of it had failed or not yet begun.
 
     Attributes:
@@ -229,7 +229,7 @@ class Unwritten(NamedTuple):
     write: Pair | None
 
 
-def duplicate(history: KeyHistory, core: Sequence[Entry]) -> Duplicate | None:
+def duplicate(history: KeyHistory, core: Sequence[Entry]) -> DuplicateValue | None:
     """Return an element that a read has several times although it was inserted once."""
     repeated = (
         (wrong, seen.part, value, times)
@@ -242,11 +242,13 @@ def duplicate(history: KeyHistory, core: Sequence[Entry]) -> Duplicate | None:
     for wrong, part, value, times in islice(repeated, MAX_DUPLICATES_TRIED):
         writers = history.writers(part, value, wrong)
         if len(writers) == 1 and (not history.is_text or writers[0].f in INSERTS):
-            return Duplicate(writers[0], wrong, part, value, times)
+            return DuplicateValue(writers[0], wrong, part, value, times)
     return None
 
 
-def unwritten(history: KeyHistory, core: Sequence[Entry], read: Entry) -> Unwritten | None:
+def find_unwritten_value(
+    history: KeyHistory, core: Sequence[Entry], read: Entry
+) -> UnwrittenValue | None:
     """Return a value of a read that no write explains, if there is one."""
     seen = next(history.accesses(read), None)
     if seen is None or read.f not in READS or seen.part is not None or end(read) == OPEN:
@@ -271,7 +273,7 @@ def unwritten(history: KeyHistory, core: Sequence[Entry], read: Entry) -> Unwrit
         tried = [as_text(p.invoke.value[1] if read.keyed else p.invoke.value) for p in failed]
         text = as_text(seen.value)
         appends = any(pair.invoke.f in INSERTS for pair in history.attempts())
-        count, pieces = _compositions(text, [*_written(history), *tried] if appends else ())
+        count, pieces = _count_concatenations(text, [*_written(history), *tried] if appends else ())
         if count > 1:
             return None
         values = [each for each in pieces if each != history.initial] if count else [seen.value]
@@ -280,7 +282,7 @@ def unwritten(history: KeyHistory, core: Sequence[Entry], read: Entry) -> Unwrit
         attempts = writes.get(freeze(value), [])
         in_time = [pair for pair in attempts if pair.invoke.index < end(read)]
         if all(pair.type == "fail" for pair in in_time):
-            return Unwritten(
+            return UnwrittenValue(
                 value, as_text(value) != as_text(seen.value), next(iter(in_time or attempts), None)
             )
     return None
@@ -297,7 +299,7 @@ def _elements(history: KeyHistory, value: Any) -> Sequence[Any]:
     """Return the elements of a list, or the writes that a text consists of unambiguously."""
     if not history.is_text:
         return list(value)
-    count, pieces = _compositions(value, _written(history))
+    count, pieces = _count_concatenations(value, _written(history))
     return pieces if count == 1 else []
 
 
@@ -305,7 +307,7 @@ def _written(history: KeyHistory) -> list[str]:
     return [history.initial, *(as_text(e.value) for e in history.entries if e.f not in READS)]
 
 
-def _compositions(text: str, strings: Iterable[str]) -> tuple[int, list[str]]:
+def _count_concatenations(text: str, strings: Iterable[str]) -> tuple[int, list[str]]:
     """Return the number of ways to concatenate `strings` to `text`, capped at 2, and one way."""
     usable = set(strings) - {""}
     lengths = sorted({len(each) for each in usable})

@@ -8,9 +8,9 @@ from harness.checkers.datatypes.expiry import RELATIVE_TTL_NOTE
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
-from harness.history.events import Compared
+from harness.history.events import ReplicasCompared
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, replicas_match
+from harness.history.sentences import format_count, replicas_match
 from harness.violations import TYPES
 
 DIFFER = TYPES["replica-diverged"]
@@ -23,7 +23,7 @@ class ReplicasMatchPrimary:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        shards = recorded.events.of(Compared)
+        shards = recorded.events.of(ReplicasCompared)
         if not shards:
             compares = recorded.record is not None and recorded.record.compares
             why = (
@@ -66,14 +66,16 @@ class ReplicasMatchPrimary:
             )  # an application may delete all its keys
             return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
         why = (
-            f"{replicas_match(replicas)} the primary on {counted(held, 'key')}, including expiry "
+            f"{replicas_match(replicas)} the primary on {format_count(held, 'key')}, "
+            "including expiry "
             "times"
         )
         late = sum(event.what.late for event in shards)
         if late:
             longest = max(event.what.late_ms for event in shards) / 1000
             why += (
-                f"; {counted(late, 'key expires', 'keys expire')} up to {longest:.1f} s later on a "
+                f"; {format_count(late, 'key expires', 'keys expire')} up to "
+                f"{longest:.1f} s later on a "
                 f"replica: {RELATIVE_TTL_NOTE}"
             )
         return Verdict(valid=True, evidence={**evidence, "late": late}, why=why)
@@ -87,17 +89,18 @@ class ConsumersMatchPrimary:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        shards = [event.what for event in recorded.events.of(Compared)]
+        shards = [event.what for event in recorded.events.of(ReplicasCompared)]
         groups, count = (sum(s.groups for s in shards), sum(s.consumers_count for s in shards))
         evidence = {"groups": groups, "differing": count}
         if not count:
             why = (
                 "replicas list the same consumers as the primary in "
-                f"{counted(groups, 'consumer group')}"
+                f"{format_count(groups, 'consumer group')}"
             )
             return Verdict(valid=True, judged=False, why=why, evidence=evidence)
         why = (
-            f"in {counted(count, 'case')}, a replica lists different consumers for a stream than "
+            f"in {format_count(count, 'case')}, a replica lists different consumers "
+            "for a stream than "
             "the primary does"
         )
         for example in [each for shard in shards for each in shard.consumers][:1]:

@@ -25,7 +25,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Settled
 from harness.history.operations import Pair
 from harness.history.recorded import Read, Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
 DIFFER = TYPES["replicas-not-converged"]
@@ -133,8 +133,9 @@ class GrowingPrefixes:
             judged=self._judged,
             evidence=evidence,
             why=(
-                f"no node went back in time: in {counted(len(reads), 'read')} on "
-                f"{counted(len(nodes), 'node')}, each list began with the whole list that the same "
+                f"no node went back in time: in {format_count(len(reads), 'read')} on "
+                f"{format_count(len(nodes), 'node')}, each list began with the whole "
+                "list that the same "
                 "node had returned before"
             ),
         )
@@ -226,7 +227,7 @@ def _order_conflicts(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[
 def _read_row(recorded: Recorded, r: Read) -> tuple[Pair, str]:
     """Return a read as a row of a violation's table."""
     last = f", ending with {' '.join(str(v) for v in r.value[-3:])}" if r.value else ""
-    return recorded.by_index[r.call], f"read {counted(len(r.value), 'value')}{last}"
+    return recorded.by_index[r.call], f"read {format_count(len(r.value), 'value')}{last}"
 
 
 class LostReads:
@@ -278,7 +279,8 @@ class LostReads:
                 judged=False,
                 evidence=evidence,
                 why=(
-                    f"{counted(len(lost), 'value was', 'values were')} read and later lost; of "
+                    f"{format_count(len(lost), 'value was', 'values were')} read and "
+                    "later lost; of "
                     f"those, {on_replica:,} had first been read on a replica, and {lost_writes:,} "
                     "had been acknowledged to the writer"
                 ),
@@ -358,9 +360,9 @@ class Converged:
             for key in differing:
                 rows = [_read_row(recorded, r) for r in reads[key]]
                 findings.report(DIFFER, rows, key=key, after_s=took_s, reads=reads[key])
-            return findings.verdict(evidence, f"of {counted(len(keys), 'key')}, ")
+            return findings.verdict(evidence, f"of {format_count(len(keys), 'key')}, ")
         if missing or not keys:
-            unanswered = f"{counted(len(missing), 'final read')} got no reply"
+            unanswered = f"{format_count(len(missing), 'final read')} got no reply"
             cause = unanswered if keys else "no key was read at the end of the run"
             why = f"{cause}, so it is unknown whether all nodes converged"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
@@ -368,8 +370,9 @@ class Converged:
             why = "all final reads were empty, so there was no data on which to compare the nodes"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         agree = (
-            f"{counted(len(self._nodes), 'node')} had converged {took_s:.1f} s after the faults "
-            f"were healed: all returned the same data for {counted(len(keys), 'key')}"
+            f"{format_count(len(self._nodes), 'node')} had converged {took_s:.1f} s "
+            "after the faults "
+            f"were healed: all returned the same data for {format_count(len(keys), 'key')}"
         )
         return Verdict(valid=True, evidence=evidence, why=agree)
 
@@ -436,10 +439,11 @@ class Staleness:
         if stale:
             late = max(ms[worst])
             why += f", by up to {late:{'.0f' if late >= 10 else '.2g'}} ms and "
-            why += f"{counted(max(versions[worst]), 'write')} (on {worst})"
+            why += f"{format_count(max(versions[worst]), 'write')} (on {worst})"
         if lost:
             why += (
-                f"; {counted(lost, 'lost write')} {'are' if lost > 1 else 'is'} not counted as "
+                f"; {format_count(lost, 'lost write')} {'are' if lost > 1 else 'is'} "
+                "not counted as "
                 "staleness"
             )
         return Verdict(valid=True, judged=False, evidence=evidence, why=why)

@@ -8,8 +8,8 @@ from harness.checkers.findings import Findings
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
-from harness.history.wording import plain
+from harness.history.sentences import format_count
+from harness.history.wording import format_plain_value
 from harness.violations import TYPES
 
 WRONG_TYPE = TYPES["wrong-reply-type"]
@@ -31,7 +31,7 @@ class WellFormedReplies:
             checked += p.type == "ok"
             if p.done.is_wrong_reply:
                 assert p.done.error is not None
-                rows = [(p, f"{p.invoke.f} {plain(p.invoke.value)}")]
+                rows = [(p, f"{p.invoke.f} {format_plain_value(p.invoke.value)}")]
                 findings.report(WRONG_TYPE, rows, wrong=p, problem=p.done.error.partition(": ")[2])
         evidence: dict[str, Any] = {"replies": checked}
         if findings:
@@ -44,7 +44,7 @@ class WellFormedReplies:
             )
         return Verdict(
             valid=True,
-            why=f"{counted(checked, 'operation')} received replies of the expected type",
+            why=f"{format_count(checked, 'operation')} received replies of the expected type",
             evidence=evidence,
         )
 
@@ -67,7 +67,7 @@ class AnsweredByReplica:
             "indices": [p.invoke.index for p in stray[:20]],
         }
         if not recorded.fenced:
-            count = counted(len(stray), "operation") if stray else "no operations"
+            count = format_count(len(stray), "operation") if stray else "no operations"
             why = f"replicas served {count} intended for the primary"
             return Verdict(valid=True, judged=False, why=why, evidence=evidence)
         with_role = sum(
@@ -76,7 +76,9 @@ class AnsweredByReplica:
         )
         findings = Findings(recorded)
         for p in stray:
-            findings.report(DEMOTED, [(p, f"{p.invoke.f} {plain(p.invoke.value)}")], wrong=p)
+            findings.report(
+                DEMOTED, [(p, f"{p.invoke.f} {format_plain_value(p.invoke.value)}")], wrong=p
+            )
         if findings:
             return findings.verdict(evidence)
         if not with_role:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import RoutesSeen
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, listed
+from harness.history.sentences import format_count, join_with_and
 
 
 class CorrectTopology:
     """Checks that, soon after healing, every node directs clients to the current primaries.
 
-    This covers topology replies and redirections. See `harness.redis.probes.routes`.
+    This covers topology replies and redirections. See `harness.redis.probes.cluster_topology`.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -26,7 +26,7 @@ class CorrectTopology:
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if seen.wrong:
             more = (
-                (f"; and {counted(seen.count - 1, 'more wrong reply', 'more wrong replies')}")
+                (f"; and {format_count(seen.count - 1, 'more wrong reply', 'more wrong replies')}")
                 if seen.count > 1
                 else ""
             )
@@ -43,12 +43,12 @@ class CorrectTopology:
             )
         if seen.silent:
             why = (
-                f"{listed(seen.silent)} did not reply to topology queries, so it is unknown "
+                f"{join_with_and(seen.silent)} did not reply to topology queries, so it is unknown "
                 "whether all nodes direct clients to the current primaries"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
-            f"the topology reported by {listed(seen.nodes)} directs clients to the current "
+            f"the topology reported by {join_with_and(seen.nodes)} directs clients to the current "
             "primaries"
         )
         return Verdict(valid=True, why=why, evidence=evidence)

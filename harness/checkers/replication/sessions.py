@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.consistency.checker import MODELS, Sessions, implied
+from harness.checkers.consistency.checker import MODELS, Sessions, implied_models
 from harness.checkers.findings import seconds
 from harness.checkers.linearizability.checker import decide_columns
 from harness.checkers.linearizability.outcome import budget_of
@@ -17,7 +17,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, listed
+from harness.history.sentences import format_count, join_with_and
 from harness.models.list_append import ListAppend
 
 LINEARIZABLE: Final = "linearizable"
@@ -74,7 +74,8 @@ class ModelsByNode:
             first = regressions[0]
             why = (
                 f"reads on {first.node} went back in time: key {first.key} had "
-                f"{counted(len(first.earlier.value), 'value')} at {seconds(first.earlier.time)}, "
+                f"{format_count(len(first.earlier.value), 'value')} at "
+                f"{seconds(first.earlier.time)}, "
                 f"but fewer or different values at {seconds(first.later.time)}"
             )
             return Verdict(valid=False, why=why, judged=judged, evidence=evidence)
@@ -144,12 +145,15 @@ def _check_models(where: str, pairs: Sequence[Pair]) -> SourceResult:
         return result
     broken = sum(outcome.valid is False for outcome in outcomes)
     if broken:
-        why = f"the operations on {broken} of {counted(len(outcomes), 'key')} are not linearizable"
+        why = (
+            f"the operations on {broken} of {format_count(len(outcomes), 'key')} are "
+            "not linearizable"
+        )
         result.broke[LINEARIZABLE] = why
     else:
         result.unknown.append(LINEARIZABLE)
-    for model, outcome_of_model in sessions.judge_all().items():
-        if any(model in implied(other) for other in result.held):
+    for model, outcome_of_model in sessions.check_all_models().items():
+        if any(model in implied_models(other) for other in result.held):
             continue
         if outcome_of_model.valid is False:
             result.broke[model] = outcome_of_model.why
@@ -170,14 +174,16 @@ def _group_by_result(results: Sequence[SourceResult]) -> list[list[SourceResult]
 
 def _describe(results: Sequence[SourceResult]) -> str:
     first = results[0]
-    names = listed(["the primary" if each.where == PRIMARY else each.where for each in results])
+    names = join_with_and(
+        ["the primary" if each.where == PRIMARY else each.where for each in results]
+    )
     if not first.held and not first.broke:
         return f"reads on {names} were not checked"
     # A model that implies a violated model is violated too, so name only the weakest.
-    weakest = [m for m in first.broke if first.broke.keys().isdisjoint(implied(m))]
+    weakest = [m for m in first.broke if first.broke.keys().isdisjoint(implied_models(m))]
     broke = [m for m in weakest if m != LINEARIZABLE] or weakest
     clauses = [
-        f"{verb} {listed([NOUNS.get(model, model) for model in models])}"
+        f"{verb} {join_with_and([NOUNS.get(model, model) for model in models])}"
         for verb, models in (("satisfy", first.held), ("violate", broke))
         if models
     ]

@@ -7,7 +7,7 @@ from collections import Counter
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import SlotsRepaired, SlotsSeen
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 
 MAX_REPAIRS_SHOWN = 3
 UNSTABLE_PRIMARY_CHANGES = 3  # this many failovers during the probe make disagreement inconclusive
@@ -36,7 +36,7 @@ class SlotOwnership:
         if repaired:
             why = "; ".join(map(_describe_repair, repaired[:MAX_REPAIRS_SHOWN]))
             if len(repaired) > MAX_REPAIRS_SHOWN:
-                why += f"; and {counted(len(repaired) - MAX_REPAIRS_SHOWN, 'more repair')}"
+                why += f"; and {format_count(len(repaired) - MAX_REPAIRS_SHOWN, 'more repair')}"
             return Verdict(valid=False, why=why, evidence=evidence)
         if seen.by_hand:
             after_s = seen.after_ms / 1000
@@ -67,7 +67,7 @@ class SlotOwnership:
             by_node = "; ".join(f"{node}: {owners}" for node, owners in sorted(seen.owners.items()))
             why = f"{after} nodes disagree on slot ownership: {by_node}"
         elif seen.unowned:
-            why = f"{after} {counted(seen.unowned, 'slot has', 'slots have')} no owner"
+            why = f"{after} {format_count(seen.unowned, 'slot has', 'slots have')} no owner"
         elif seen.moving:
             why = f"{after} slots are still migrating: {', '.join(seen.moving)}"
         elif any(seen.strays.values()):
@@ -90,10 +90,11 @@ def _describe_repair(repair: SlotsRepaired) -> str:
     since, until = f"{repair.since / 1e9:.1f} s", f"{repair.until / 1e9:.1f} s"
     if repair.known:
         return (
-            f"{repair.node} knew no owner for {counted(repair.slots, 'slot')} from {since}, "
+            f"{repair.node} knew no owner for {format_count(repair.slots, 'slot')} from {since}, "
             f"although it was in contact with the owner; the harness had to repair this at {until}"
         )
     return (
-        f"{counted(repair.slots, 'slot')} had no owner from {since} until the harness assigned "
+        f"{format_count(repair.slots, 'slot')} had no owner from {since} until the "
+        "harness assigned "
         f"them to {repair.node} at {until}"
     )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import Verdict
-from harness.history.events import RivalsSeen
+from harness.history.events import StalePrimaryProbes
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES
 
 SPLIT_BRAIN = TYPES["split-brain"]
@@ -19,7 +19,7 @@ class NoSplitBrain:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        seen = [event.what for event in recorded.events.of(RivalsSeen)]
+        seen = [event.what for event in recorded.events.of(StalePrimaryProbes)]
         findings = Findings(recorded)
         for each in seen:
             for rival in each.served:
@@ -31,7 +31,8 @@ class NoSplitBrain:
         if findings:
             return findings.verdict({"takeovers": takeovers})
         why = (
-            f"no split brain in {counted(takeovers, 'failover')}: the old primary served no read "
+            f"no split brain in {format_count(takeovers, 'failover')}: the old primary "
+            "served no read "
             "once its successor was serving"
         )
         return Verdict(valid=True, why=why, evidence={"takeovers": takeovers})

@@ -13,17 +13,17 @@ from typing import Final
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.checkers.witness import holds, witness_size, witnesses
+from harness.checkers.witness import strongest_satisfied_models, witness_size, witnesses
 from harness.cli.output import screen
-from harness.cli.output.screen import closing, copyable, paragraph
+from harness.cli.output.screen import closing_block, copyable_line, paragraph
 from harness.cli.output.verdict import check_counts, check_lines, print_checks
 from harness.history.record import Results
-from harness.history.sentences import counted
-from harness.printing import COLOUR, Styled, as_shown, echo, echo_data
-from harness.verdicts import USAGE, WORDS
+from harness.history.sentences import format_count
+from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
+from harness.verdicts import USAGE, VERDICT_NAMES
 
-NUMBERS: Final = (2, 4)  # These columns are right-aligned.
-WIDE: Final = 60  # A longer file name misaligns only its own row.
+NUMERIC_COLUMNS: Final = (2, 4)  # These columns are right-aligned.
+MAX_COLUMN_WIDTH: Final = 60  # A longer file name misaligns only its own row.
 COLUMNS: Final = ("file", "verdict", "operations", "holds", "witness", "why")
 
 
@@ -47,7 +47,7 @@ class Row:
 
     @property
     def verdict(self) -> str:
-        return "error" if self.failed else WORDS[self.results.valid]
+        return "error" if self.failed else VERDICT_NAMES[self.results.valid]
 
     @property
     def why(self) -> str:
@@ -69,19 +69,21 @@ class Row:
         return found
 
     @property
-    def holds(self) -> Sequence[str]:
+    def strongest_models(self) -> Sequence[str]:
         """The strongest models or levels that were found to hold."""
-        found = (holds(claim.evidence) for claim in self.results.claims.values())
+        found = (
+            strongest_satisfied_models(claim.evidence) for claim in self.results.claims.values()
+        )
         return next(filter(None, found), [])
 
     @property
-    def witness(self) -> int | None:
+    def counterexample_size(self) -> int | None:
         """The number of operations in the smallest counterexample."""
         sizes = (witness_size(claim.evidence) for claim in self.results.claims.values())
         return min(filter(None, sizes), default=None)
 
 
-def failed(file: str, why: str) -> Row:
+def error_row(file: str, why: str) -> Row:
     """Return the row of a history that could not be checked."""
     why = why.removeprefix(f"{file}: ")
     claims = {"read": Verdict(valid=UNKNOWN, why=why)}
@@ -98,7 +100,9 @@ def print_rows(rows: Sequence[Row], report: Path | None = None) -> None:
     else:
         _print_details(rows[0], whole=_is_run(rows[0]))
     if screen.is_terminal():
-        screen.show([] if report is None else copyable("report", str(report)), _closing(rows))
+        screen.show(
+            [] if report is None else copyable_line("report", str(report)), _closing_block(rows)
+        )
 
 
 def print_one(row: Row) -> None:
@@ -115,27 +119,27 @@ def _is_run(row: Row) -> bool:
 def _print_details(row: Row, *, whole: bool = False) -> None:
     """Print the explanation, after the checks if `--verbose` or `whole` asks for them."""
     if screen.is_terminal():
-        is_long = len(screen.wrapped(row.why, screen.INDENT)) > screen.MAX_REASON_ROWS
+        is_long = len(screen.wrap_text(row.why, screen.INDENT)) > screen.MAX_REASON_ROWS
         if whole or (not row.failed and (screen.is_verbose() or is_long)):
             screen.show(check_lines(row.results.claims))
     elif screen.is_verbose() and not row.failed:
         print_checks(row.results.claims)
     for line in row.explanation:
-        first, *others = screen.wrapped(line, 6) if screen.is_terminal() else [line]
+        first, *others = screen.wrap_text(line, 6) if screen.is_terminal() else [line]
         echo("    ", first)
         for other in others:
             echo("      ", other)
 
 
-def _closing(rows: Sequence[Row]) -> list[screen.Line]:
+def _closing_block(rows: Sequence[Row]) -> list[screen.Line]:
     worst = max(rows, key=lambda row: ("valid", "unknown", "invalid", "error").index(row.verdict))
     reason = worst.results.headline or worst.why
     if len(rows) > 1:
         first = "" if worst.verdict == "valid" else f"{worst.file}: {reason}"
-        return closing(worst.verdict, _totals(rows), first)
-    size = "" if worst.operations is None else f", {counted(worst.operations, 'operation')}"
+        return closing_block(worst.verdict, _totals(rows), first)
+    size = "" if worst.operations is None else f", {format_count(worst.operations, 'operation')}"
     counts = check_counts(worst.results.claims) if _is_run(worst) else ""
-    return closing(worst.verdict, worst.file + size, reason, counts)
+    return closing_block(worst.verdict, worst.file + size, reason, counts)
 
 
 def _totals(rows: Sequence[Row]) -> str:
@@ -148,15 +152,21 @@ def print_table(rows: Sequence[Row]) -> None:
     """Print a table of all files, then the reason for each verdict other than valid."""
     cells = [("verdict", "file", "operations", "holds", "counterexample")]
     cells += [
-        (r.verdict, as_shown(r.file), _number(r.operations), ", ".join(r.holds), _number(r.witness))
+        (
+            r.verdict,
+            escape_unprintable(r.file),
+            _format_optional_number(r.operations),
+            ", ".join(r.strongest_models),
+            _format_optional_number(r.counterexample_size),
+        )
         for r in rows
     ]
     visible_columns = [i for i in range(1, 5) if i < 3 or any(row[i] for row in cells[1:])]
-    width = [min(WIDE, max(len(row[i]) for row in cells)) for i in range(5)]
+    width = [min(MAX_COLUMN_WIDTH, max(len(row[i]) for row in cells)) for i in range(5)]
     for n, row in enumerate(cells):
         verdict = row[0].ljust(width[0])
         others = [
-            row[i].rjust(width[i]) if i in NUMBERS else row[i].ljust(width[i])
+            row[i].rjust(width[i]) if i in NUMERIC_COLUMNS else row[i].ljust(width[i])
             for i in visible_columns
         ]
         colour = COLOUR.get(row[0], "red") if n else None
@@ -175,7 +185,7 @@ def print_table(rows: Sequence[Row]) -> None:
         echo(_totals(rows))
 
 
-def _number(number: int | None) -> str:
+def _format_optional_number(number: int | None) -> str:
     return "" if number is None else str(number)
 
 
@@ -187,8 +197,8 @@ def print_json(row: Row) -> None:
         "why": row.why,
         "exit_code": row.exit_code,
         "operations": row.operations,
-        "holds": list(row.holds),
-        "witness": row.witness,
+        "holds": list(row.strongest_models),
+        "witness": row.counterexample_size,
         "witnesses": [
             {
                 "claim": name,
@@ -201,7 +211,8 @@ def print_json(row: Row) -> None:
         ],
         "violations": msgspec.to_builtins(row.results.violations),
         "claims": {
-            name: {"verdict": WORDS[valid], "why": why} for name, (valid, why) in row.claims.items()
+            name: {"verdict": VERDICT_NAMES[valid], "why": why}
+            for name, (valid, why) in row.claims.items()
         },
         "warnings": row.results.warnings,
         "notes": list(row.notes),
@@ -213,13 +224,19 @@ def print_csv(row: Row | None) -> None:
     """Print a row as CSV, or the header if `row` is None."""
     cells: Sequence[object] = COLUMNS
     if row is not None:
-        cells = (_text(row.file, "./"), row.verdict, row.operations, " ".join(row.holds),
-                 row.witness, _text(row.why, " "))  # fmt: skip
+        cells = (
+            _escape_formula(row.file, "./"),
+            row.verdict,
+            row.operations,
+            " ".join(row.strongest_models),
+            row.counterexample_size,
+            _escape_formula(row.why, " "),
+        )
     line = io.StringIO()
     csv.writer(line, lineterminator="").writerow(cells)
     echo(line.getvalue())
 
 
-def _text(text: str, before: str) -> str:
+def _escape_formula(text: str, before: str) -> str:
     """Prefix the text with `before` if a spreadsheet would otherwise treat it as a formula."""
-    return (before if text.startswith(("=", "+", "-", "@")) else "") + as_shown(text)
+    return (before if text.startswith(("=", "+", "-", "@")) else "") + escape_unprintable(text)

@@ -11,14 +11,14 @@ from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group
 from harness.campaigns.hunt.page import PAGE
 from harness.campaigns.selftest import NO_BUG, SearchResult
 from harness.cli.output import screen
-from harness.cli.output.screen import closing, copyable, paragraph
+from harness.cli.output.screen import closing_block, copyable_line, paragraph
 from harness.cli.output.text import LiveLine
 from harness.cli.output.verdict import check_lines, print_checks
 from harness.errors import HarnessError
-from harness.history.sentences import counted, listed
-from harness.printing import Styled, echo, shown
+from harness.history.sentences import format_count, join_with_and
+from harness.printing import Styled, display_path, echo
 from harness.results import Run
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 from harness.violations.titles import title
 
 
@@ -31,12 +31,12 @@ class HuntProgress:
 
     def on_progress(self, state: HuntState, shrinking: int) -> None:
         if shrinking:
-            failures = counted(shrinking, "failure")
-            self._line(f"{_totals(state)}; minimizing {failures}", self._trials)
+            failures = format_count(shrinking, "failure")
+            self._line(f"{_totals(state)}; minimizing {failures}", self._minimization_progress)
         else:
             self._line(_totals(state))
 
-    def _trials(self) -> str:
+    def _minimization_progress(self) -> str:
         """Return the number of each minimization's current trial, which its worker has written."""
         trials = []
         for path in sorted(self._folder.glob(f"*/{PROGRESS}")):
@@ -50,10 +50,12 @@ class HuntProgress:
         if screen.is_terminal():
             text = f"{group.what}: {group.headline}"
             screen.show(
-                copyable("minimal", shown(report)) if group.shrunk else paragraph(label, text)
+                copyable_line("minimal", display_path(report))
+                if group.shrunk
+                else paragraph(label, text)
             )
         elif group.shrunk:
-            echo(f"minimal  {shown(report)}")
+            echo(f"minimal  {display_path(report)}")
         else:
             echo(label, f"    {group.what}: {group.headline}")
         if screen.is_verbose() and not group.shrunk:
@@ -64,14 +66,17 @@ class HuntProgress:
 
 def _totals(state: HuntState) -> str:
     verdicts = ", ".join(f"{count} {word}" for word, count in state.verdicts.items() if count)
-    return f"{counted(state.runs, 'run')} in {state.spent_s:.0f} s: {verdicts or 'no verdict yet'}"
+    return (
+        f"{format_count(state.runs, 'run')} in {state.spent_s:.0f} s: "
+        f"{verdicts or 'no verdict yet'}"
+    )
 
 
 def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
     """Print the groups of failures, the totals, and the path of the hunt's page."""
-    crashes = f"a process exited unexpectedly in {counted(state.crashed, 'run')}"
+    crashes = f"a process exited unexpectedly in {format_count(state.crashed, 'run')}"
     if screen.is_terminal():
-        _print_screen(state, folder, crashes, interrupted=interrupted)
+        _print_for_terminal(state, folder, crashes, interrupted=interrupted)
         return
     rows = [("runs", "violation", "command to reproduce")]
     rows += [(str(group.times), group.what, group.command) for group in state.groups]
@@ -83,26 +88,26 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
     echo()
     echo(_totals(state))
     if state.crashed:
-        echo(f"crashed     {crashes}: {shown(folder / CRASHED)}")
+        echo(f"crashed     {crashes}: {display_path(folder / CRASHED)}")
     if state.error:
         echo(f"last error  {state.error}")
-    echo(f"report      {shown(folder / PAGE)}")
+    echo(f"report      {display_path(folder / PAGE)}")
 
 
-def _print_screen(state: HuntState, folder: Path, crashes: str, *, interrupted: bool) -> None:
+def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interrupted: bool) -> None:
     for group in state.groups:
         heading = Styled(f"{title(group.claim)} [{group.claim}]", bold=True)
-        text = f"{counted(group.times, 'run')}: {group.headline}"
+        text = f"{format_count(group.times, 'run')}: {group.headline}"
         failure = paragraph(Styled("failed", "red"), heading, text)
-        screen.show([()], failure, copyable("again", group.command))
+        screen.show([()], failure, copyable_line("again", group.command))
     echo()
     if state.crashed:
-        screen.show(paragraph("crashed", crashes, shown(folder / CRASHED)))
+        screen.show(paragraph("crashed", crashes, display_path(folder / CRASHED)))
     if state.error:
         screen.show(paragraph("error", f"most recent: {state.error}"))
-    verdict = WORDS[state.verdict(interrupted=interrupted)]
+    verdict = VERDICT_NAMES[state.verdict(interrupted=interrupted)]
     if state.groups:
-        kinds = counted(len(state.groups), "distinct failure")
+        kinds = format_count(len(state.groups), "distinct failure")
         reason = f"Found {kinds}. The first: {state.groups[0].headline}"
     elif state.conclusive_runs:
         reason = "No violation was found."
@@ -111,13 +116,17 @@ def _print_screen(state: HuntState, folder: Path, crashes: str, *, interrupted: 
     if interrupted:
         reason = f"Interrupted. {reason}"
     subject = f"{state.asked.spec.system}, {_totals(state)}"
-    screen.show(copyable("report", shown(folder / PAGE)), closing(verdict, subject, reason))
+    screen.show(
+        copyable_line("report", display_path(folder / PAGE)),
+        closing_block(verdict, subject, reason),
+    )
 
 
 def print_bug(result: SearchResult) -> None:
     """Print the outcome of the search for one deliberate bug on a terminal."""
     effort = (
-        f"{counted(result.runs, 'run')} ({result.unknown} unknown), {result.cpu_s:g} s of CPU time"
+        f"{format_count(result.runs, 'run')} ({result.unknown} unknown), "
+        f"{result.cpu_s:g} s of CPU time"
     )
     checks = ", ".join(result.claims)
     if result.accused:
@@ -129,11 +138,11 @@ def print_bug(result: SearchResult) -> None:
     elif result.found:
         label, text = Styled("found", "green"), f"detected by {checks}"
     else:
-        label, text = Styled("missed", "red"), f"triggered {counted(result.hits, 'time')}"
+        label, text = Styled("missed", "red"), f"triggered {format_count(result.hits, 'time')}"
     errors = [f"most recent error: {result.error}"] if result.error and not result.claims else []
     screen.show(paragraph(label, f"{result.bug}: {text}; {effort}", *errors))
     if label.text == "failed":
-        screen.show(copyable("again", result.command))
+        screen.show(copyable_line("again", result.command))
 
 
 def print_selftest(target: str, results: Sequence[SearchResult]) -> None:
@@ -141,10 +150,13 @@ def print_selftest(target: str, results: Sequence[SearchResult]) -> None:
     deliberate = [result for result in results if result.bug != NO_BUG]
     missed = [result.bug for result in deliberate if not result.found]
     without_bug = [result.found for result in results if result.bug == NO_BUG]
-    found = f"found {len(deliberate) - len(missed)} of {counted(len(deliberate), 'deliberate bug')}"
-    reasons = [f"Not found: {listed(missed, 5)}."] if missed else []
+    found = (
+        f"found {len(deliberate) - len(missed)} of "
+        f"{format_count(len(deliberate), 'deliberate bug')}"
+    )
+    reasons = [f"Not found: {join_with_and(missed, 5)}."] if missed else []
     for each in without_bug:
         reasons.append(f"{'A' if each else 'No'} violation was found with all bugs disabled.")
     verdict, colour = ("failed", "red") if missed or any(without_bug) else ("passed", "green")
     subject = f"{target}: {found}" if deliberate else target
-    screen.show(closing(verdict, subject, *reasons, colour=colour))
+    screen.show(closing_block(verdict, subject, *reasons, colour=colour))

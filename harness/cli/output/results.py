@@ -17,20 +17,20 @@ import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.output import screen
-from harness.cli.output.screen import VERBOSE, closing, copyable
+from harness.cli.output.screen import VERBOSE, closing_block, copyable_line
 from harness.cli.output.verdict import links, print_line, print_verdict
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
-from harness.history.sentences import counted, listed
-from harness.history.wording import named
-from harness.inputs import code as users_code
+from harness.history.sentences import format_count, join_with_and
+from harness.history.wording import label_faults
+from harness.inputs import user_errors as users_code
 from harness.inputs.files import create_folder_of
 from harness.judging.gate import Gate, Outcome, read_baseline
-from harness.printing import COLOUR, command_line, echo, echo_json, shown
+from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
 from harness.report.summary import Row, append_summary
 from harness.results import Run, is_replaceable
-from harness.verdicts import INTERRUPTED, PASSED, WORDS, worst
+from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst
 
 # `brief` is a matrix's form: like `line`, but with progress, and wrapped on a terminal.
 Form = Literal["text", "brief", "line", "json"]
@@ -101,7 +101,11 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
             return command(outputs=outputs, **given)
         except BaseException as e:
             expected = isinstance(e, HarnessError | Interrupted)
-            outputs.give_up(str(e) if expected else users_code.place(e) or users_code.said(e))
+            outputs.fail_unfinished_runs(
+                str(e)
+                if expected
+                else users_code.locate_user_error(e) or users_code.describe_exception(e)
+            )
             if isinstance(e, Interrupted) and outputs.explained_interruption:
                 return INTERRUPTED  # an error line would follow the verdict, which must be last
             raise
@@ -126,7 +130,7 @@ def _refuse_unwritable(option: str, path: Path) -> None:
 
 
 @dataclass
-class _Begun:
+class _AnnouncedRun:
     """A planned or running run. `suite` is None until the run ends."""
 
     name: str
@@ -138,8 +142,8 @@ class _Begun:
     def seconds(self) -> float:
         return time.monotonic() - self.clock
 
-    def written(self) -> Suite:
-        return self.suite or _failed(self, "the run did not finish")
+    def junit_suite(self) -> Suite:
+        return self.suite or _error_suite(self, "the run did not finish")
 
 
 @dataclass
@@ -160,47 +164,47 @@ class Outputs:
     finished: list[Outcome] = field(default_factory=list)
     explained_interruption: bool = False
     _checked: list[tuple[Results, Run, RunRecord]] = field(default_factory=list)
-    _runs: list[_Begun] = field(default_factory=list)
+    _runs: list[_AnnouncedRun] = field(default_factory=list)
     _rows: int = 0
 
-    def begin(self, *names: str) -> int:
+    def announce_runs(self, *names: str) -> int:
         """Register upcoming runs by their test names, and return the index of the first."""
-        self._runs += [_Begun(name) for name in names]
+        self._runs += [_AnnouncedRun(name) for name in names]
         self._write_junit()
         return len(self._runs) - len(names)
 
     def started(self, index: int) -> None:
         """Record the start time of a registered run."""
-        self._runs[index] = _Begun(self._runs[index].name)
+        self._runs[index] = _AnnouncedRun(self._runs[index].name)
 
     def failed(self, index: int, why: str) -> None:
         """Record that a run ended with an error instead of a verdict."""
         run = self._runs[index]
-        run.suite = _failed(run, why)
+        run.suite = _error_suite(run, why)
         self._write_junit()
         self._write_row(Row(run.name, None, "error", why, ""), [])
         if self.form == "json":
             echo_json({"test": run.name, "verdict": "error", "why": why})
 
-    def give_up(self, why: str) -> None:
+    def fail_unfinished_runs(self, why: str) -> None:
         """Report every unfinished run as an error."""
         if not self._runs:
-            self.begin("harness")
+            self.announce_runs("harness")
         for index, run in enumerate(self._runs):
             if run.suite is None:
                 self.failed(index, why)
 
     def add(self, index: int, results: Results, folder: Run) -> Outcome:
         """Print and write a run that has a verdict; return its outcome."""
-        record, report, run = folder.read_record(), shown(folder.report), self._runs[index]
+        record, report, run = folder.read_record(), display_path(folder.report), self._runs[index]
         spec = record.spec
         outcome = self.gate.outcome(spec, results)
         self.finished.append(outcome)
         self._checked.append((results, folder, record))
         properties = {
-            "seed": str(spec.seed), "verdict": WORDS[results.valid], "report": report,
+            "seed": str(spec.seed), "verdict": VERDICT_NAMES[results.valid], "report": report,
             "again": record.command, "version": record.target.version,
-            "faults": named(spec.faults, results.tested),
+            "faults": label_faults(spec.faults, results.tested),
         }  # fmt: skip
         run.suite = Suite(
             name=run.name, results=results, properties=properties, began=run.at,
@@ -209,11 +213,11 @@ class Outputs:
         self._write_junit()
         again = "" if results.valid is True else record.command
         passes = outcome.code == PASSED
-        word = WORDS[results.valid]
+        word = VERDICT_NAMES[results.valid]
         row = Row(run.name, spec.seed, word, outcome.headline, report, again, passes)
-        self._write_row(row, [*_weaker(spec.faults, results), *outcome.notes])
+        self._write_row(row, [*_weakened_fault_notes(spec.faults, results), *outcome.notes])
         if self.form == "json":
-            echo_json(_document(record, results, outcome, folder))
+            echo_json(_json_summary(record, results, outcome, folder))
         else:
             self._print(results, folder, record, outcome)
         return outcome
@@ -238,19 +242,27 @@ class Outputs:
         """Print the verdict on the recorded part of an interrupted run, if it has one, and return
         the error to raise. JSON, JUnit and the summary still report the run as an error."""
         if not folder.report.exists():
-            advice = f" before a verdict; check the history with `harness check {_quoted(folder)}`"
+            advice = (
+                f" before a verdict; check the history with `harness check {_quoted_path(folder)}`"
+            )
             return Interrupted(f"interrupted{advice if folder.history.exists() else ''}")
         if self.form == "text":
-            earlier = [f"Earlier runs: {self._counts()}. {self._seeds()}"] if self._checked else []
+            earlier = (
+                [f"Earlier runs: {self._verdict_counts()}. {self._invalid_seeds()}"]
+                if self._checked
+                else []
+            )
             with contextlib.suppress(HarnessError):
                 results, record = folder.read_results(), folder.read_record()
                 print_verdict(results, folder, record, remarks=earlier, interrupted=True)
                 self.explained_interruption = screen.is_terminal()
-        return Interrupted(f"interrupted; the report of the partial run is {shown(folder.report)}")
+        return Interrupted(
+            f"interrupted; the report of the partial run is {display_path(folder.report)}"
+        )
 
     def interrupted_between_runs(self) -> Interrupted:
         """Summarize the finished runs of a series on a terminal, and return the error to raise."""
-        runs = counted(len(self._checked), "run")
+        runs = format_count(len(self._checked), "run")
         if self.form == "text" and screen.is_terminal():
             echo()
             self.close(f"{runs} finished", with_links=True, interrupted=True)
@@ -260,11 +272,11 @@ class Outputs:
     def end(self) -> None:
         """Write the JUnit file if its destination can be written only once, such as a pipe."""
         if self.junit is not None and not is_replaceable(self.junit):
-            write_junit(self.junit, [run.written() for run in self._runs])
+            write_junit(self.junit, [run.junit_suite() for run in self._runs])
 
     def _write_junit(self) -> None:
         if self.junit is not None and is_replaceable(self.junit):
-            write_junit(self.junit, [run.written() for run in self._runs])
+            write_junit(self.junit, [run.junit_suite() for run in self._runs])
 
     def _write_row(self, row: Row, notes: list[str]) -> None:
         if self.summary is not None:
@@ -277,7 +289,7 @@ class Outputs:
             return
         runs = f"{len(self._checked)} runs"
         if self.form == "line" or not screen.is_terminal():
-            echo(f"{runs}: {self._counts()}")
+            echo(f"{runs}: {self._verdict_counts()}")
             return
         echo()
         self.close(runs, with_links=True)
@@ -289,60 +301,64 @@ class Outputs:
         `errors`: the number of runs that ended without a verdict. An `interrupted` series is at
         best unknown."""
         valid = worst(results.valid for results, _, _ in self._checked)
-        reasons = [f"{counted(errors, 'run')} ended with an error."] if errors else []
+        reasons = [f"{format_count(errors, 'run')} ended with an error."] if errors else []
         worst_runs = [run for run in self._checked if run[0].valid == valid and valid is not True]
         for results, folder, record in worst_runs[:1]:
             if with_links:
                 paths = links(folder, record)
-                screen.show(*(copyable(label, paths[label]) for label in ("report", "again")))
+                screen.show(*(copyable_line(label, paths[label]) for label in ("report", "again")))
             which = f"{record.spec.directory_name}, seed {record.spec.seed}"
-            reasons.append(f"First {WORDS[valid]} run ({which}): {results.headline or results.why}")
+            reasons.append(
+                f"First {VERDICT_NAMES[valid]} run ({which}): {results.headline or results.why}"
+            )
         if len({record.spec.directory_name for _, _, record in self._checked}) == 1:
-            reasons.append(self._seeds() if len(worst_runs) > 1 else "")
+            reasons.append(self._invalid_seeds() if len(worst_runs) > 1 else "")
         if interrupted:
             valid = worst([valid, UNKNOWN])
             reasons.insert(0, "Interrupted.")
         elif worst_runs and not errors and all(each.code == PASSED for each in self.finished):
             reasons.append("Every run passes, because of --expect, --baseline or --allow-unknown.")
-        totals = ": ".join(filter(None, (runs, self._counts())))
-        screen.show(closing("error" if errors else WORDS[valid], totals, *reasons))
+        totals = ": ".join(filter(None, (runs, self._verdict_counts())))
+        screen.show(closing_block("error" if errors else VERDICT_NAMES[valid], totals, *reasons))
 
-    def _counts(self) -> str:
-        words = [WORDS[results.valid] for results, _, _ in self._checked]
+    def _verdict_counts(self) -> str:
+        words = [VERDICT_NAMES[results.valid] for results, _, _ in self._checked]
         return ", ".join(f"{words.count(word)} {word}" for word in COLOUR if word in words)
 
-    def _seeds(self) -> str:
+    def _invalid_seeds(self) -> str:
         seeds = [str(record.spec.seed) for r, _, record in self._checked if r.valid is False]
-        return f"Invalid seeds: {listed(seeds, MAX_SEEDS)}." if seeds else ""
+        return f"Invalid seeds: {join_with_and(seeds, MAX_SEEDS)}." if seeds else ""
 
 
-def _quoted(folder: Run) -> str:
-    return command_line([shown(folder.path)])
+def _quoted_path(folder: Run) -> str:
+    return command_line([display_path(folder.path)])
 
 
-def _failed(run: _Begun, why: str) -> Suite:
+def _error_suite(run: _AnnouncedRun, why: str) -> Suite:
     claim = Verdict(valid=UNKNOWN, why=why)
     results = Results(valid=UNKNOWN, why=why, expect="valid", claims={"run": claim})
     return Suite(name=run.name, results=results, began=run.at, seconds=run.seconds)
 
 
-def _weaker(faults: str, results: Results) -> list[str]:
+def _weakened_fault_notes(faults: str, results: Results) -> list[str]:
     """Return a note if the faults had a weaker effect than their names suggest."""
-    actual = named(faults, results.tested)
+    actual = label_faults(faults, results.tested)
     return [] if actual == faults else [f"faults {actual}"]
 
 
-def _document(record: RunRecord, results: Results, outcome: Outcome, folder: Run) -> dict[str, Any]:
+def _json_summary(
+    record: RunRecord, results: Results, outcome: Outcome, folder: Run
+) -> dict[str, Any]:
     """Return the JSON object that `--json` prints for a run."""
     return {
         "test": record.spec.directory_name,
         "seed": record.spec.seed,
-        "verdict": WORDS[results.valid],
+        "verdict": VERDICT_NAMES[results.valid],
         "headline": outcome.headline,
         "why": outcome.why,
         "exit_code": outcome.code,
         "claims": {
-            name: {"verdict": WORDS[claim.valid], "judged": claim.judged, "why": claim.why}
+            name: {"verdict": VERDICT_NAMES[claim.valid], "judged": claim.judged, "why": claim.why}
             for name, claim in results.claims.items()
         },
         "tested": msgspec.to_builtins(results.tested),

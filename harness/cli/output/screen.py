@@ -11,7 +11,7 @@ from typing import Any, Final, TextIO
 import click
 
 from harness.errors import HarnessError
-from harness.printing import COLOUR, Styled, as_shown, echo
+from harness.printing import COLOUR, Styled, echo, escape_unprintable
 
 Line = Sequence[str | Styled]  # the arguments of `echo`
 
@@ -43,28 +43,30 @@ def is_terminal(stream: TextIO | None = None) -> bool:
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
-def size(stream: TextIO | None = None) -> os.terminal_size:
+def terminal_size(stream: TextIO | None = None) -> os.terminal_size:
     """Return the size of a stream's terminal. COLUMNS and LINES override it."""
     try:
         columns, lines = os.get_terminal_size((stream or sys.stdout).fileno())
     except (OSError, ValueError):
         columns = lines = 0
-    return os.terminal_size((_number("COLUMNS") or columns or 80, _number("LINES") or lines or 24))
+    return os.terminal_size(
+        (_int_from_env("COLUMNS") or columns or 80, _int_from_env("LINES") or lines or 24)
+    )
 
 
-def _number(variable: str) -> int:
+def _int_from_env(variable: str) -> int:
     text = os.environ.get(variable, "")
     return int(text) if text.isdecimal() else 0
 
 
-def wrapped(text: str, indent: int = 0, stream: TextIO | None = None) -> list[str]:
+def wrap_text(text: str, indent: int = 0, stream: TextIO | None = None) -> list[str]:
     """Split text into rows at spaces. A word that is longer than a row, such as a path, stays whole
     so that it can be copied."""
     from rich.console import Console  # imported lazily: piped output does not need it
     from rich.text import Text
 
-    width = max(MIN_TEXT_WIDTH, min(MAX_WIDTH, size(stream).columns) - indent)
-    rows = Text(as_shown(text), overflow="ignore").wrap(Console(), width)
+    width = max(MIN_TEXT_WIDTH, min(MAX_WIDTH, terminal_size(stream).columns) - indent)
+    rows = Text(escape_unprintable(text), overflow="ignore").wrap(Console(), width)
     return [row.plain.rstrip() for row in rows]
 
 
@@ -73,13 +75,13 @@ def paragraph(label: str | Styled, *texts: str | Styled) -> list[Line]:
     rows: list[str | Styled] = []
     for text in texts:
         if isinstance(text, Styled):
-            rows += [text._replace(text=row) for row in wrapped(text.text, INDENT)]
+            rows += [text._replace(text=row) for row in wrap_text(text.text, INDENT)]
         else:
-            rows += wrapped(text, INDENT)
+            rows += wrap_text(text, INDENT)
     return [(*_label(label if number == 0 else ""), row) for number, row in enumerate(rows)]
 
 
-def copyable(label: str, text: str) -> list[Line]:
+def copyable_line(label: str, text: str) -> list[Line]:
     """Return a label and a path or command in a single line. The terminal may fold the line, but
     copies it without a line break."""
     return [(*_label(label), text)]
@@ -89,14 +91,16 @@ def _label(label: str | Styled) -> Line:
     return label, " " * max(1, INDENT - len(label if isinstance(label, str) else label.text))
 
 
-def closing(verdict: str, subject: str, *reasons: str, colour: str | None = None) -> list[Line]:
+def closing_block(
+    verdict: str, subject: str, *reasons: str, colour: str | None = None
+) -> list[Line]:
     """Return the block that ends a command's output: a rule, the verdict, and its reasons."""
     colour = colour or COLOUR.get(verdict, "red")
     rows = []
     for text in filter(None, (subject, *reasons)):
-        whole = wrapped(text, INDENT)
+        whole = wrap_text(text, INDENT)
         rows += whole if len(whole) <= MAX_REASON_ROWS else [*whole[: MAX_REASON_ROWS - 1], "..."]
-    rule = Styled("=" * min(MAX_WIDTH, size().columns), colour)
+    rule = Styled("=" * min(MAX_WIDTH, terminal_size().columns), colour)
     return [(rule,), *paragraph(Styled(verdict, colour, bold=True), *rows)]
 
 
@@ -104,9 +108,9 @@ def height(lines: Iterable[Line]) -> int:
     """Return the number of terminal rows that lines occupy."""
     from rich.cells import cell_len
 
-    columns = size().columns
+    columns = terminal_size().columns
     texts = ("".join(p if isinstance(p, str) else p.text for p in line) for line in lines)
-    return sum(max(1, -(-cell_len(as_shown(text)) // columns)) for text in texts)
+    return sum(max(1, -(-cell_len(escape_unprintable(text)) // columns)) for text in texts)
 
 
 def show(*blocks: Iterable[Line]) -> None:
@@ -123,18 +127,19 @@ def echo_prose(text: str, *, err: bool = False) -> None:
         echo(text, err=err)
         return
     # A command in backticks must stay in one line to be copied, so its spaces are hidden from the
-    # wrapping. `as_shown` leaves the private-use character alone, and it is one cell wide.
+    # wrapping. `escape_unprintable` leaves the private-use character alone, and it is one cell
+    # wide.
     hidden, parts = "\ue000", text.split("`")
     if len(parts) % 2 and hidden not in text:
         parts[1::2] = [part.replace(" ", hidden) for part in parts[1::2]]
-        rows = [row.replace(hidden, " ") for row in wrapped("`".join(parts), stream=stream)]
+        rows = [row.replace(hidden, " ") for row in wrap_text("`".join(parts), stream=stream)]
     else:
-        rows = wrapped(text, stream=stream)
+        rows = wrap_text(text, stream=stream)
     for row in rows:
         echo(row, err=err)
 
 
-class Lasting:
+class PipeSafeStdout:
     """A wrapper of stdout that ignores broken pipes, as after `| head -1`, so that the command
     still writes its files and returns its exit code. Other write errors raise `HarnessError`.
     """
@@ -145,20 +150,20 @@ class Lasting:
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._stream, name)
         # click writes to `buffer` directly if the stream's encoding is ASCII.
-        return Lasting(found) if name == "buffer" else found
+        return PipeSafeStdout(found) if name == "buffer" else found
 
     def write(self, text: str) -> int:
         if text != "":  # click probes streams with an empty write, and ignores errors
-            with self._going_on():
+            with self._ignore_broken_pipe():
                 self._stream.write(text)
         return len(text)
 
     def flush(self) -> None:
-        with self._going_on():
+        with self._ignore_broken_pipe():
             self._stream.flush()
 
     @contextmanager
-    def _going_on(self) -> Iterator[None]:
+    def _ignore_broken_pipe(self) -> Iterator[None]:
         try:
             yield
         except OSError as e:

@@ -12,10 +12,10 @@ from unicodedata import combining, east_asian_width
 import click
 
 from harness.cli.output import screen
-from harness.cli.output.screen import Lasting as Lasting  # was defined here
+from harness.cli.output.screen import PipeSafeStdout as PipeSafeStdout  # was defined here
 from harness.printing import COLOUR as COLOUR  # was defined here
-from harness.printing import as_line
-from harness.printing import shown as shown  # was defined here
+from harness.printing import display_path as display_path  # was defined here
+from harness.printing import format_safe_line
 
 RESULTS = click.option(
     "--results",
@@ -27,7 +27,7 @@ RESULTS = click.option(
 )
 
 PLAIN_EVERY_S = 10.0
-QUIET_S = 2.0  # a step shows its elapsed time once it has taken this long
+SHOW_ELAPSED_AFTER_S = 2.0  # a step shows its elapsed time once it has taken this long
 TICK_S = 0.5
 ERASE = "\r\x1b[2K"
 INTERRUPTED = "finishing (Ctrl-C again to quit): "
@@ -44,14 +44,14 @@ class LiveLine:
     def __init__(self, *, quiet: bool = False) -> None:
         self._on_terminal = screen.is_terminal(sys.stderr)
         self._quiet = quiet
-        self._told = self._since = monotonic()
+        self._last_printed_at = self._since = monotonic()
         self._text = self._prefix = ""
         self._detail: Callable[[], str] = str
         self._lock = threading.Lock()
         # A running simulation replaces the clock, so neither Event nor time.sleep works here.
         self._running = threading.Lock()
         self._running.acquire()
-        threading.Thread(target=self._count, daemon=True).start()
+        threading.Thread(target=self._refresh_elapsed_time, daemon=True).start()
 
     def __enter__(self) -> LiveLine:
         return self
@@ -74,11 +74,11 @@ class LiveLine:
         """Acknowledge Ctrl-C at the next update. This is safe to call in a signal handler."""
         self._prefix = INTERRUPTED if self._on_terminal else ""
 
-    def _count(self) -> None:
+    def _refresh_elapsed_time(self) -> None:
         while not self._running.acquire(timeout=TICK_S):
             with self._lock:
                 elapsed_s = monotonic() - self._since
-                if self._text and elapsed_s >= QUIET_S:
+                if self._text and elapsed_s >= SHOW_ELAPSED_AFTER_S:
                     self._show(self._text + self._detail(), f"  {elapsed_s:.0f} s")
                 elif self._text and self._prefix:
                     self._show(self._text)
@@ -91,15 +91,18 @@ class LiveLine:
     def _show(self, text: str, elapsed: str = "") -> None:
         if self._on_terminal:
             # The elapsed time is the only part that moves, so a long text must not displace it.
-            columns = screen.size(sys.stderr).columns - 1 - len(elapsed)
-            line = _fitting(as_line(text and self._prefix + text), columns) + elapsed
+            columns = screen.terminal_size(sys.stderr).columns - 1 - len(elapsed)
+            line = (
+                _truncate_to_width(format_safe_line(text and self._prefix + text), columns)
+                + elapsed
+            )
             click.echo(f"{ERASE}{line}", nl=False, err=True, color=True)
-        elif text and monotonic() - self._told >= PLAIN_EVERY_S:
-            self._told = monotonic()
-            click.echo(as_line(text + elapsed).strip(), err=True)
+        elif text and monotonic() - self._last_printed_at >= PLAIN_EVERY_S:
+            self._last_printed_at = monotonic()
+            click.echo(format_safe_line(text + elapsed).strip(), err=True)
 
 
-def _fitting(line: str, columns: int) -> str:
+def _truncate_to_width(line: str, columns: int) -> str:
     """Truncate a line to the terminal's width, because a wrapped row would not be erased."""
     for index, character in enumerate(line):
         columns -= 0 if combining(character) else 1 + (east_asian_width(character) in "WF")

@@ -8,14 +8,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from harness.cli.output import screen
-from harness.cli.output.screen import Line, closing, copyable, paragraph
+from harness.cli.output.screen import Line, closing_block, copyable_line, paragraph
 from harness.history.record import Results, RunRecord, Verdict
-from harness.history.sentences import counted
-from harness.history.wording import named
-from harness.printing import COLOUR, Styled, command_line, echo, shown
+from harness.history.sentences import format_count
+from harness.history.wording import label_faults
+from harness.printing import COLOUR, Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.spec import APPLICATION
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 from harness.violations.titles import title
 
 MAX_TERMS: Final = 5  # primary terms whose lost writes are listed
@@ -41,21 +41,25 @@ def print_verdict(
         interrupted: Whether Ctrl-C stopped the run. The closing block then says so first.
     """
     if screen.is_terminal():
-        reasons = [_interruption(results) * interrupted, results.headline or results.why, *remarks]
-        _print_screen(results, folder, record, known, reasons)
+        reasons = [
+            _interruption_notice(results) * interrupted,
+            results.headline or results.why,
+            *remarks,
+        ]
+        _print_for_terminal(results, folder, record, known, reasons)
         return
     _print_first_line(results, record)
     if results.headline is not None:
         echo(f"  {results.headline}")
     for label, texts in (
-        ("program", _program(results, record)),
+        ("program", _application_lines(results, record)),
         ("drawn", _random_choices(record)),
-        ("tested", _tested(results)),
-        ("lost", _lost(results)),
+        ("tested", _coverage_lines(results)),
+        ("lost", _lost_write_lines(results)),
     ):
         for text in texts:
             echo(f"  {label:8}  {text}")
-    print_checks(_checks(results, record))
+    print_checks(_checks_to_list(results, record))
     for warning in results.warnings:
         echo(f"  warning   {warning}")
     for label, text in links(folder, record).items():
@@ -64,26 +68,34 @@ def print_verdict(
         echo(f"  known     {note}")
 
 
-def _print_screen(
+def _print_for_terminal(
     results: Results, folder: Run, record: RunRecord, known: Sequence[str], reasons: Sequence[str]
 ) -> None:
     """Print the failures in full and the verdict last. Context is added while the screen has rows
     left for it."""
-    checks, verbose = _checks(results, record), screen.is_verbose()
+    checks, verbose = _checks_to_list(results, record), screen.is_verbose()
     paths = links(folder, record)
-    replay = copyable("replay", paths.pop("replay")) if "replay" in paths else []
-    tested = _labelled("tested", _tested(results)) + _labelled("random", _random_choices(record))
+    replay = copyable_line("replay", paths.pop("replay")) if "replay" in paths else []
+    tested = _labelled_paragraphs("tested", _coverage_lines(results)) + _labelled_paragraphs(
+        "random", _random_choices(record)
+    )
     anomalies = [] if verbose else _anomalies(checks)
     notes = [
-        *_labelled("program", _program(results, record)),
-        *_labelled(Styled("warning", "yellow"), results.warnings),
-        *_labelled("known", known),
+        *_labelled_paragraphs("program", _application_lines(results, record)),
+        *_labelled_paragraphs(Styled("warning", "yellow"), results.warnings),
+        *_labelled_paragraphs("known", known),
     ]
-    failures = check_lines(checks) + _labelled(Styled("lost", "red"), _lost(results))
-    where = [line for label, text in paths.items() for line in copyable(label, text)]
-    subject = _subject(results, record)
-    end = closing(WORDS[results.valid], subject, *reasons, check_counts(checks))
-    spare = screen.size().lines - PROMPT_ROWS - screen.height([*notes, *failures, (), *where, *end])
+    failures = check_lines(checks) + _labelled_paragraphs(
+        Styled("lost", "red"), _lost_write_lines(results)
+    )
+    where = [line for label, text in paths.items() for line in copyable_line(label, text)]
+    subject = _describe_run(results, record)
+    end = closing_block(VERDICT_NAMES[results.valid], subject, *reasons, check_counts(checks))
+    spare = (
+        screen.terminal_size().lines
+        - PROMPT_ROWS
+        - screen.height([*notes, *failures, (), *where, *end])
+    )
     for optional in (tested, anomalies, replay):
         # A valid verdict means little without its scope, so the scope is then always shown.
         required = verbose or (optional is tested and results.valid is True)
@@ -94,26 +106,26 @@ def _print_screen(
     screen.show(tested, anomalies, notes, failures, [()], where, replay, end)
 
 
-def _interruption(results: Results) -> str:
+def _interruption_notice(results: Results) -> str:
     outcome = "A check failed" if results.valid is False else "No check failed"
     return f"Interrupted. {outcome} on the operations recorded so far."
 
 
-def _labelled(label: str | Styled, texts: Iterable[str]) -> list[Line]:
+def _labelled_paragraphs(label: str | Styled, texts: Iterable[str]) -> list[Line]:
     return [line for text in texts for line in paragraph(label, text)]
 
 
 def _status(check: Verdict) -> str:
     if not check.judged:
         return "measured"
-    return {"valid": "passed", "invalid": "failed"}.get(WORDS[check.valid], "unknown")
+    return {"valid": "passed", "invalid": "failed"}.get(VERDICT_NAMES[check.valid], "unknown")
 
 
 def _title(check_id: str, check: Verdict) -> str:
     return title(check_id, decided=_status(check) in ("passed", "failed"))
 
 
-def _check(check_id: str, check: Verdict) -> list[Line]:
+def _check_paragraph(check_id: str, check: Verdict) -> list[Line]:
     status = _status(check)
     heading = Styled(f"{_title(check_id, check)} [{check_id}]", bold=True)
     return paragraph(Styled(status, STATUSES[status]), heading, check.why)
@@ -122,7 +134,7 @@ def _check(check_id: str, check: Verdict) -> list[Line]:
 def _anomalies(checks: Mapping[str, Verdict]) -> list[Line]:
     """Return the measurements that found an anomaly, although it does not affect the verdict."""
     found = {name: each for name, each in checks.items() if not each.judged and each.valid is False}
-    return [line for name, check in found.items() for line in _check(name, check)]
+    return [line for name, check in found.items() for line in _check_paragraph(name, check)]
 
 
 def check_lines(checks: Mapping[str, Verdict]) -> list[Line]:
@@ -133,7 +145,7 @@ def check_lines(checks: Mapping[str, Verdict]) -> list[Line]:
         for status in wanted
         for name, check in checks.items()
         if _status(check) == status
-        for line in _check(name, check)
+        for line in _check_paragraph(name, check)
     ]
 
 
@@ -149,7 +161,7 @@ def check_counts(checks: Mapping[str, Verdict]) -> str:
 def print_checks(checks: Mapping[str, Verdict]) -> None:
     """Print a line for each check, for piped output. `--verbose` appends the titles."""
     for name, check in checks.items():
-        mark = WORDS[check.valid] if check.judged else "measured"
+        mark = VERDICT_NAMES[check.valid] if check.judged else "measured"
         suffix = f" [{_title(name, check)}]" if screen.is_verbose() else ""
         echo(f"  {mark:8}  {name}: {check.why}", suffix)
 
@@ -158,30 +170,33 @@ def print_line(results: Results, record: RunRecord, *, wrap: bool = False) -> No
     """Print the verdict of a run and its reason in one line, or with `wrap` in one paragraph."""
     reason = f": {results.headline}" if results.valid is not True and results.headline else ""
     if wrap:
-        word = WORDS[results.valid]
+        word = VERDICT_NAMES[results.valid]
         label = Styled(word, COLOUR[word], bold=True)
-        screen.show(paragraph(label, _subject(results, record) + reason))
+        screen.show(paragraph(label, _describe_run(results, record) + reason))
     else:
         _print_first_line(results, record, reason)
 
 
 def links(folder: Run, record: RunRecord) -> dict[str, str]:
     """Return the report's path and the commands that repeat a run, by their labels."""
-    found = {"report": shown(folder.report), "again": command_line(shlex.split(record.command))}
+    found = {
+        "report": display_path(folder.report),
+        "again": command_line(shlex.split(record.command)),
+    }
     if folder.hashes.exists():
-        found["replay"] = command_line(["harness", "replay", shown(folder.path)])
+        found["replay"] = command_line(["harness", "replay", display_path(folder.path)])
     return found
 
 
 def _print_first_line(results: Results, record: RunRecord, more: str = "") -> None:
-    word = WORDS[results.valid]
-    echo(Styled(word, COLOUR[word], bold=True), f"  {_subject(results, record)}{more}")
+    word = VERDICT_NAMES[results.valid]
+    echo(Styled(word, COLOUR[word], bold=True), f"  {_describe_run(results, record)}{more}")
 
 
-def _subject(results: Results, record: RunRecord) -> str:
+def _describe_run(results: Results, record: RunRecord) -> str:
     spec = record.spec
     driver = "" if spec.driver is None else f" through {spec.driver}"
-    faults = _faults(record, results)
+    faults = _describe_faults(record, results)
     return (
         f"{spec.system} {spec.workload}{driver}, faults {faults}, seed {spec.seed}"
         + (f", {record.target.version}" if record.target.version else "")
@@ -189,19 +204,21 @@ def _subject(results: Results, record: RunRecord) -> str:
     )
 
 
-def _faults(record: RunRecord, results: Results) -> str:
+def _describe_faults(record: RunRecord, results: Results) -> str:
     if record.spec.plan is None:
-        return named(record.spec.nemesis, results.tested)
-    return f"{named(','.join(record.faults), results.tested) or 'none'} of {record.spec.plan}"
+        return label_faults(record.spec.nemesis, results.tested)
+    return (
+        f"{label_faults(','.join(record.faults), results.tested) or 'none'} of {record.spec.plan}"
+    )
 
 
-def _checks(results: Results, record: RunRecord) -> dict[str, Verdict]:
+def _checks_to_list(results: Results, record: RunRecord) -> dict[str, Verdict]:
     """Return the checks without the application's exit code, which has its own line."""
     own_line = APPLICATION if record.spec.application is not None else None
     return {name: check for name, check in results.claims.items() if name != own_line}
 
 
-def _program(results: Results, record: RunRecord) -> list[str]:
+def _application_lines(results: Results, record: RunRecord) -> list[str]:
     if record.spec.application is None or APPLICATION not in results.claims:
         return []
     return [f"{record.spec.application}: {results.claims[APPLICATION].why}"]
@@ -211,20 +228,20 @@ def _random_choices(record: RunRecord) -> list[str]:
     spec = record.spec
     if spec.world is None:
         return []
-    return [f"{counted(spec.node_count, 'node')}, faults {','.join(record.faults)}"]
+    return [f"{format_count(spec.node_count, 'node')}, faults {','.join(record.faults)}"]
 
 
-def _tested(results: Results) -> list[str]:
+def _coverage_lines(results: Results) -> list[str]:
     from harness.report.scope import lines  # here, because `harness check` does not need it
 
     return [] if results.tested is None else lines(results.tested, results)
 
 
-def _lost(results: Results) -> list[str]:
+def _lost_write_lines(results: Results) -> list[str]:
     from harness.report.data import lost_writes
 
     terms = [str(term) for term in lost_writes(results)]
     if len(terms) <= MAX_TERMS:
         return terms
-    others = counted(len(terms) - MAX_TERMS, "other primary term")
+    others = format_count(len(terms) - MAX_TERMS, "other primary term")
     return [*terms[:MAX_TERMS], f"more writes in {others}; the report lists them all"]

@@ -12,7 +12,7 @@ from typing import Any, Final
 from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.ports import LOOPBACK
 from harness.host import Address
-from harness.inputs.addresses import is_socket, shown
+from harness.inputs.addresses import format_server_address, is_socket
 from harness.native._core import Traffic
 
 BACKLOG: Final = 512
@@ -117,7 +117,7 @@ class Link:
         try:
             upstream = await connected(self.to)
             if not is_socket(self.to):
-                self.origins.add(shown(upstream.getsockname()[:2]))
+                self.origins.add(format_server_address(upstream.getsockname()[:2]))
             if secured is not None:
                 upstream = await secured.to_server(upstream, self.to[0])
         except OSError:

@@ -17,7 +17,7 @@ from typing import Any
 
 from harness.errors import UsageError
 from harness.inputs.addresses import is_ipv6
-from harness.inputs.typed import listed
+from harness.inputs.quantities import split_list
 from harness.printing import echo
 
 SSH_G_TIMEOUT_S = 10.0
@@ -43,7 +43,7 @@ class Login:
 def parse_hosts(text: str) -> list[Login]:
     """Return the hosts in `[user@]host[:port],…`; raises `UsageError`."""
     logins = []
-    for part in listed(text):
+    for part in split_list(text):
         user, _, address = part.removeprefix("ssh://").rpartition("@")
         settings = _HOST.fullmatch(f"[{address}]" if is_ipv6(address) else address)
         if settings is None or "@" in user:

@@ -1,6 +1,6 @@
 // The native fast path for a node's client sockets. It reads all ready sockets in one batch, serves
 // GETs, and holds replies until the log has committed the writes that they reveal. See
-// targets/servers/front.py for the design.
+// targets/servers/fast_path.py for the design.
 //
 // All that it knows about a connection is whether it is idle, meaning that Python has no request or
 // reply in flight for it. Requests of an idle connection may be served here. Everything else is

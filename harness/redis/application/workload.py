@@ -18,25 +18,25 @@ from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.checks import (
+    AcknowledgedWritesChecker,
     Analyzer,
-    KeptWrites,
     LinearizableReplies,
 )
-from harness.redis.application.checking.confirmed import WithConfirmation, model_defects
-from harness.redis.application.checking.connections import Interrupted, SentAgain
+from harness.redis.application.checking.confirmation_results import WithConfirmation, model_defects
+from harness.redis.application.checking.connections import InterruptionChecker, RetriedWritesChecker
 from harness.redis.application.checking.coverage_check import EnoughWritesChecked
-from harness.redis.application.checking.replicas import ValuesOfReplicas
+from harness.redis.application.checking.replicas import ReplicaValuesChecker
 from harness.redis.application.confirmation.step import confirm
-from harness.redis.application.recording.compaction import InterningDecoder, shorten
-from harness.redis.application.running.phase import apply, environment_of, recorded_on_request
-from harness.redis.application.running.program import program_of
+from harness.redis.application.recording.compaction import InterningDecoder, remove_long_values
+from harness.redis.application.running.phase import apply, environment_of, record_user_programs
+from harness.redis.application.running.program import find_executable
 from harness.redis.application.running.variables import variables
 from harness.redis.checkers.client_cache import FreshCache
-from harness.redis.checkers.driver import CallerOutages, OncePerCall
+from harness.redis.checkers.driver import AtMostOnceChecker, CallerOutages
 from harness.redis.client import Form, RedisConnection
 from harness.redis.drivers import command_of
 from harness.redis.drivers.calls import CACHE, COMMANDS, REPEATABLE
-from harness.redis.drivers.phase import call
+from harness.redis.drivers.phase import run_driver_phase
 from harness.running.context import RunContext
 from harness.running.phases import PHASES, Phase, recording_phases
 from harness.running.resolving import model_of_commands
@@ -61,21 +61,21 @@ class Application(Workload):
     @staticmethod
     def by_driver(name: str, options: WorkloadOptions) -> Application:
         """Return the workload of this name for `--driver`. Raises `UsageError`."""
-        return Driven(name, options)
+        return DriverWorkload(name, options)
 
     @staticmethod
     def check_program(spec: Spec) -> None:
         """Raise `UsageError` if the program of `--application` or `--driver` is not found."""
         if spec.application is not None:
-            program_of(spec.application)
+            find_executable(spec.application)
         if spec.driver is not None:
-            program_of(command_of(spec.driver), "--driver")
+            find_executable(command_of(spec.driver), "--driver")
 
     def phases(self, spec: Spec) -> Sequence[Phase]:
         return PHASES if spec.application is None else recording_phases(apply)
 
     def recording(self, run: RunContext) -> AbstractAsyncContextManager[None]:
-        return recorded_on_request(run)
+        return record_user_programs(run)
 
     def variables(self, run: RunContext) -> dict[str, str]:
         return variables(environment_of(run), run.target)
@@ -90,7 +90,7 @@ class Application(Workload):
         return model_defects(recorded)
 
     def redact(self, history: Path) -> None:
-        shorten(history, self._model)
+        remove_long_values(history, self._model)
 
     def notes(self) -> Sequence[str]:
         unjudged: Sequence[str] = self._model.unjudged
@@ -104,15 +104,15 @@ class Application(Workload):
     def claims(self) -> dict[str, Checker]:
         return {
             **self.claims_of_database(),
-            "replica-values": ValuesOfReplicas(self._model),
-            "interrupted": Interrupted(),
-            "sent-again": SentAgain(),
+            "replica-values": ReplicaValuesChecker(self._model),
+            "interrupted": InterruptionChecker(),
+            "sent-again": RetriedWritesChecker(),
         }
 
     def claims_of_database(self) -> dict[str, Checker]:
         """Return the checks of the database's behavior, which share one analysis."""
         return {
-            "kept-writes": WithConfirmation(KeptWrites(self.analyzer)),
+            "kept-writes": WithConfirmation(AcknowledgedWritesChecker(self.analyzer)),
             "linearizable": WithConfirmation(LinearizableReplies(self.analyzer)),
             "judged-keys": EnoughWritesChecked(self.analyzer),
         }
@@ -128,7 +128,7 @@ class Application(Workload):
         )
 
 
-class Driven(Application):
+class DriverWorkload(Application):
     """Checks a client library, in addition to the properties of an application.
 
     The driver must execute each call at most once, and return the server's reply to its caller. In
@@ -146,11 +146,11 @@ class Driven(Application):
         self.name = name
 
     def phases(self, spec: Spec) -> Sequence[Phase]:
-        return recording_phases(call)
+        return recording_phases(run_driver_phase)
 
     def claims(self) -> dict[str, Checker]:
         # A driver's calls are recorded, so they replace the connection-based heuristics.
-        own: dict[str, Checker] = {"driver": OncePerCall(self.analyzer, REPEATABLE)}
+        own: dict[str, Checker] = {"driver": AtMostOnceChecker(self.analyzer, REPEATABLE)}
         if self.name == CACHE:
             own = {"fresh-cache": FreshCache()}
         return {**self.claims_of_database(), **own, "callers": CallerOutages()}

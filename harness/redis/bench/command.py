@@ -9,12 +9,12 @@ import click
 
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command, Time
-from harness.printing import echo, shown
+from harness.printing import display_path, echo
 from harness.redis.bench.measure import Plan, measure
 from harness.redis.bench.page import YES_NO
 from harness.redis.bench.page import write as write_bench
-from harness.redis.bench.servers import choose
-from harness.redis.bench.shapes import shapes
+from harness.redis.bench.paper_comparison import compare_with_paper
+from harness.redis.bench.servers import parse_server_names
 from harness.results import plan_run
 from harness.spec import parse_counts
 
@@ -94,7 +94,7 @@ def command(
     fails, the page still has the earlier ones.
     """
     plan = Plan(
-        servers=choose(servers),
+        servers=parse_server_names(servers),
         clients=parse_counts("--clients", clients),
         sizes=parse_counts("--sizes", sizes),
         keys=keys,
@@ -113,7 +113,7 @@ def command(
 
         for results in measure(plan, say):
             page = write_bench(folder, results)
-    for shape in shapes(results):
+    for shape in compare_with_paper(results):
         echo(f"{YES_NO[shape.holds]:4} {shape.what}: {shape.here}")
-    echo(f"page  {shown(page)}")
+    echo(f"page  {display_path(page)}")
     return 0

@@ -89,7 +89,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     writes: Latency
 
 
-class Spike(msgspec.Struct, frozen=True, kw_only=True):
+class SnapshotLatencies(msgspec.Struct, frozen=True, kw_only=True):
     """The latencies at a fixed request rate, around a snapshot from `begins_s` to `ends_s`.
 
     Attributes:
@@ -108,11 +108,11 @@ class Spike(msgspec.Struct, frozen=True, kw_only=True):
         begins_s, ends_s = self.begins_s - SLICE_S, self.ends_s + SLICE_S
         return sorted(ms for at_s, ms in self.longest if (begins_s <= at_s <= ends_s) == within)
 
-    def worst(self, *, within: bool) -> float:
+    def max_latency_ms(self, *, within: bool) -> float:
         """Return the longest latency during the snapshot, or before and after it, in ms."""
         return max(self._slices(within), default=0.0)
 
-    def usual(self) -> float:
+    def baseline_latency_ms(self) -> float:
         """Return the 95th percentile of the intervals' maxima outside the snapshot, in ms."""
         slices = self._slices(False)
         return slices[len(slices) * 95 // 100] if slices else 0.0
@@ -138,7 +138,7 @@ class Results(msgspec.Struct, kw_only=True):
     machine: str
     versions: dict[str, str] = {}
     points: list[Point] = []
-    spikes: list[Spike] = []
+    spikes: list[SnapshotLatencies] = []
     away: list[RemoteLogPoint] = []
 
 
@@ -184,7 +184,7 @@ def measure(plan: Plan, progress: Progress) -> Iterator[Results]:
 
 
 def _measure(plan: Plan, progress: Progress) -> Iterator[Results]:
-    results = Results(plan=plan, machine=_machine())
+    results = Results(plan=plan, machine=_describe_machine())
     # Measure the log latency first, because the later benchmarks leave the disk busy.
     if REFERENCE in plan.servers:
         results.away = asyncio.run(_measure_remote_log(progress))
@@ -201,7 +201,7 @@ def _measure(plan: Plan, progress: Progress) -> Iterator[Results]:
             yield results
 
 
-def _machine() -> str:
+def _describe_machine() -> str:
     """Describe the machine's CPUs and memory."""
     memory = ""
     if hasattr(os, "sysconf") and "SC_PHYS_PAGES" in os.sysconf_names:
@@ -236,7 +236,7 @@ def _measure_points(
                 yield point
 
 
-def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Spike:
+def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> SnapshotLatencies:
     """Take a snapshot under a fixed-rate load, and record the latencies."""
     fill(server, plan.spike_mb * 10**6 // BALLAST_BYTES, BALLAST_BYTES, "ballast:%09d")
     os.sync()  # so that these writes don't disturb the measurement
@@ -285,7 +285,7 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Spike:
     if server.name != REFERENCE:
         with server.client() as client:
             fork_ms = client.info("stats")["latest_fork_usec"] / 1000
-    return Spike(
+    return SnapshotLatencies(
         server=server.name, memory_mb=memory / 1e6, begins_s=begins, ends_s=ends,
         longest=longest, fork_ms=fork_ms,
     )  # fmt: skip

@@ -7,9 +7,9 @@ from typing import Any
 
 from markupsafe import Markup
 
-from harness.redis.bench.measure import MIXES, Latency, Point, Results, Spike
+from harness.redis.bench.measure import MIXES, Latency, Point, Results, SnapshotLatencies
+from harness.redis.bench.paper_comparison import PaperComparison, compare_with_paper
 from harness.redis.bench.plots import colour, plot
-from harness.redis.bench.shapes import Shape, shapes
 from harness.report.template import rendered
 from harness.results import Run, write_json, write_whole
 
@@ -32,7 +32,7 @@ def render(results: Results) -> str:
         Path(__file__).with_name("bench.html.j2"),
         results=results,
         plan=plan,
-        shapes=[_shape_row(shape) for shape in shapes(results)],
+        shapes=[_paper_comparison_row(shape) for shape in compare_with_paper(results)],
         sizes=[_size_section(results, size) for size in plan.sizes],
         spikes=[_snapshot_plot(spike) for spike in results.spikes],
         away=_remote_log_plot(results),
@@ -41,7 +41,7 @@ def render(results: Results) -> str:
     )
 
 
-def _shape_row(shape: Shape) -> dict[str, Any]:
+def _paper_comparison_row(shape: PaperComparison) -> dict[str, Any]:
     return {**shape._asdict(), "word": YES_NO[shape.holds], "mark": MARKS[shape.holds]}
 
 
@@ -82,7 +82,7 @@ def _plots(results: Results, points: list[Point]) -> list[Markup]:
     ]  # fmt: skip
 
 
-def _snapshot_plot(spike: Spike) -> Markup:
+def _snapshot_plot(spike: SnapshotLatencies) -> Markup:
     title = f"{spike.server}: maximum latency per 50 ms interval, in ms"
     return plot(
         title, {spike.server: spike.longest}, size=WIDE, x_label="seconds", logarithmic=True,

@@ -20,17 +20,17 @@ def colour(name: str, index: int = 0) -> str:
     return COLOURS.get(name, ("#d9730d", "#2f6fde", "#a84bc4")[index % 3])
 
 
-def _linear(low: float, high: float, start: float, end: float) -> Scale:
+def _linear_scale(low: float, high: float, start: float, end: float) -> Scale:
     span = (high - low) or 1.0
     return lambda value: start + (end - start) * (value - low) / span
 
 
-def _logarithmic(low: float, high: float, start: float, end: float) -> Scale:
-    inner = _linear(math.log10(low), math.log10(high), start, end)
+def _log_scale(low: float, high: float, start: float, end: float) -> Scale:
+    inner = _linear_scale(math.log10(low), math.log10(high), start, end)
     return lambda value: inner(math.log10(max(value, low)))
 
 
-def _number(value: float) -> str:
+def _format_tick(value: float) -> str:
     if value >= 1e6:
         return f"{value / 1e6:g}M"
     return f"{value / 1e3:g}k" if value >= 1e3 else f"{value:g}"
@@ -69,15 +69,15 @@ def plot(
     width, height = size
     bottom, right = height - BOTTOM, width - RIGHT
     y_min, y_max, ticks = _y_axis(lines, logarithmic)
-    y = (_logarithmic if logarithmic else _linear)(y_min, y_max, bottom, TOP)
+    y = (_log_scale if logarithmic else _linear_scale)(y_min, y_max, bottom, TOP)
     x_values = [x for points in lines.values() for x, _ in points] or [0.0, 1.0]
     if x_ticks:
         positions = {value: float(i) for i, value in enumerate(x_ticks)}
-        inner = _linear(0, max(1, len(positions) - 1), LEFT + 8, right - 8)
+        inner = _linear_scale(0, max(1, len(positions) - 1), LEFT + 8, right - 8)
         x: Scale = lambda value: inner(positions[value])  # noqa: E731
         marks = list(x_ticks)
     else:
-        x = _linear(min(x_values), max(x_values), LEFT, right)
+        x = _linear_scale(min(x_values), max(x_values), LEFT, right)
         step = nice_step(max(x_values) - min(x_values), 10)
         first = math.ceil(min(x_values) / step)
         marks = [step * i for i in range(first, math.floor(max(x_values) / step) + 1)]
@@ -92,12 +92,12 @@ def plot(
         parts.append(
             f'<line class="grid" x1="{LEFT}" x2="{right}" y1="{y(tick):.1f}" y2="{y(tick):.1f}"/>'
             f'<text class="tick" x="{LEFT - 6}" y="{y(tick) + 4:.1f}" text-anchor="end">'
-            f"{_number(tick)}</text>"
+            f"{_format_tick(tick)}</text>"
         )
     for mark in marks:
         parts.append(
             f'<text class="tick" x="{x(mark):.1f}" y="{bottom + 15}" text-anchor="middle">'
-            f"{_number(mark)}</text>"
+            f"{_format_tick(mark)}</text>"
         )
     parts.append(
         f'<text class="tick" x="{(LEFT + right) / 2:.1f}" y="{height - 4}" text-anchor="middle">'
@@ -112,7 +112,7 @@ def plot(
         if dots:
             parts += [
                 f'<circle cx="{x(at):.1f}" cy="{y(value):.1f}" r="3" fill="{stroke}">'
-                f"<title>{escape(name)}: {_number(at)}, {value:,.3g}</title></circle>"
+                f"<title>{escape(name)}: {_format_tick(at)}, {value:,.3g}</title></circle>"
                 for at, value in points
             ]
     return Markup("\n".join([*parts, "</svg>"]))

@@ -80,7 +80,7 @@ class Server:
         return total
 
 
-def choose(text: str) -> list[str]:
+def parse_server_names(text: str) -> list[str]:
     """Return the servers of a comma-separated list. Raises `UsageError` if one can't be run."""
     names = [name.strip() for name in text.split(",") if name.strip()]
     for name in names:
@@ -118,7 +118,9 @@ def running(
         for name in names:
             folder = where / name
             folder.mkdir(parents=True)
-            server = _memorydb(folder, options) if name == REFERENCE else _vanilla(name, folder)
+            server = (
+                _memorydb(folder, options) if name == REFERENCE else _stock_server(name, folder)
+            )
             if python is not None and name == REFERENCE:
                 server.commands = {n: [python, *argv[1:]] for n, argv in server.commands.items()}
             servers.append(server)
@@ -132,7 +134,7 @@ def running(
             process.wait()
 
 
-def _vanilla(name: str, folder: Path) -> Server:
+def _stock_server(name: str, folder: Path) -> Server:
     binary = find_server(name)
     (port,) = free_ports(1)
     argv = [
@@ -171,7 +173,7 @@ def _memorydb(folder: Path, options: Sequence[str]) -> Server:
     return Server(REFERENCE, version, port, folder, commands, azs)
 
 
-def serves(port: int) -> bool:
+def is_primary_serving(port: int) -> bool:
     """Return whether a primary serves at this port."""
     with contextlib.suppress(rx.RedisError, OSError), redis.Redis(port=port) as client:
         return bool(client.role()[0] == b"master")
@@ -182,7 +184,7 @@ def _await_primary(server: Server) -> None:
     deadline = time.monotonic() + STARTUP_TIMEOUT_S
     while time.monotonic() < deadline:
         server.check()
-        if serves(server.port):
+        if is_primary_serving(server.port):
             return
         time.sleep(0.05)
     raise EnvironmentFailed(
@@ -207,7 +209,7 @@ def snapshot(server: Server) -> Iterator[None]:
     # Each process follows the first AZ, so reversing gives the snapshotter another AZ than the
     # node.
     azs = [w for az in reversed(server.azs[1::2]) for w in ("--az", az)]
-    store = _store(server)
+    store = _snapshot_store_path(server)
     argv = _command_line("snapshotter", "s1", port, azs)
     process = server.run("s1", [*argv, "--snapshots", str(store), "--every", "1"])
     server.processes.append(process)
@@ -224,7 +226,7 @@ def snapshot(server: Server) -> Iterator[None]:
         shutil.rmtree(store, ignore_errors=True)
 
 
-def _store(server: Server) -> Path:
+def _snapshot_store_path(server: Server) -> Path:
     memory = Path("/dev/shm")
     return memory / server.folder.parent.name if memory.is_dir() else server.folder / "snapshots"
 
@@ -235,4 +237,4 @@ def snapshot_done(server: Server) -> bool:
     if server.name != REFERENCE:
         with server.client() as client:
             return not client.info("persistence")["rdb_bgsave_in_progress"]
-    return any(_store(server).glob("*snapshot-*.rdb"))
+    return any(_snapshot_store_path(server).glob("*snapshot-*.rdb"))

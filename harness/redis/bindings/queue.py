@@ -49,7 +49,7 @@ FIRST_PUSH = "RENAMENX"  # the variant for the first element, because the key mu
 VIA_TEMPORARY_LIST = frozenset({"LMOVE", FIRST_PUSH})  # variants that use a temporary list
 # The client abandons one in this many blocking pops, but only in variants where the server retains
 # the popped element.
-LEAVES_EVERY = 8
+ABANDON_EVERY = 8
 ABANDON_AFTER_S = 0.1
 WRONG_TYPE_EVERY = 4  # one in this many BLMOVEs has a target of the wrong type
 
@@ -104,7 +104,7 @@ class RedisQueue(Queue):
         return PushesAndPops(
             self.options.reads_or(POPS_PERCENT),
             ways=self.ways(),
-            elements=self._elements,
+            elements=self._elements_per_queue,
             pushes=pushes,
             first=first,
             looks_percent=POLL_PERCENT if self._can_list_clients else 0,
@@ -137,7 +137,7 @@ class RedisQueue(Queue):
 
     def keys_of(self, op: Op) -> list[str]:
         """Return the queue, and the list that BLMOVE moves elements to."""
-        name = self._name(op.value[0])
+        name = self._queue_key(op.value[0])
         return [name, f"{name}taken"]
 
     def other_keys(self) -> Iterable[str]:
@@ -214,12 +214,12 @@ class RedisQueue(Queue):
 
     # --- pops
 
-    async def _wait(self, connection: RedisConnection, op: Op, *command: Any) -> Any:
+    async def _call_blocking(self, connection: RedisConnection, op: Op, *command: Any) -> Any:
         """Send a blocking command under a client name that `_blocked_operations` recognizes.
 
         Some clients time out early, but only in variants where the server retains the element.
         """
-        abandons = op.index % LEAVES_EVERY == 0 and self.holder(op.how or "") is not None
+        abandons = op.index % ABANDON_EVERY == 0 and self.holder(op.how or "") is not None
         async with asyncio.timeout(
             ABANDON_AFTER_S if abandons and self._can_list_clients else None
         ):
@@ -253,7 +253,7 @@ class RedisQueue(Queue):
                 self._other_keys[destination] = None
                 replies.ok("SET", await connection.call("SET", destination, "no list"))
             move = command, name, destination, "LEFT", "RIGHT", POP_TIMEOUT_S
-            return self._values.number(command, await self._wait(connection, op, *move))
+            return self._values.number(command, await self._call_blocking(connection, op, *move))
         if command == "LPOP":
             return self._values.number(command, await connection.call(command, name))
         names = keys_to_block_on(op, name)
@@ -261,7 +261,7 @@ class RedisQueue(Queue):
             arguments: Sequence[Any] = (POP_TIMEOUT_S, len(names), *names, "LEFT")
         else:
             arguments = (*names, POP_TIMEOUT_S)
-        popped = await self._wait(connection, op, command, *arguments)
+        popped = await self._call_blocking(connection, op, command, *arguments)
         if popped is None:
             return None
         popped_key, element = replies.array(command, popped, length=2)
@@ -277,7 +277,7 @@ class RedisQueue(Queue):
 
     def effects(self, op: Op) -> list[Effect]:
         if op.f == "push" and op.how in VIA_TEMPORARY_LIST:
-            name = self._name(op.value[0])
+            name = self._queue_key(op.value[0])
             return [(op.how or "", self._temporary_list(name, element_of(op)), name)]
         return super().effects(op)
 
@@ -286,7 +286,7 @@ class RedisQueue(Queue):
 
     def _may_be_moved(self, element: int) -> bool:
         """Return whether an element may have been pushed through a temporary list."""
-        first = element % self._elements == 0
+        first = element % self._elements_per_queue == 0
         return element >= 0 and (first or PUSHES[element % len(PUSHES)] in VIA_TEMPORARY_LIST)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
 from harness.history.operations import Op
-from harness.redis.bindings import log_claims, old_keys
+from harness.redis.bindings import cold_keys, log_claims
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.register import Register
@@ -31,10 +31,10 @@ class RedisRegister(Register):
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._values = options.values
-        self._old = old_keys.OldKeys(options)
+        self._old = cold_keys.ColdKeys(options)
 
     def generator(self) -> Generator:
-        return self._old.among(super().generator())
+        return self._old.mix_into(super().generator())
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
@@ -45,7 +45,7 @@ class RedisRegister(Register):
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         """Return the SET of an operation; a compare-and-set that saw another value has none."""
         key, value = op.value
-        if key >= old_keys.FIRST_BATCH:
+        if key >= cold_keys.FIRST_BATCH:
             return [] if op.f == "read" else [self._old.last_write(key)]
         if op.f == "read" or (op.f != "write" and len(value) == 3 and value[2] != value[0]):
             return []
@@ -54,7 +54,7 @@ class RedisRegister(Register):
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         key, value = op.value
-        if key >= old_keys.FIRST_BATCH:
+        if key >= cold_keys.FIRST_BATCH:
             return [self._old.last_write(key)] if op.f == "read" and value is not None else []
         seen = value if op.f == "read" else value[2] if op.f != "write" else None
         return [] if seen is None else [("SET", f"{self.options.prefix}r{key}", str(seen))]
@@ -63,13 +63,13 @@ class RedisRegister(Register):
         key = op.value[0]
         return (
             self._old.names(key)
-            if key >= old_keys.FIRST_BATCH
+            if key >= cold_keys.FIRST_BATCH
             else [f"{self.options.prefix}r{key}"]
         )
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
-        if key >= old_keys.FIRST_BATCH:
+        if key >= cold_keys.FIRST_BATCH:
             return await self._old.apply(connection, op)
         name, values = f"{self.options.prefix}r{key}", self._values
         if op.f == "write":

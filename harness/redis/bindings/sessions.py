@@ -18,9 +18,9 @@ from harness.redis.bindings.write_variants import (
     FORMS,
     WOKEN,
     WRITE_VARIANTS,
-    move_when_pushed,
+    append_via_blocked_move,
     send_write,
-    source_of,
+    temporary_list_key,
 )
 from harness.redis.client import (
     Form,
@@ -58,16 +58,18 @@ class RedisSessions(Sessions):
             return op.completed("ok", value=[key, seen], role=role)
         length, stored = None, self.options.values.stored(value)
         if op.how == WOKEN:
-            await move_when_pushed(connection, name, value, stored)
+            await append_via_blocked_move(connection, name, value, stored)
         else:
             reply = await send_write(connection, op.how, "RPUSH", name, stored)
             if reply is not None:
                 length = replies.integer("RPUSH", reply, least=1)
         replica_count = self.options.replicas([name]) if value % WAIT_ONE_IN == 0 else 0
-        everywhere = replica_count > 0 and await self._reached_all(connection, name, replica_count)
+        everywhere = replica_count > 0 and await self._wait_for_all_replicas(
+            connection, name, replica_count
+        )
         return op.completed("ok", value=[key, [value, length]], everywhere=everywhere)
 
-    async def _reached_all(
+    async def _wait_for_all_replicas(
         self, connection: RedisConnection, name: str, replica_count: int
     ) -> bool:
         """Return whether WAIT confirmed this connection's writes on all replicas of the shard."""
@@ -81,4 +83,6 @@ class RedisSessions(Sessions):
         return self.options.is_everywhere(replies.integer("WAIT", reached, least=0), role, [name])
 
     def _effect(self, name: str, element: int) -> Effect:
-        return super()._effect(source_of(name, element) if element >= MOVED else name, element)
+        return super()._effect(
+            temporary_list_key(name, element) if element >= MOVED else name, element
+        )

@@ -54,7 +54,7 @@ class WriteCommands:
         elif self._values.number(command, reply) != number:
             raise WrongReply(command, reply, f"{number}, the element of the source list")
 
-    def logged(self, name: str, number: int) -> tuple[str, ...]:
+    def log_effect(self, name: str, number: int) -> tuple[str, ...]:
         """Return the effect that writing a number has in the log."""
         command, key, *_ = self.commands(name, number)[0]
         return command, key, str(number)
@@ -87,7 +87,7 @@ async def send_watched(
     keys = [read[1] for read in reads]
     try:
         if how == PIPELINE:
-            return await _in_one_write(connection, keys, reads, writes)
+            return await _send_watched_pipeline(connection, keys, reads, writes)
         seen = []
         if how == "one by one":
             for key, read in zip(keys, reads, strict=True):
@@ -105,7 +105,7 @@ async def send_watched(
         raise
 
 
-async def _in_one_write(
+async def _send_watched_pipeline(
     connection: RedisConnection,
     keys: Sequence[str],
     reads: Sequence[Sequence[Any]],
@@ -152,7 +152,7 @@ IN_PIPELINE: Final = "in a pipeline"
 BLOCK_TIMEOUT_S: Final = "0.01"
 
 
-async def in_pipeline(
+async def send_in_pipeline(
     connection: RedisConnection,
     private_key: str,
     commands: Sequence[Sequence[Any]],

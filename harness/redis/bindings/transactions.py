@@ -31,10 +31,10 @@ from harness.redis.bindings.transaction_commands import (
     WATCH_VARIANTS,
     WriteCommands,
     abandon_transaction,
-    in_pipeline,
+    send_in_pipeline,
     send_watched,
 )
-from harness.redis.checkers.aborts import JustifiedAborts
+from harness.redis.checkers.watch_aborts import JustifiedAborts
 from harness.redis.client import Form, RedisConnection, replies, unwatched_transaction, with_role
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.list_append import ListAppend
@@ -65,7 +65,7 @@ class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
     def _read(self, ctx: Context) -> Op:
         if ctx.rng.randrange(2) or self.writes == "append":
             return super()._read(ctx)
-        return invocation(ctx, "mget", [self.group, _some_reads(ctx, 2)])
+        return invocation(ctx, "mget", [self.group, _random_reads(ctx, 2)])
 
     def _write(self, ctx: Context) -> Op:
         share, pick = ctx.rng.randrange(100), ctx.rng.choice
@@ -75,14 +75,14 @@ class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
             f, how = "watched", pick(WATCH_VARIANTS)
         else:
             f, how = "txn", pick(EXEC_VARIANTS)
-        steps = _some_reads(ctx, 1) if f == "watched" else []
+        steps = _random_reads(ctx, 1) if f == "watched" else []
         commands = LIST_WRITES if self.writes == "append" else REGISTER_WRITES
         # The variants have no reads, because a script that fails does not return them.
         steps += self._steps(ctx, reads=how is None, offset=lambda: pick(commands) * VALUE_RANGE)
         return invocation(ctx, f, [self.group, steps], how=how)
 
 
-def _some_reads(ctx: Context, least: int) -> list[Any]:
+def _random_reads(ctx: Context, least: int) -> list[Any]:
     return [
         ["r", k, None]
         for k in ctx.rng.sample(range(KEYS_PER_GROUP), ctx.rng.randint(least, KEYS_PER_GROUP))
@@ -111,7 +111,7 @@ class RedisTransactions(TransactionWorkload):
         self._executed: set[str] = set()
         self._other_keys: dict[str, None] = {}
 
-    def _on_group(self, group: int) -> Generator:
+    def _group_generator(self, group: int) -> Generator:
         # A function stays on the server, so use functions only on servers that the harness started.
         owned = self.options.owned
         script_variants = (
@@ -172,12 +172,14 @@ class RedisTransactions(TransactionWorkload):
         """Send a transaction by MULTI/EXEC; return its replies and the node's role."""
         group, steps = op.value
         if op.how == IN_PIPELINE:
-            private_key = f"{self._name(group, steps[0][1])}-{steps[0][2]}"
+            private_key = f"{self._key_name(group, steps[0][1])}-{steps[0][2]}"
             self._other_keys[private_key] = None
             is_durable = "fenced" in self.options.promises
-            return await in_pipeline(connection, private_key, commands, is_durable=is_durable), None
+            return await send_in_pipeline(
+                connection, private_key, commands, is_durable=is_durable
+            ), None
         slow = op.f == "txn" and steps[-1][2] % SLOW_ONE_IN == 0
-        pause_s, wrong, name = PAUSE_S if slow else 0.0, None, self._name(group, steps[0][1])
+        pause_s, wrong, name = PAUSE_S if slow else 0.0, None, self._key_name(group, steps[0][1])
         if op.how == WITH_ERROR:
             wrong = first_step_length
             commands = [
@@ -206,7 +208,7 @@ class RedisTransactions(TransactionWorkload):
 
     def _commands(self, group: int, step: Sequence[Any]) -> Sequence[tuple[Any, ...]]:
         kind, k, value = step
-        name = self._name(group, k)
+        name = self._key_name(group, k)
         if kind != "r":
             return self._writes.commands(name, value)
         return (("LRANGE", name, 0, -1) if self.writes == "append" else ("GET", name),)
@@ -233,7 +235,7 @@ class RedisTransactions(TransactionWorkload):
         return dict(sorted(Counter(variants).items()))
 
     def _effect(self, group: int, k: int, value: int) -> tuple[str, ...]:
-        return self._writes.logged(self._name(group, k), value)
+        return self._writes.log_effect(self._key_name(group, k), value)
 
 
 class RedisRwRegister(RwRegister, RedisTransactions):

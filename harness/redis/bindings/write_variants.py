@@ -62,17 +62,19 @@ async def send_write(connection: RedisConnection, how: str | None, *command: Any
     return await connection.call(*command)
 
 
-def source_of(key: str, number: int) -> str:
-    """Return the temporary list for `move_when_pushed`, in the same slot as `key`."""
+def temporary_list_key(key: str, number: int) -> str:
+    """Return the temporary list for `append_via_blocked_move`, in the same slot as `key`."""
     return f"{{{key}}}{number}"
 
 
-async def move_when_pushed(connection: RedisConnection, key: str, number: int, value: Any) -> None:
+async def append_via_blocked_move(
+    connection: RedisConnection, key: str, number: int, value: Any
+) -> None:
     """Append an element by a blocked BLMOVE, which a push on a second connection wakes.
 
     If the move does not complete, raises a connection error, because it may still happen later.
     """
-    source = source_of(key, number)
+    source = temporary_list_key(key, number)
     other = connection.another()
 
     async def push() -> None:

@@ -19,7 +19,7 @@ from harness.history.columns import OPEN
 from harness.history.faults import Tag, has_tag
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
 OVERTAKEN = TYPES["waiter-overtaken"]
@@ -88,7 +88,7 @@ def pop_end_indices(recorded: Recorded) -> dict[int, int]:
     return end_indices
 
 
-def exceeds_pops(entered: Sequence[int], ends: Sequence[int]) -> bool:
+def elements_outnumber_pops(entered: Sequence[int], ends: Sequence[int]) -> bool:
     """Return whether there are too few pops to account for the given elements.
 
     Each pop takes at most one element, and only if it ended after the element was pushed. `entered`
@@ -143,7 +143,7 @@ class BlockedClientOrder:
                 by_key.setdefault(p.invoke.value[0], []).append(p)
         compared = waited = nexts = 0
         for key, pairs in by_key.items():
-            queue = _Queue(key, pairs, findings, clocks, self._timeout_ms)
+            queue = _QueueHistory(key, pairs, findings, clocks, self._timeout_ms)
             compared += queue.check_order(samples)
             waited += queue.check_wakeups()
             nexts += queue.check_next(samples, fenced=recorded.fenced)
@@ -157,13 +157,14 @@ class BlockedClientOrder:
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"in {counted(compared, 'pair')} of blocked clients, the client that blocked first was "
+            f"in {format_count(compared, 'pair')} of blocked clients, the client that "
+            "blocked first was "
             "served first"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-class _Queue:
+class _QueueHistory:
     """The successful operations of one queue."""
 
     def __init__(
@@ -209,7 +210,7 @@ class _Queue:
                 self._findings.report(
                     OVERTAKEN,
                     [(earlier, f"pop {what}"), (later, f"pop {later.value[1]}"),
-                     *self._push_rows(later), *self._push_rows(earlier)],
+                     *self._push_report_rows(later), *self._push_report_rows(earlier)],
                     key=self._key, value=later.value[1], first=earlier, wrong=later,
                 )  # fmt: skip
         return len(compared)
@@ -329,6 +330,6 @@ class _Queue:
         rows = [(push, f"push {element}"), (waiter, description)]
         self._findings.report(type, rows, key=self._key, value=element, first=push, wrong=waiter)
 
-    def _push_rows(self, pop: Pair) -> list[tuple[Pair, str]]:
+    def _push_report_rows(self, pop: Pair) -> list[tuple[Pair, str]]:
         push = self._pushes.get(pop.value[1])
         return [] if push is None else [(push, f"push {pop.value[1]}")]

@@ -23,14 +23,14 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import DriverCall, TrafficSeen
 from harness.history.operations import NO_REPLY, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
-from harness.redis.application.checking.formatting import connection, connection_of
+from harness.history.sentences import format_count
+from harness.redis.application.checking.formatting import connection_label, connection_of
 from harness.redis.checkers.driver import calls_of
 from harness.redis.checkers.driver_effects import command_of, reply_to
 from harness.violations import TYPES
 
 STALE: Final = TYPES["cache-stale-value"]
-UNREAD: Final = TYPES["cache-value-never-read"]
+VALUE_NEVER_READ: Final = TYPES["cache-value-never-read"]
 # The time that a client is allowed for flushing its cache after its connection fails.
 FLUSH_GRACE_NS: Final = 1_000_000_000
 REDIRECT_ERRORS: Final = ("MOVED", "CLUSTERDOWN", "READONLY")
@@ -38,11 +38,11 @@ NEVER: Final = 1 << 62
 MIN_SAMPLES: Final = 20  # cache hits, and overwritten cached values, needed for a verdict
 
 
-def _sent(pair: Pair) -> int:
+def _invocation_time(pair: Pair) -> int:
     return pair.invoke.time
 
 
-def _ended(pair: Pair) -> int:
+def _completion_time(pair: Pair) -> int:
     return NEVER if pair.done is None else pair.done.time
 
 
@@ -51,10 +51,10 @@ def _ends_tracking(failed: Pair, read: Pair, write: Pair) -> bool:
     error = "" if failed.done is None else failed.done.error or ""
     if error.startswith(REDIRECT_ERRORS) and command_of(failed)[1] == command_of(read)[1]:
         return True
-    return error == NO_REPLY or _sent(failed) > _ended(write)
+    return error == NO_REPLY or _invocation_time(failed) > _completion_time(write)
 
 
-class _Traffic:
+class _TrafficIndex:
     """An index of the recorded commands, with each list in the order of sending.
 
     Each key has one writer, which writes each value once.
@@ -76,37 +76,44 @@ class _Traffic:
             elif ok and name == "SET":
                 self._writes.setdefault(args[0], []).append(pair)
 
-    def source(self, call: DriverCall) -> Pair | None:
+    def read_that_cached(self, call: DriverCall) -> Pair | None:
         """Return the last recorded read that fetched the value that a call returned."""
         reads = self._reads.get((call.command[1], str(call.value)), [])
-        at = bisect_right(reads, call.returned or NEVER, key=_sent)
+        at = bisect_right(reads, call.returned or NEVER, key=_invocation_time)
         return reads[at - 1] if at else None
 
-    def overwriting(self, read: Pair) -> Pair | None:
+    def first_overwrite(self, read: Pair) -> Pair | None:
         """Return the first write that certainly overwrote the value that a read fetched.
 
         Writes acknowledged before the read are skipped: missing those is the database's fault.
         """
         writes, value = self._writes.get(command_of(read)[1], []), str(reply_to(read))
-        at = bisect_left(writes, _sent(read), key=_ended)
+        at = bisect_left(writes, _invocation_time(read), key=_completion_time)
         origin = next(
             (w for w in writes[max(0, at - 1) : at + 1] if command_of(w)[2] == value), None
         )
-        after = _ended(read) if origin is None else min(_ended(origin), _ended(read))
-        return next((write for write in writes[at:] if _sent(write) > after), None)
+        after = (
+            _completion_time(read)
+            if origin is None
+            else min(_completion_time(origin), _completion_time(read))
+        )
+        return next((write for write in writes[at:] if _invocation_time(write) > after), None)
 
-    def barrier(self, read: Pair, write: Pair) -> tuple[int, Pair | None]:
+    def invalidation_barrier(self, read: Pair, write: Pair) -> tuple[int, Pair | None]:
         """Return the time by which the invalidation caused by `write` had certainly reached the
         connection of `read`, and the command that proves it.
         """
         answered = self._answered[connection_of(read)]
         failed = self._failed.get(connection_of(read), [])
         barriers: list[tuple[int, Pair | None]] = [(NEVER, None)]
-        at = bisect_right(answered, _ended(write), key=_sent)
-        barriers += [(_ended(each), each) for each in answered[at : at + 1]]
-        later = failed[bisect_right(failed, _sent(read), key=_sent) :]
+        at = bisect_right(answered, _completion_time(write), key=_invocation_time)
+        barriers += [(_completion_time(each), each) for each in answered[at : at + 1]]
+        later = failed[bisect_right(failed, _invocation_time(read), key=_invocation_time) :]
         revealing = islice((p for p in later if _ends_tracking(p, read, write)), 1)
-        barriers += [(max(_ended(p), _ended(write)) + FLUSH_GRACE_NS, p) for p in revealing]
+        barriers += [
+            (max(_completion_time(p), _completion_time(write)) + FLUSH_GRACE_NS, p)
+            for p in revealing
+        ]
         return min(barriers, key=lambda barrier: barrier[0])
 
 
@@ -122,7 +129,7 @@ class _DriverProgress:
         returned = [call.returned or NEVER for call in reversed(calls)]
         self._first = [*reversed([*accumulate(returned, min)]), NEVER]
 
-    def after(self, time: int) -> int:
+    def next_completion_after(self, time: int) -> int:
         return self._first[bisect_right(self._called, time)]
 
 
@@ -131,7 +138,7 @@ class FreshCache:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         calls = calls_of(recorded)
-        traffic, progress = _Traffic(recorded.pairs), _DriverProgress(calls)
+        traffic, progress = _TrafficIndex(recorded.pairs), _DriverProgress(calls)
         complete = all(event.what.whole for event in recorded.events.of(TrafficSeen))
         findings, counts = Findings(recorded), Counter(reads=0, cached=0)
         replaced: set[int] = set()
@@ -140,29 +147,33 @@ class FreshCache:
             if call.command[0] != "GET" or call.error is not None or call.returned is None:
                 continue
             counts["reads"] += 1
-            read = traffic.source(call)
+            read = traffic.read_that_cached(call)
             if read is None:
-                findings.report(UNREAD, keys=call.command[1:2], time=call.called, call=call)
-            if read is None or _ended(read) >= call.called:
+                findings.report(
+                    VALUE_NEVER_READ, keys=call.command[1:2], time=call.called, call=call
+                )
+            if read is None or _completion_time(read) >= call.called:
                 continue
             counts["cached"] += 1
-            write = traffic.overwriting(read)
+            write = traffic.first_overwrite(read)
             if write is None:
                 continue
-            invalidated_at, barrier = traffic.barrier(read, write)
+            invalidated_at, barrier = traffic.invalidation_barrier(read, write)
             replaced.add(write.invoke.index if barrier else -1)
-            longest_ns = max(longest_ns, call.called - _ended(write))
-            if barrier is not None and call.called > progress.after(progress.after(invalidated_at)):
+            longest_ns = max(longest_ns, call.called - _completion_time(write))
+            if barrier is not None and call.called > progress.next_completion_after(
+                progress.next_completion_after(invalidated_at)
+            ):
                 _report(findings, call, read, write, barrier)
         evidence = {**counts, "replaced": len(replaced - {-1}), "longest_s": longest_ns / 1e9}
         if findings:
-            return findings.verdict(evidence, f"in {counted(counts['cached'], 'cache hit')}, ")
+            return findings.verdict(evidence, f"in {format_count(counts['cached'], 'cache hit')}, ")
         overwritten = len(replaced - {-1})
         if min(counts["cached"], overwritten) < MIN_SAMPLES:
             why = (
                 "too little caching to check for stale values: the run had "
-                f"{counted(counts['cached'], 'cache hit')} and "
-                f"{counted(overwritten, 'cached value')} that a write replaced, and a verdict "
+                f"{format_count(counts['cached'], 'cache hit')} and "
+                f"{format_count(overwritten, 'cached value')} that a write replaced, and a verdict "
                 f"needs {MIN_SAMPLES} of each; enable client-side caching in the driver"
             )
             why = (
@@ -192,5 +203,5 @@ def _report(findings: Findings, call: DriverCall, read: Pair, write: Pair, barri
         wrong=barrier,
         call=call,
         write=write,
-        connection=connection(read),
+        connection=connection_label(read),
     )

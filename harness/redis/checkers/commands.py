@@ -12,7 +12,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.base import Model
 from harness.redis.checkers.unexplained_writes import without_tainted
 from harness.violations import TYPES
@@ -49,7 +49,7 @@ class ServerModel(Model, Protocol):
         """Return the state after a completed operation, as far as it is known."""
         ...
 
-    def could_answer(self, args: Sequence[str], reply_value: Any) -> bool:
+    def is_possible_reply_kind(self, args: Sequence[str], reply_value: Any) -> bool:
         """Return whether the command could return a reply of this type for any contents of its
         keys.
         """
@@ -107,7 +107,7 @@ class LinearizableCommands:
         verdict = check_expiring(recorded, model, expiries, pairs=rest, optional=True)
         self.unchecked = sum(p.type == "ok" for p in pairs) - sum(p.type == "ok" for p in rest)
         if verdict.valid is not False:
-            verdict.why += f"; {unchecked_after_writes(self.unchecked, 'operation')}"
+            verdict.why += f"; {describe_unchecked_count(self.unchecked, 'operation')}"
         return verdict
 
     def _unexplained_writes(self, pairs: Sequence[Pair]) -> list[Pair]:
@@ -122,14 +122,15 @@ class LinearizableCommands:
             (p, args, reply_value)
             for p in self.unexplained
             for args, reply_value in _commands_in(p.invoke.f, *p.value[1][:2])
-            if not error_in(reply_value) and not model.could_answer(args, freeze(reply_value))
+            if not error_in(reply_value)
+            and not model.is_possible_reply_kind(args, freeze(reply_value))
         ]
         found = [p for p, *_ in accepted] + [p for p in pairs if p.done and p.done.is_wrong_reply]
         examples = {model.name_of(args): reply_value for _, args, reply_value in accepted}
         for p in pairs:
             args = p.invoke.value[1][0]
             name = model.name_of(args) if p.type == "info" else None
-            if name in examples and not model.could_answer(args, freeze(examples[name])):
+            if name in examples and not model.is_possible_reply_kind(args, freeze(examples[name])):
                 found.append(p)
         return [p for p in found if p.invoke.f != "read"]
 
@@ -147,22 +148,23 @@ class LinearizableCommands:
         return [(group, key) for key in [*keys, *(args[1:2] if f == WATCHED else ())]]
 
 
-def unchecked_after_writes(count: int, what: str) -> str:
+def describe_unchecked_count(count: int, what: str) -> str:
     """Return a clause that says how many operations or scenarios could not be checked."""
     return (
-        f"{counted(count, what)} could not be checked, because an earlier write to the same keys "
+        f"{format_count(count, what)} could not be checked, because an earlier write "
+        "to the same keys "
         "got an unexpected reply and its effect is unknown"
     )
 
 
-def as_unknown(verdict: Verdict, unchecked: int, what: str) -> Verdict:
+def mark_verdict_unknown(verdict: Verdict, unchecked: int, what: str) -> Verdict:
     """Mark a verdict on unexplained replies as unknown, because the model may be wrong.
 
     It affects the run's verdict only if other replies went unchecked because of them.
     """
     verdict.judged, verdict.valid = unchecked > 0, UNKNOWN
     if unchecked:
-        verdict.why += f"; {unchecked_after_writes(unchecked, what)}"
+        verdict.why += f"; {describe_unchecked_count(unchecked, what)}"
     return verdict
 
 
@@ -187,7 +189,9 @@ class UnexplainedReplies:
                 reply=format_reply(reply_value),
             )
         if findings:
-            return as_unknown(findings.verdict({}), self._linearizable.unchecked, "operation")
+            return mark_verdict_unknown(
+                findings.verdict({}), self._linearizable.unchecked, "operation"
+            )
         return Verdict(
             valid=True,
             judged=False,
@@ -198,7 +202,7 @@ class UnexplainedReplies:
         )
 
 
-def effects_of(recorded: Recorded, model: ServerModel) -> dict[str, int]:
+def count_command_effects(recorded: Recorded, model: ServerModel) -> dict[str, int]:
     """Return how often each command had an effect, including zero counts.
 
     A command had an effect if it changed something, or if its reply differs from the reply for
@@ -266,7 +270,7 @@ def unexplained_replies(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]
                 freeze(reply_value) if isinstance(reply_value, list | tuple) else type(reply_value),
             )
             if key not in is_possible:
-                is_possible[key] = model.could_answer(args, freeze(reply_value))
+                is_possible[key] = model.is_possible_reply_kind(args, freeze(reply_value))
             if not is_possible[key]:
                 unexplained.append(p)
                 break

@@ -7,11 +7,11 @@ from typing import Final
 from harness.history.recorded import Recorded
 from harness.violations import TYPES
 
-EARLY: Final = TYPES["visible-before-durable"]
+VISIBLE_BEFORE_DURABLE: Final = TYPES["visible-before-durable"]
 SYNC: Final = "fsync_ms"  # the detail field of a fault that slows fsync on all disks
 
 
-class SlowSyncs:
+class SlowFsyncIntervals:
     """The intervals in which fsync had a known minimum duration on every disk.
 
     A write sent in such an interval needs an fsync that starts after it was sent.
@@ -40,7 +40,7 @@ class SlowSyncs:
         ]
         self.longest: int = max((sync for _, _, sync in self._times), default=0)
 
-    def durable(self, sent: int) -> int:
+    def earliest_durable_time(self, sent: int) -> int:
         """Return the earliest time at which a write sent at `sent` can be durable, in ns."""
         for begin, end, sync in self._times:
             if begin < sent < end:

@@ -11,31 +11,31 @@ from harness.checkers.durability.promotions import terms_of_primaries
 from harness.checkers.findings import Findings, Row
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
-from harness.history.dialogues import HANG_UP, Heard, steps_of, transcript_of
+from harness.history.dialogues import HANG_UP, StepResult, steps_of, transcript_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.redis.checkers.commands import (
-    as_unknown,
+    describe_unchecked_count,
     format_command,
     format_reply,
-    unchecked_after_writes,
+    mark_verdict_unknown,
 )
-from harness.redis.checkers.commit_time import SlowSyncs
-from harness.redis.checkers.dialogue_actions import (
+from harness.redis.checkers.commit_time import SlowFsyncIntervals
+from harness.redis.checkers.scenario_actions import (
     FLUSHES,
     UNKNOWN,
     ImpossibleReply,
     actions_of,
 )
-from harness.redis.checkers.dialogue_flushes import Flushes
-from harness.redis.checkers.dialogue_search import Circumstances, Search, SearchTooLarge
+from harness.redis.checkers.scenario_flushes import Flushes
+from harness.redis.checkers.scenario_search import ScenarioConditions, Search, SearchTooLarge
 from harness.violations import TYPES, ViolationType
 
-WRONG: Final = TYPES["dialogue-contradiction"]
-OUTLIVED: Final = TYPES["reply-after-clusterdown"]
+CONTRADICTION: Final = TYPES["dialogue-contradiction"]
+REPLY_AFTER_CLUSTERDOWN: Final = TYPES["reply-after-clusterdown"]
 UNEXPLAINED: Final = TYPES["dialogue-unexplained-reply"]
-EARLY: Final = TYPES["dialogue-visible-before-durable"]
+VISIBLE_BEFORE_DURABLE: Final = TYPES["dialogue-visible-before-durable"]
 LAG_US: Final = 40_000  # generous bound on delays in a fault-free simulated network
 # Consecutive fsyncs until a replica has a write; each takes up to twice the minimum.
 MAX_SYNCS_TO_REPLICATE: Final = 3
@@ -63,13 +63,17 @@ class LinearizableScenarios:
         self.unchecked = 0  # scenarios that pass only without the replies about tainted keys
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        clocks, syncs, findings = ClockErrors(recorded), SlowSyncs(recorded), Findings(recorded)
+        clocks, syncs, findings = (
+            ClockErrors(recorded),
+            SlowFsyncIntervals(recorded),
+            Findings(recorded),
+        )
         self._model.slack_ms = math.ceil(clocks.since(0) / 1e6)
         is_simulated = recorded.record is not None and recorded.record.environment.simulated
-        run = _Run(
-            Flushes(recorded), syncs if self._logged else None, _calm_until(recorded, syncs),
+        run = _SharedRunContext(
+            Flushes(recorded), syncs if self._logged else None, _fault_free_until(recorded, syncs),
             max(0, clocks.usual // 10**6 - SIMULATED_CLOCK_ERROR_MS) if is_simulated else 0,
-            _prompt_until(recorded, syncs) if self._logged else 0, self._closes,
+            _delays_bounded_until(recorded, syncs) if self._logged else 0, self._closes,
         )  # fmt: skip
         self.unexplained, self.unchecked = Findings(recorded), 0
         checked = undecided = replies = wrote = 0
@@ -90,10 +94,11 @@ class LinearizableScenarios:
         evidence = {"dialogues": checked, "replies": replies, "undecided": undecided}
         if findings:
             return findings.verdict(evidence)
-        unchecked = unchecked_after_writes(self.unchecked, "scenario")
+        unchecked = describe_unchecked_count(self.unchecked, "scenario")
         if not wrote or undecided * 100 > (checked + undecided) * MAX_UNDECIDED_PERCENT:
             why = (
-                f"{counted(undecided, 'multi-connection scenario')} had too many interleavings to "
+                f"{format_count(undecided, 'multi-connection scenario')} had too many "
+                "interleavings to "
                 "check, so the verdict is unknown"
                 if undecided
                 else (
@@ -104,11 +109,11 @@ class LinearizableScenarios:
             why = unchecked if self.unchecked and not undecided else why
             return Verdict(valid=UNDECIDED, why=why, evidence=evidence)
         why = (
-            f"all {replies:,} replies in {counted(checked, 'multi-connection scenario')} are "
+            f"all {replies:,} replies in {format_count(checked, 'multi-connection scenario')} are "
             "consistent with a single server that executes one command at a time"
         )
         why += (
-            (f"; {counted(undecided, 'other scenario')} had too many interleavings to check")
+            (f"; {format_count(undecided, 'other scenario')} had too many interleavings to check")
             if undecided
             else ""
         )
@@ -133,12 +138,12 @@ class UnexplainedScenarioReplies:
                 "of this server version"
             )
             return Verdict(valid=True, judged=False, why=why)
-        return as_unknown(
+        return mark_verdict_unknown(
             self._dialogues.unexplained.verdict({}), self._dialogues.unchecked, "scenario"
         )
 
 
-def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
+def _fault_free_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     """Return the start of the first fault other than slow fsync, or else the end of the run.
 
     Returns 0 if there was a failover without any such fault.
@@ -151,7 +156,7 @@ def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
     return min(times, default=recorded.ended_at)
 
 
-def _prompt_until(recorded: Recorded, syncs: SlowSyncs) -> int:
+def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     """Return until when message delays were bounded, or 0 if they never were.
 
     They are bounded in a simulation with the default network, as long as faults only slow down
@@ -172,7 +177,7 @@ def _prompt_until(recorded: Recorded, syncs: SlowSyncs) -> int:
     return min(others + changed, default=recorded.ended_at)
 
 
-class _Run(NamedTuple):
+class _SharedRunContext(NamedTuple):
     """The context that all scenarios of a run share.
 
     Attributes:
@@ -185,7 +190,7 @@ class _Run(NamedTuple):
     """
 
     flushes: Flushes
-    syncs: SlowSyncs | None
+    syncs: SlowFsyncIntervals | None
     calm_until: int
     spare_ms: int
     prompt_until: int
@@ -200,7 +205,7 @@ class _Scenario:
         is_excused: It passes only if keys are not checked after unexplained writes to them.
     """
 
-    def __init__(self, model: Any, pair: Pair, run: _Run) -> None:
+    def __init__(self, model: Any, pair: Pair, run: _SharedRunContext) -> None:
         assert pair.done is not None
         self._model = model
         self._pair = pair
@@ -233,50 +238,52 @@ class _Scenario:
         Returns whether a write was acknowledged. Raises `SearchTooLarge`.
         """
         if self._closes and self._transcript.outlived is not None:
-            self._report(findings, OUTLIVED, self._transcript.outlived)
+            self._report(findings, REPLY_AFTER_CLUSTERDOWN, self._transcript.outlived)
         try:
             search = self._search(len(self.answered))
         except ImpossibleReply as e:
-            self._report(findings, WRONG, e.step, required=e.expected)
+            self._report(findings, CONTRADICTION, e.step, required=e.expected)
             return False
-        holds, unexplained_steps = search.succeeds(), search.unexplained
+        holds, unexplained_steps = search.finds_linearization(), search.unexplained
         if not holds and search.unexplained_writes:
             self._tainting = list(search.unexplained_writes)
             search = self._search(len(self.answered))
-            holds = self.is_excused = search.succeeds()
+            holds = self.is_excused = search.finds_linearization()
             self._tainting = list(search.unexplained_writes)
             unexplained_steps = unexplained_steps | search.unexplained
         if not holds:
-            self._explain(findings)
+            self._report_first_contradiction(findings)
         for at in unexplained_steps:
             self._report(unexplained, UNEXPLAINED, at)
         return search.wrote
 
-    def _explain(self, findings: Findings) -> None:
+    def _report_first_contradiction(self, findings: Findings) -> None:
         """Report the earliest reply at which the search fails, found by bisection."""
         count = len(self.answered)
         failing_count = bisect_left(
-            range(count), True, key=lambda n: not self._search(n).succeeds()
+            range(count), True, key=lambda n: not self._search(n).finds_linearization()
         )
         at, untimed_search = (
             self.answered[failing_count - 1],
             self._search(failing_count, timed=False),
         )
-        if untimed_search.succeeds():
-            self._report_early(findings, at)
+        if untimed_search.finds_linearization():
+            self._report_visible_before_durable(findings, at)
             return
         expected = list(untimed_search.expected.get(at, ()))[-2:]
-        descriptions = [e if isinstance(e, str) else self._expected(at, *e) for e in expected]
-        self._report(findings, WRONG, at, required=None, expected=descriptions)
+        descriptions = [
+            e if isinstance(e, str) else self._describe_expected_reply(at, *e) for e in expected
+        ]
+        self._report(findings, CONTRADICTION, at, required=None, expected=descriptions)
 
     def _search(self, replies: int, *, timed: bool = True) -> Search:
         """Return a search that sees only the first `replies` replies. Raises `ImpossibleReply`."""
         exchanges, transcript = list(self._transcript.heard), self._transcript
         for at in self.answered[replies:]:
-            exchanges[at] = Heard(self._exchanges[at].sent)
-        circumstances = Circumstances(
+            exchanges[at] = StepResult(self._exchanges[at].sent)
+        circumstances = ScenarioConditions(
             transcript.began_ms,
-            self._durable if timed else int,
+            self._earliest_durable_us if timed else int,
             self._is_calm,
             transcript.several,
             self._spare_ms,
@@ -285,28 +292,32 @@ class _Scenario:
         lines = list(actions_of(self._steps, exchanges).values())
         return Search(self._model, lines, self._flushes, circumstances, self._tainting)
 
-    def _durable(self, sent: int) -> int:
+    def _earliest_durable_us(self, sent: int) -> int:
         if self._syncs is None:
             return sent
-        return max(sent, (self._syncs.durable(self._time(sent - 1)) - self._began) // 1000 - 1)
+        return max(
+            sent,
+            (self._syncs.earliest_durable_time(self._to_history_ns(sent - 1)) - self._began) // 1000
+            - 1,
+        )
 
-    def _time(self, us: int) -> int:
+    def _to_history_ns(self, us: int) -> int:
         """Convert a time of the scenario, in µs, to a time of the history, in ns."""
         return self._began + us * 1000
 
     # --- messages
 
-    def _expected(self, at: int, args: Any, reply: Any) -> str:
+    def _describe_expected_reply(self, at: int, args: Any, reply: Any) -> str:
         is_alone = self._describe_step(at) == format_command(args)
         return (
             format_reply(reply) if is_alone else f"{format_reply(reply)} for {format_command(args)}"
         )
 
-    def _report_early(self, findings: Findings, at: int) -> None:
+    def _report_visible_before_durable(self, findings: Findings, at: int) -> None:
         answered = self._exchanges[at].answered or 0
         sync_ms = (
             max(
-                self._durable(exchange.sent) - exchange.sent
+                self._earliest_durable_us(exchange.sent) - exchange.sent
                 for exchange in self._exchanges.values()
             )
             / 1000
@@ -314,9 +325,12 @@ class _Scenario:
         pending_writes = [
             (self._describe_step(other), (answered - exchange.sent) / 1000)
             for other, exchange in self._exchanges.items()
-            if exchange.sent <= answered < self._durable(exchange.sent) and self._may_write(other)
+            if exchange.sent <= answered < self._earliest_durable_us(exchange.sent)
+            and self._may_write(other)
         ]
-        self._report(findings, EARLY, at, writes=pending_writes[-2:], sync_ms=sync_ms)
+        self._report(
+            findings, VISIBLE_BEFORE_DURABLE, at, writes=pending_writes[-2:], sync_ms=sync_ms
+        )
 
     def _may_write(self, at: int) -> bool:
         commands = () if self._steps[at].name == HANG_UP else self._steps[at].commands
@@ -327,7 +341,7 @@ class _Scenario:
         commands = ", ".join(map(format_command, step.commands))
         return f"a script of {commands}" if step.script else commands
 
-    def _reply(self, at: int) -> str:
+    def _describe_reply(self, at: int) -> str:
         reply = self._exchanges[at].reply
         return (
             ", ".join(map(format_reply, reply["of"]))
@@ -340,17 +354,19 @@ class _Scenario:
         nodes, answered = self._transcript.nodes, self._exchanges[at].answered or 0
         rows = [
             Row(
-                begin_s=self._time(exchange.sent) / 1e9,
-                end_s=None if exchange.answered is None else self._time(exchange.answered) / 1e9,
+                begin_s=self._to_history_ns(exchange.sent) / 1e9,
+                end_s=None
+                if exchange.answered is None
+                else self._to_history_ns(exchange.answered) / 1e9,
                 who=f"connection {self._steps[other].line} to {nodes[self._steps[other].line]}",
                 what=self._describe_step(other),
-                outcome=UNKNOWN if exchange.answered is None else self._reply(other),
+                outcome=UNKNOWN if exchange.answered is None else self._describe_reply(other),
             )
             for other, exchange in self._exchanges.items()
             if exchange.sent <= answered
         ]
         findings.report(
             type, [(self._pair, f"dialogue {self._pair.value[0]}")], more=rows,
-            nodes=[nodes[self._steps[at].line]], time=self._time(answered),
-            command=self._describe_step(at), reply=self._reply(at), **fields,
+            nodes=[nodes[self._steps[at].line]], time=self._to_history_ns(answered),
+            command=self._describe_step(at), reply=self._describe_reply(at), **fields,
         )  # fmt: skip

@@ -18,11 +18,11 @@ from harness.history.application_events import DriverCall, DriverCalled, Traffic
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.redis.application.checking.checks import Analyzer
-from harness.redis.application.checking.formatting import connection, describe_reply
+from harness.redis.application.checking.formatting import connection_label, describe_reply
 from harness.redis.checkers.driver_effects import (
-    Effects,
+    EffectInference,
     command_of,
     is_answered,
     reply_to,
@@ -30,9 +30,9 @@ from harness.redis.checkers.driver_effects import (
 )
 from harness.violations import TYPES, ViolationType
 
-TWICE: Final = TYPES["call-applied-twice"]
-DENIED: Final = TYPES["call-effect-denied"]
-INVENTED: Final = TYPES["call-reply-invented"]
+APPLIED_TWICE: Final = TYPES["call-applied-twice"]
+EFFECT_DENIED: Final = TYPES["call-effect-denied"]
+REPLY_INVENTED: Final = TYPES["call-reply-invented"]
 SLOW_NS: Final = 500_000_000  # a call that takes this long counts as an interruption
 MAX_ARGUMENT_CHARS, MAX_ERROR_CHARS = 40, 80
 
@@ -57,7 +57,7 @@ def _format_call(call: DriverCall) -> str:
     )
 
 
-class OncePerCall:
+class AtMostOnceChecker:
     """Checks that each call took effect at most once, and returned a server's actual reply."""
 
     def __init__(self, analyzer: Analyzer, repeatable: Collection[str] = ()) -> None:
@@ -92,11 +92,11 @@ class OncePerCall:
             counts["failed"] += call.error is not None
             counts["failed_but_done"] += call.error is not None and known > 0
             if known > 1:
-                _report(findings, TWICE, call, attempts)
+                _report(findings, APPLIED_TWICE, call, attempts)
             elif reported_no_effect and known:
-                _report(findings, DENIED, call, attempts)
-            elif complete and _is_invented(call, attempts):
-                _report(findings, INVENTED, call, attempts)
+                _report(findings, EFFECT_DENIED, call, attempts)
+            elif complete and _is_fabricated_reply(call, attempts):
+                _report(findings, REPLY_INVENTED, call, attempts)
             elif known + unknown + reported_no_effect > 1 and not {*call.command[:2]} & {
                 *self._repeatable
             }:
@@ -104,7 +104,7 @@ class OncePerCall:
                 suspect = suspect or call
         return _verdict(findings, counts, suspect, complete=complete)
 
-    def _effects(self, recorded: Recorded) -> dict[str, Effects]:
+    def _effects(self, recorded: Recorded) -> dict[str, EffectInference]:
         """Return the analysis of each key's commands."""
         found = self._analyzer.of(recorded).found
         uncertain_until: dict[str, int] = {}
@@ -117,10 +117,13 @@ class OncePerCall:
         by_key: dict[str, list[Pair]] = {}
         for p in recorded.pairs:
             by_key.setdefault(p.invoke.value[0], []).append(p)
-        return {key: Effects(pairs, uncertain_until.get(key, -1)) for key, pairs in by_key.items()}
+        return {
+            key: EffectInference(pairs, uncertain_until.get(key, -1))
+            for key, pairs in by_key.items()
+        }
 
 
-def _is_invented(call: DriverCall, sent: Iterable[Pair]) -> bool:
+def _is_fabricated_reply(call: DriverCall, sent: Iterable[Pair]) -> bool:
     """Return whether a call returned a result that no server sent in reply to it."""
     if call.error is not None or call.returned is None:
         return False
@@ -137,12 +140,12 @@ def _report(
         time=call.called,
         call=call,
         command=_format_call(call),
-        attempts=[_attempt(p) for p in sent],
+        attempts=[_describe_attempt(p) for p in sent],
     )
 
 
-def _attempt(sent: Pair) -> str:
-    return f"at {seconds(sent.invoke.time)} on {connection(sent)} ({_describe_outcome(sent)})"
+def _describe_attempt(sent: Pair) -> str:
+    return f"at {seconds(sent.invoke.time)} on {connection_label(sent)} ({_describe_outcome(sent)})"
 
 
 def _describe_outcome(sent: Pair) -> str:
@@ -155,7 +158,7 @@ def _verdict(
     """Return the verdict. `suspect` is a call that may have taken effect twice, if any."""
     evidence: dict[str, Any] = dict(counts)
     if findings:
-        return findings.verdict(evidence, f"in {counted(counts['calls'], 'driver call')}, ")
+        return findings.verdict(evidence, f"in {format_count(counts['calls'], 'driver call')}, ")
     if not counts["calls"] or not complete:
         why = (
             "no call to the driver (the client library) was recorded, so there was nothing to check"
@@ -168,17 +171,19 @@ def _verdict(
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
     if suspect is not None:
         why = (
-            f"{counted(counts['perhaps_twice'], 'driver call')} may have taken effect twice, or "
+            f"{format_count(counts['perhaps_twice'], 'driver call')} may have taken "
+            "effect twice, or "
             "may have taken effect while reporting no effect, but the history does not prove it; "
             f"an example is {_format_call(suspect)} at {seconds(suspect.called)}"
         )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-    why = f"none of {counted(counts['calls'], 'driver call')} took effect twice"
+    why = f"none of {format_count(counts['calls'], 'driver call')} took effect twice"
     if counts["sent_again"]:
         why += f"; the driver retried {counts['sent_again']:,} of them"
     if counts["failed_but_done"]:
         why += (
-            f"; {counts['failed_but_done']:,} of {counted(counts['failed'], 'call')} that returned "
+            f"; {counts['failed_but_done']:,} of "
+            f"{format_count(counts['failed'], 'call')} that returned "
             "an error still took effect"
         )
     return Verdict(valid=True, why=why, evidence=evidence)
@@ -228,21 +233,23 @@ class CallerOutages:
         parts = []
         if longest is not None:
             parts.append(
-                f"{len({each.caller for _, each in recovered})} of {counted(callers, 'caller')} "
+                f"{len({each.caller for _, each in recovered})} of "
+                f"{format_count(callers, 'caller')} "
                 f"had calls that failed or took {SLOW_NS / 1e9:g} s or longer; the longest "
                 f"interruption lasted {seconds(longest_ns)} (caller {longest.caller}, starting at "
                 f"{seconds(longest.since)})"
             )
         if never:
-            parts.append(f"{counted(len(never), 'caller')} never got a successful reply again")
+            parts.append(f"{format_count(len(never), 'caller')} never got a successful reply again")
         if errors:
             ((commonest, _),) = errors.most_common(1)
             parts.append(
-                f"{counted(errors.total(), 'call')} failed, most often with "
+                f"{format_count(errors.total(), 'call')} failed, most often with "
                 f"{commonest[:MAX_ERROR_CHARS]}"
             )
         why = "; ".join(parts) or (
-            f"none of the driver's {counted(callers, 'caller')} had a call that failed or took "
+            f"none of the driver's {format_count(callers, 'caller')} had a call that "
+            "failed or took "
             f"{SLOW_NS / 1e9:g} s or longer"
         )
         evidence = {

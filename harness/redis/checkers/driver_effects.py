@@ -15,15 +15,17 @@ from typing import Any, Final
 
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
-from harness.history.script_events import as_sent
+from harness.history.script_events import strip_call_numbers
 
-TAKE: Final = "return redis.call('LPOP', KEYS[1])"
+POP_JOB_SCRIPT: Final = "return redis.call('LPOP', KEYS[1])"
 ACQUIRE: Final = (  # returns 1, or the negated id of the lock's owner
     "return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) and 1 "
     "or -redis.call('GET', KEYS[1])"
 )
 RELEASE: Final = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('DEL', KEYS[1]) or 0"
-_NAMES: Final = {hashlib.sha1(text.encode()).hexdigest(): text for text in (TAKE, ACQUIRE, RELEASE)}
+_NAMES: Final = {
+    hashlib.sha1(text.encode()).hexdigest(): text for text in (POP_JOB_SCRIPT, ACQUIRE, RELEASE)
+}
 
 
 def reports_change(reply: Any) -> bool:
@@ -33,7 +35,7 @@ def reports_change(reply: Any) -> bool:
 
 def command_of(pair: Pair) -> tuple[str, ...]:
     """Return the name and arguments of a recorded command."""
-    return tuple(as_sent(pair.invoke.value[1][0]))
+    return tuple(strip_call_numbers(pair.invoke.value[1][0]))
 
 
 def reply_to(pair: Pair) -> Any:
@@ -75,7 +77,7 @@ class _LockOwners:
         else:
             self._since.setdefault(command_of(pair)[-2], began)
 
-    def unknown_to(self, owner: str) -> bool:
+    def held_lock_unknowingly(self, owner: str) -> bool:
         """Return whether `owner` held the lock without knowing it, as another client's failed
         acquire shows.
         """
@@ -85,7 +87,7 @@ class _LockOwners:
         )
 
 
-class _Increments:
+class _IndeterminateIncrements:
     """Infers from later counter values which indeterminate increments took effect."""
 
     def __init__(self, amounts: Sequence[int], surplus: Iterable[int]) -> None:
@@ -120,7 +122,7 @@ def _subset_sums(amounts: Iterable[int]) -> int:
     return sums
 
 
-class Effects:
+class EffectInference:
     """Decides which commands on one key took effect."""
 
     def __init__(self, pairs: Sequence[Pair], uncertain_until: int) -> None:
@@ -151,7 +153,7 @@ class Effects:
                 self._added[last] += reply != 0
             elif name in ("LRANGE", "SMEMBERS"):
                 self._seen.update(reply or ())
-            elif name == TAKE and reply is not None:
+            elif name == POP_JOB_SCRIPT and reply is not None:
                 self._seen[str(reply)] += 1
             elif name in (ACQUIRE, RELEASE):
                 self._lock_owners.add(name, p)
@@ -159,7 +161,7 @@ class Effects:
                 sums.append((int(reply), int(last) if name == "INCRBY" else 0))
         sums.sort(key=lambda each: (each[0], -each[1]))  # an increment precedes reads of its result
         surplus = (now - by - before for (before, _), (now, by) in pairwise(sums))
-        self._increments = _Increments(amounts, surplus)
+        self._increments = _IndeterminateIncrements(amounts, surplus)
 
     def took_effect(self, pair: Pair) -> bool | None:
         """Return whether a command had a lasting effect; None if that is not known."""
@@ -176,8 +178,8 @@ class Effects:
             return self._increments.took_effect(int(last))
         if name in ("RPUSH", "SADD"):
             return self._seen[last] > self._added[last] or (
-                None if self._open[TAKE] > gone else False
+                None if self._open[POP_JOB_SCRIPT] > gone else False
             )
-        if name == TAKE and (gone == 0 or gone >= self._open[TAKE]):
+        if name == POP_JOB_SCRIPT and (gone == 0 or gone >= self._open[POP_JOB_SCRIPT]):
             return gone > 0
-        return self._lock_owners.unknown_to(args[-2]) if name == ACQUIRE else None
+        return self._lock_owners.held_lock_unknowingly(args[-2]) if name == ACQUIRE else None

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol, runtime_checkable
 
 import msgspec
 
-from harness.checkers.durability.ledger import Effect, Ledger, Traced
+from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload
 from harness.checkers.findings import Findings
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import action_text, noun_of_key
@@ -17,20 +17,20 @@ from harness.history.columns import OPEN, freeze
 from harness.history.events import DifferentKey, Digests, LogRead
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.transactions import in_group
-from harness.redis.checkers.commit_time import EARLY, SlowSyncs
+from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
 from harness.violations import TYPES, ViolationType
 
 EFFECT_ID_LENGTH = 3  # leading arguments that identify an effect: command, key, value
 
 MAX_EXAMPLES: Final = 20
 UNLOGGED: Final = TYPES["write-not-logged"]
-FAILED: Final = TYPES["failed-write-logged"]
-TWICE: Final = TYPES["write-logged-twice"]
+FAILED_WRITE_LOGGED: Final = TYPES["failed-write-logged"]
+LOGGED_TWICE: Final = TYPES["write-logged-twice"]
 UNCOMMITTED: Final = TYPES["uncommitted-read"]
-SPLIT: Final = TYPES["torn-log-entry"]
-DIFFER: Final = TYPES["state-differs-from-log"]
+TORN_ENTRY: Final = TYPES["torn-log-entry"]
+STATE_DIFFERS: Final = TYPES["state-differs-from-log"]
 
 
 @runtime_checkable
@@ -57,7 +57,7 @@ class LogAudit:
     The history must end with the events `LogRead` and `Digests`.
     """
 
-    def __init__(self, workload: Traced) -> None:
+    def __init__(self, workload: TraceableWorkload) -> None:
         self._workload = workload
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -92,7 +92,7 @@ class LogAudit:
             what for digests in shards for what in self._digest_mismatches(digests, damaged)
         ]
         for each in differing:
-            findings.report(DIFFER, difference=each)
+            findings.report(STATE_DIFFERS, difference=each)
         evidence: dict[str, Any] = {
             "entries": sum(digests.entries for digests in shards) or len(log),
             "effects": sum(logged.values()),
@@ -118,14 +118,16 @@ class LogAudit:
                 return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         checked = sum(bool(self._workload.effects(p.invoke)) for p in recorded.pairs)
         agree = (
-            f"the outcomes that clients saw for {counted(checked, 'write')} agree with the "
-            f"{counted(evidence['entries'], 'entry', 'entries')} of the transaction log"
+            f"the outcomes that clients saw for {format_count(checked, 'write')} agree with the "
+            f"{format_count(evidence['entries'], 'entry', 'entries')} of the transaction log"
         )
         if not checked:  # the workload declares no effects
-            agree = f"the transaction log has {counted(evidence['entries'], 'entry', 'entries')}"
-        holders = counted(sum(len(digests.nodes) for digests in shards), "node")
+            agree = (
+                f"the transaction log has {format_count(evidence['entries'], 'entry', 'entries')}"
+            )
+        holders = format_count(sum(len(digests.nodes) for digests in shards), "node")
         if snapshots := sum(len(digests.snapshots) for digests in shards):
-            holders += f" and {counted(snapshots, 'snapshot')}"
+            holders += f" and {format_count(snapshots, 'snapshot')}"
         why = f"{agree}; replaying the log reproduces the data of {holders}"
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -142,19 +144,19 @@ class LogAudit:
                 count = logged[effect]
                 if p.type == "ok" and count == 0:
                     _report(findings, UNLOGGED, p, p, time=recorded.ended_at)
-                    examples.append(_example(UNLOGGED, op, effect))
+                    examples.append(_evidence_example(UNLOGGED, op, effect))
                 elif p.type == "fail" and count:
-                    _report(findings, FAILED, p)
-                    examples.append(_example(FAILED, op, effect))
+                    _report(findings, FAILED_WRITE_LOGGED, p)
+                    examples.append(_evidence_example(FAILED_WRITE_LOGGED, op, effect))
                 elif count > 1:
-                    _report(findings, TWICE, p)
-                    examples.append(_example(TWICE, op, effect))
+                    _report(findings, LOGGED_TWICE, p)
+                    examples.append(_evidence_example(LOGGED_TWICE, op, effect))
             if p.type == "ok" and (p.invoke.node is not None or recorded.on_primary(p)):
                 observed = self._workload.shown(op)
                 for effect in () if committed.issuperset(observed) else observed:
                     if effect not in committed:
                         _report(findings, UNCOMMITTED, p)
-                        examples.append(_example(UNCOMMITTED, op, effect))
+                        examples.append(_evidence_example(UNCOMMITTED, op, effect))
         return examples
 
     def _check_commit_times(self, findings: Findings, recorded: Recorded, ledger: Ledger) -> None:
@@ -162,12 +164,12 @@ class LogAudit:
 
         This detects the bug without a failure that loses the write.
         """
-        syncs = SlowSyncs(recorded)
+        syncs = SlowFsyncIntervals(recorded)
         if not syncs.faults:
             return
         due: dict[Effect, tuple[int, Pair]] = {}
         for p, _, effects in ledger.writes:
-            durable = syncs.durable(p.invoke.time)
+            durable = syncs.earliest_durable_time(p.invoke.time)
             if durable > p.invoke.time and p.type != "fail":
                 due |= dict.fromkeys(effects, (durable, p))
         for p in recorded.pairs:
@@ -177,9 +179,13 @@ class LogAudit:
             for durable, write in (due[effect] for effect in effects if effect in due):
                 if p.done.time < durable:
                     _report(
-                        findings, EARLY, p, write, age_ms=(p.done.time - write.invoke.time) / 1e6,
+                        findings,
+                        VISIBLE_BEFORE_DURABLE,
+                        p,
+                        write,
+                        age_ms=(p.done.time - write.invoke.time) / 1e6,
                         sync_ms=(durable - write.invoke.time) / 1e6,
-                    )  # fmt: skip
+                    )
                     break
 
     def _check_atomicity(
@@ -197,8 +203,10 @@ class LogAudit:
             if len(effects) < 2 or p.type == "fail":
                 continue
             if found and not any(members[n].issuperset(effects) for n in found):
-                _report(findings, SPLIT, p, entries=len(found))
-                examples.append(_example(SPLIT, op, [" ".join(effect) for effect in effects]))
+                _report(findings, TORN_ENTRY, p, entries=len(found))
+                examples.append(
+                    _evidence_example(TORN_ENTRY, op, [" ".join(effect) for effect in effects])
+                )
         return examples
 
     @staticmethod
@@ -235,7 +243,7 @@ def _is_keyed(value: Any) -> bool:
     return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)
 
 
-def _example(type: ViolationType, op: Op, effect: Sequence[str]) -> dict[str, Any]:
+def _evidence_example(type: ViolationType, op: Op, effect: Sequence[str]) -> dict[str, Any]:
     """Return an item of the evidence's `examples`, a stable format since release 0.1."""
     return {"what": type.kind, "index": op.index, "effect": list(effect)}
 

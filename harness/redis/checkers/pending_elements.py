@@ -17,8 +17,8 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
-from harness.redis.checkers.blocking_order import exceeds_pops, pop_end_indices
+from harness.history.sentences import format_count
+from harness.redis.checkers.blocking_order import elements_outnumber_pops, pop_end_indices
 from harness.violations import TYPES, ViolationType
 
 MISSING = TYPES["held-element-lost"]
@@ -57,7 +57,7 @@ class HeldElements:
             was_read = was_read or bool(reads)
             answered = [p for p in reads if p.type == "ok"]
             if answered:
-                queue = _Queue(key, pairs, answered[-1], self._holder, findings, pop_ends)
+                queue = _QueueHistory(key, pairs, answered[-1], self._holder, findings, pop_ends)
                 queue.check()
                 counts["kept"] += len(queue.kept)
                 counts["acknowledged"] += len(queue.acknowledged)
@@ -73,7 +73,7 @@ class HeldElements:
         if counts["unread"] and was_read:
             why = (
                 "no final read succeeded for the processing lists or pending entries of "
-                f"{counted(counts['unread'], 'queue')}, so it is unknown whether delivered "
+                f"{format_count(counts['unread'], 'queue')}, so it is unknown whether delivered "
                 "elements were retained"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
@@ -125,7 +125,7 @@ def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> li
     if max([*ends, *(p.invoke.index for p in queue_ops)], default=0) > read.invoke.index:
         return queue_ops  # the read may not reflect these operations
     taken = {p.value[1] for p in queue_ops if p.invoke.f == "pop" and p.type == "ok"}
-    handled = {p.invoke.value[1] for p in pairs if p.invoke.f == "ack"} | _claimed(pairs)
+    handled = {p.invoke.value[1] for p in pairs if p.invoke.f == "ack"} | _claimed_elements(pairs)
     if not handled <= taken:
         return queue_ops  # an indeterminate pop took an acknowledged or claimed element
     unaccounted = {
@@ -145,7 +145,7 @@ def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> li
     return resolved
 
 
-def _claimed(pairs: Iterable[Pair]) -> set[Any]:
+def _claimed_elements(pairs: Iterable[Pair]) -> set[Any]:
     """Return the elements that a consumer may have claimed."""
     return {p.invoke.value[1][0] for p in pairs if p.invoke.f == "claim" and p.type != "fail"}
 
@@ -155,7 +155,7 @@ def _format_holder(holder: str) -> str:
     return holder if " " in holder else f"consumer {holder}"
 
 
-class _Queue:
+class _QueueHistory:
     """The operations of one queue.
 
     `read` is its last successful `kept`. `pop_ends` has the history index by which each
@@ -196,20 +196,20 @@ class _Queue:
                 self._left, self._left_from = set(p.value[1]), p.invoke.index
         self.acknowledged = {v: p for v, p in acks.items() if p.type == "ok"}
         self._maybe_acked = acks.keys() - self.acknowledged.keys()
-        self._claimed = _claimed(pairs)
+        self._claimed = _claimed_elements(pairs)
 
     def check(self) -> None:
         for element, times in Counter(element for element, _ in self.kept).items():
             if times > 1:
                 self._report(TWICE, value=element, times=times)
-        self._check_taken()
-        self._check_untaken()
+        self._check_popped_elements()
+        self._check_unpopped_elements()
         self._check_order()
         for element, p in self.acknowledged.items():
             if not p.value[1][1]:
                 self._report(REFUSED, (p, f"acknowledge {element}"), value=element, wrong=p)
 
-    def _check_taken(self) -> None:
+    def _check_popped_elements(self) -> None:
         """Report popped elements that are missing, or held by the wrong consumer."""
         holders = dict(self.kept)
         for element, pops in self._taken.items():
@@ -232,7 +232,7 @@ class _Queue:
                     ELSEWHERE, *rows, value=element, first=pop, holder=_format_holder(actual_owner)
                 )
 
-    def _check_untaken(self) -> None:
+    def _check_unpopped_elements(self) -> None:
         """Report held or vanished elements that outnumber the indeterminate pops."""
         by_holder: dict[str, list[Any]] = {}
         for element, owner in self.kept:
@@ -240,7 +240,7 @@ class _Queue:
                 by_holder.setdefault(owner, []).append(element)
         for owner, elements in by_holder.items():
             opened = self._open.get(owner, [])
-            if exceeds_pops([self._pushed_from(v) for v in elements], opened):
+            if elements_outnumber_pops([self._earliest_push_index(v) for v in elements], opened):
                 self._report(
                     NEVER_TAKEN,
                     value=elements[0],
@@ -254,11 +254,13 @@ class _Queue:
                     if p.type == "ok" and p.done is not None and p.done.index < self._left_from
                     and v not in self._left and v not in kept and v not in self._taken
                     and v not in self.acknowledged and v not in self._maybe_acked]  # fmt: skip
-            if exceeds_pops([self._pushed_from(v) for v in gone], self._open.get(None, [])):
+            if elements_outnumber_pops(
+                [self._earliest_push_index(v) for v in gone], self._open.get(None, [])
+            ):
                 push = self._pushes[gone[0]]
                 self._report(GONE, (push, f"push {gone[0]}"), value=gone[0], first=push)
 
-    def _pushed_from(self, element: Any) -> int:
+    def _earliest_push_index(self, element: Any) -> int:
         """Return the earliest history index at which an element may have been queued."""
         push = self._pushes.get(element)
         return 0 if push is None else push.invoke.index
@@ -280,6 +282,9 @@ class _Queue:
                 last[owner] = element, pop
 
     def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
-        rows = [*involved, (self._read, f"read {counted(len(self.kept), 'in-progress element')}")]
+        rows = [
+            *involved,
+            (self._read, f"read {format_count(len(self.kept), 'in-progress element')}"),
+        ]
         fields.setdefault("wrong", self._read)
         self._findings.report(type, rows, key=self._key, **fields)

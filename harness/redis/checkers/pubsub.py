@@ -18,17 +18,17 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Primaries
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
-INVENTED: Final = TYPES["message-never-published"]
-NEVER: Final = TYPES["uncommitted-message"]
-TWICE: Final = TYPES["message-duplicated"]
-ORDER: Final = TYPES["messages-reordered"]
-LATE: Final = TYPES["message-after-unsubscribe"]
-KEPT: Final = TYPES["subscription-outlived-slot"]
+NEVER_PUBLISHED: Final = TYPES["message-never-published"]
+UNCOMMITTED: Final = TYPES["uncommitted-message"]
+DUPLICATED: Final = TYPES["message-duplicated"]
+REORDERED: Final = TYPES["messages-reordered"]
+AFTER_UNSUBSCRIBE: Final = TYPES["message-after-unsubscribe"]
+OUTLIVED_SLOT: Final = TYPES["subscription-outlived-slot"]
 MISSED: Final = TYPES["message-missed"]
-AGAIN: Final = TYPES["message-redelivered"]
+REDELIVERED: Final = TYPES["message-redelivered"]
 
 CHANNELS: Final = "ab"  # each key has these channels; a message goes to one
 ALL_CHANNELS: Final = "*"  # the pattern for all channels of a key
@@ -75,7 +75,7 @@ class _Message(NamedTuple):
         return None if self.pair.done is None else self.pair.done.node
 
     @property
-    def row(self) -> tuple[Pair, str]:
+    def report_row(self) -> tuple[Pair, str]:
         return self.pair, f"published {self.number}"
 
 
@@ -113,12 +113,15 @@ class _Subscription(NamedTuple):
         return self.pair.done.time
 
     @property
-    def who(self) -> str:
+    def subscriber_label(self) -> str:
         return f"{process_of(self.pair)}, subscribed with {self.name} at {self.node}"
 
     @property
-    def row(self) -> tuple[Pair, str]:
-        return self.pair, f"received {counted(len(self.what.heard), 'message')} through {self.name}"
+    def report_row(self) -> tuple[Pair, str]:
+        return (
+            self.pair,
+            f"received {format_count(len(self.what.heard), 'message')} through {self.name}",
+        )
 
     def report(
         self, findings: Findings, type: ViolationType, *messages: _Message, **fields: Any
@@ -126,8 +129,8 @@ class _Subscription(NamedTuple):
         """Report a violation of this subscription that concerns the first of `messages`, if any."""
         if messages:
             fields |= {"value": messages[0].number, "first": messages[0].pair}
-        rows = [*(each.row for each in messages), self.row]
-        findings.report(type, rows, wrong=self.pair, subscriber=self.who, **fields)
+        rows = [*(each.report_row for each in messages), self.report_row]
+        findings.report(type, rows, wrong=self.pair, subscriber=self.subscriber_label, **fields)
 
 
 class MessageDelivery:
@@ -145,7 +148,7 @@ class MessageDelivery:
         self._logged = logged
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        messages = {each.number: each for each in _published(recorded)}
+        messages = {each.number: each for each in _published_messages(recorded)}
         subscriptions = list(_subscriptions(recorded))
         findings = Findings(recorded)
         log_findings = findings if self._logged else Findings(recorded)
@@ -153,11 +156,11 @@ class MessageDelivery:
         for each in subscriptions:
             self._check_subscription(findings, each, messages, shards)
             if each.what.kept:
-                each.report(log_findings, KEPT)
+                each.report(log_findings, OUTLIVED_SLOT)
         order = _list_positions(recorded)
         read = recorded.final_values or {}
         of_lists = [each for each in subscriptions if each.pair.invoke.value[0] in read]
-        _check_lists(log_findings, of_lists, messages, order, shards)
+        _check_against_log_order(log_findings, of_lists, messages, order, shards)
         _DeliveryTimes(log_findings, subscriptions, shards).check(messages, order)
         received = sum(len(each.what.heard) for each in subscriptions)
         evidence: dict[str, Any] = {"subscriptions": len(subscriptions), "heard": received}
@@ -166,8 +169,9 @@ class MessageDelivery:
         if findings:
             return findings.verdict(evidence)
         why = (
-            f"{counted(len(subscriptions), 'subscription')} received "
-            f"{counted(received, 'message')} with no violation of the Pub/Sub delivery guarantees"
+            f"{format_count(len(subscriptions), 'subscription')} received "
+            f"{format_count(received, 'message')} with no violation of the Pub/Sub "
+            "delivery guarantees"
         )
         if not received:
             return Verdict(
@@ -193,25 +197,25 @@ class MessageDelivery:
         for number in subscription.what.heard:
             message = messages.get(number)
             if message is None or not subscription.matches(message):
-                subscription.report(findings, INVENTED, value=number)
+                subscription.report(findings, NEVER_PUBLISHED, value=number)
                 continue
             if number in seen:
-                subscription.report(findings, TWICE, message)
+                subscription.report(findings, DUPLICATED, message)
                 continue
             seen.add(number)
             if message.pair.invoke.f == ABORTED_PUBLISH or message.pair.type == "fail":
-                subscription.report(findings, NEVER, message, refused=True)
-            domain = shards.order_of(message, subscription.node, logged=self._logged)
+                subscription.report(findings, UNCOMMITTED, message, refused=True)
+            domain = shards.ordering_domain(message, subscription.node, logged=self._logged)
             before = last.get(domain)
             if before is None or message.pair.invoke.time > before.pair.invoke.time:
                 last[domain] = message
             elif domain is not None and _precedes(message.pair, before.pair):
-                subscription.report(findings, ORDER, message, before, later=before.pair)
+                subscription.report(findings, REORDERED, message, before, later=before.pair)
         for number in subscription.what.late:
-            subscription.report(findings, LATE, value=number)
+            subscription.report(findings, AFTER_UNSUBSCRIBE, value=number)
 
 
-def _published(recorded: Recorded) -> Iterator[_Message]:
+def _published_messages(recorded: Recorded) -> Iterator[_Message]:
     for p in recorded.pairs:
         if p.invoke.f.startswith("publish"):
             yield _Message(p.invoke.value[1], p)
@@ -257,29 +261,29 @@ class _ShardMap:
                 self._of[str(began.what.did.get("node"))] = str(began.what.did.get("node"))
         self._one = len(set(self._of.values())) <= 1
 
-    def of(self, node: str | None) -> str | None:
+    def shard_of(self, node: str | None) -> str | None:
         """Return the shard of a node; None if it is not known."""
         return self._of.get(node or "")
 
     def reaches(self, message: _Message, node: str) -> bool:
         """Return whether a node receives a message through its own shard's log or primary."""
-        home = self.of(node)
+        home = self.shard_of(node)
         return message.node is not None and (
-            message.node == node or (home is not None and self.of(message.node) == home)
+            message.node == node or (home is not None and self.shard_of(message.node) == home)
         )
 
-    def order_of(self, message: _Message, node: str, *, logged: bool) -> Any:
+    def ordering_domain(self, message: _Message, node: str, *, logged: bool) -> Any:
         """Return a key such that `node` must deliver messages with equal keys in publication order;
         None if no order is guaranteed.
         """
         if logged:
-            return self.of(node) if self.reaches(message, node) else None
+            return self.shard_of(node) if self.reaches(message, node) else None
         invoke = message.pair.invoke
         ordered = self._one or message.node == node
         return (invoke.process, message.node) if ordered and message.node else None
 
 
-def _check_lists(
+def _check_against_log_order(
     findings: Findings,
     subscriptions: Sequence[_Subscription],
     messages: Mapping[int, _Message],
@@ -297,12 +301,12 @@ def _check_lists(
         received = [number for number in subscription.what.heard if number in matching]
         for number in received:
             if number not in order:
-                subscription.report(findings, NEVER, matching[number], refused=False)
+                subscription.report(findings, UNCOMMITTED, matching[number], refused=False)
         known = [number for number in received if number in order]
         last = -1
         for number in known:
             if order[number] < last:
-                subscription.report(findings, ORDER, matching[number], later=None)
+                subscription.report(findings, REORDERED, matching[number], later=None)
             last = max(last, order[number])
         first = min((order[number] for number in known), default=0)
         for number, message in matching.items():
@@ -374,14 +378,14 @@ class _DeliveryTimes:
         end: int,
     ) -> None:
         """Report a message that has no possible delivery time."""
-        rows = [message.row, *(each.row for each in receivers[:2])]
+        rows = [message.report_row, *(each.report_row for each in receivers[:2])]
         fields: dict[str, Any] = {"nodes": [node], "time": end, "value": message.number}
         if begin > end:
-            self._findings.report(AGAIN, rows, subscribed=begin, **fields)
+            self._findings.report(REDELIVERED, rows, subscribed=begin, **fields)
         elif late is not None:
             missed, subscription = late
             subscription.report(
                 self._findings, MISSED, missed, window=(subscription.since, subscription.until)
             )
         else:
-            self._findings.report(ORDER, rows, subscriber=None, **fields)
+            self._findings.report(REORDERED, rows, subscriber=None, **fields)

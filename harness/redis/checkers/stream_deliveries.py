@@ -15,7 +15,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
 AGAIN = TYPES["entry-pending-again"]
@@ -25,7 +25,7 @@ TIMES = TYPES["entry-wrong-delivery-count"]
 REFUSED = TYPES["claim-refused"]
 
 
-class _Change(NamedTuple):
+class _OwnerChange(NamedTuple):
     """An operation that changed the owner of an entry.
 
     Attributes:
@@ -55,10 +55,10 @@ class PendingEntries:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
-        entries = self._entries(recorded)
+        entries = self._operations_by_entry(recorded)
         claimed = 0
         for (_, entry), pairs in entries.items():
-            changes = self._changes(pairs)
+            changes = self._owner_changes(pairs)
             claimed += any(change.pair.invoke.f == "claim" for change in changes)
             sequential = all(a.pair.type == "ok" and a.pair.done is not None
                           and a.pair.done.index < b.pair.invoke.index
@@ -76,13 +76,14 @@ class PendingEntries:
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"{counted(len(entries), 'stream entry was', 'stream entries were')} pending for the "
+            f"{format_count(len(entries), 'stream entry was', 'stream entries were')} "
+            "pending for the "
             f"correct consumer, including {claimed:,} that one consumer had claimed from another"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
     @staticmethod
-    def _entries(recorded: Recorded) -> dict[tuple[Hashable, Any], list[Pair]]:
+    def _operations_by_entry(recorded: Recorded) -> dict[tuple[Hashable, Any], list[Pair]]:
         """Return the operations on each entry that exactly one successful pop returned."""
         found: dict[tuple[Hashable, Any], list[Pair]] = {}
         kept: dict[Hashable, list[Pair]] = {}
@@ -103,24 +104,24 @@ class PendingEntries:
             of_entry += kept.get(key, [])
         return found
 
-    def _changes(self, pairs: list[Pair]) -> list[_Change]:
-        changes: list[_Change] = []
+    def _owner_changes(self, pairs: list[Pair]) -> list[_OwnerChange]:
+        changes: list[_OwnerChange] = []
         times = 1
         for p in sorted(pairs, key=lambda p: p.invoke.index):
             if p.invoke.f == "pop":
                 consumer = self._holder(p.invoke.how or "")
                 what = "received it" if consumer else "received it with NOACK"
-                changes.append(_Change(p, consumer, times, what))
+                changes.append(_OwnerChange(p, consumer, times, what))
             elif p.invoke.f == "claim":
                 times += 1
                 consumer = p.invoke.value[1][1]
-                changes.append(_Change(p, consumer, times, f"claimed it for {consumer}"))
+                changes.append(_OwnerChange(p, consumer, times, f"claimed it for {consumer}"))
             elif p.invoke.f == "ack":
-                changes.append(_Change(p, None, times, "acknowledged it"))
+                changes.append(_OwnerChange(p, None, times, "acknowledged it"))
         return changes
 
 
-def _check_reply(entry: Any, pair: Pair, changes: list[_Change], findings: Findings) -> None:
+def _check_reply(entry: Any, pair: Pair, changes: list[_OwnerChange], findings: Findings) -> None:
     """Report a reply about an entry that its changes do not explain."""
     if pair.type != "ok" or pair.done is None or pair.invoke.f in ("pop", "ack"):
         return
@@ -156,7 +157,7 @@ def _report(
     type: ViolationType,
     entry: Any,
     pair: Pair,
-    changes: list[_Change],
+    changes: list[_OwnerChange],
     consumer: str | None,
     **fields: Any,
 ) -> None:

@@ -33,7 +33,7 @@ from harness.checkers.findings import (
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, lasting
+from harness.history.sentences import format_count, format_duration_ms
 from harness.models.register import Expiring
 from harness.violations import TYPES, ViolationType
 
@@ -80,20 +80,21 @@ class ExpiryTimes:
                     ttl_queries.append(p)
         present = expired = read_before = read_after = 0
         for key, key_reads in reads.items():
-            present += sum(_value(p) is not None for p in key_reads)
+            present += sum(_observed_value(p) is not None for p in key_reads)
             written = sets.get(key)
             for read in key_reads:
                 self._check_value(key, written, read, findings)
             if written is not None and written.type != "fail":
                 first = _first_presence(written, key_reads)
-                timed = [(p, _deadline_for(p, written, clocks, first)) for p in key_reads]
-                expired += self._check_times(written, timed, findings)
+                timed = [(p, _expiry_interval_for(p, written, clocks, first)) for p in key_reads]
+                expired += self._check_expiry_times(written, timed, findings)
                 read_before += any(
-                    _value(p) is not None and _end_time(p) < deadline.earliest
+                    _observed_value(p) is not None and _end_time(p) < deadline.earliest
                     for p, deadline in timed
                 )
                 read_after += any(
-                    _value(p) is None and _is_after(p, deadline) for p, deadline in timed
+                    _observed_value(p) is None and _is_after_expiry(p, deadline)
+                    for p, deadline in timed
                 )
         consistent: dict[Hashable, list[Pair]] = {}
         for p in ttl_queries:
@@ -118,8 +119,8 @@ class ExpiryTimes:
             )
         if expired < MIN_EXPIRED_KEYS:
             why = (
-                f"only {counted(expired, 'key was', 'keys were')} seen to expire, too few for a "
-                "verdict"
+                f"only {format_count(expired, 'key was', 'keys were')} seen to "
+                "expire, too few for a verdict"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not read_before or not read_after:
@@ -130,8 +131,8 @@ class ExpiryTimes:
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
-            f"{expired:,} keys expired on time, and {counted(present, 'read')} correctly found a "
-            "key before its expiry"
+            f"{expired:,} keys expired on time, and {format_count(present, 'read')} "
+            "correctly found a key before its expiry"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -144,12 +145,12 @@ class ExpiryTimes:
         key, left_ms = query.done.value
         if left_ms is None or written is None or written.type == "fail":
             return False  # the checks of ordinary reads already cover these cases
-        deadline = _deadline_for(query, written, clocks, query)
+        deadline = _expiry_interval_for(query, written, clocks, query)
         earliest, latest = _implied_expiry(query)
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):
             return True
         findings.report(
-            MOVED, [*_set_row(written), (query, f"read a TTL of {left_ms} ms")], key=key,
+            MOVED, [*_set_report_rows(written), (query, f"read a TTL of {left_ms} ms")], key=key,
             first=written, wrong=query, ttl=_format_ttl_and_time(written), later_ms=None,
         )  # fmt: skip
         return False
@@ -165,11 +166,17 @@ class ExpiryTimes:
         late = max(queries, key=lambda p: _implied_expiry(p)[0])
         early = min(queries, key=lambda p: _implied_expiry(p)[1])
         apart = _implied_expiry(late)[0] - _implied_expiry(early)[1]
-        if apart <= clocks.between(written.invoke.time, max(_end_time(early), _end_time(late))):
+        if apart <= clocks.bound_between(
+            written.invoke.time, max(_end_time(early), _end_time(late))
+        ):
             return
         findings.report(
             MOVED,
-            [*_set_row(written), (early, _describe_read(early)), (late, _describe_read(late))],
+            [
+                *_set_report_rows(written),
+                (early, _describe_read(early)),
+                (late, _describe_read(late)),
+            ],
             key=written.invoke.value[0],
             first=early,
             wrong=late,
@@ -178,7 +185,7 @@ class ExpiryTimes:
 
     @staticmethod
     def _check_value(key: Hashable, written: Pair | None, read: Pair, findings: Findings) -> None:
-        value = _value(read)
+        value = _observed_value(read)
         assert read.done is not None
         if value is None:
             return
@@ -191,7 +198,7 @@ class ExpiryTimes:
             return
         findings.report(
             WRONG,
-            [*_set_row(written), (read, _describe_read(read))],
+            [*_set_report_rows(written), (read, _describe_read(read))],
             key=key,
             value=value,
             wrong=read,
@@ -199,7 +206,7 @@ class ExpiryTimes:
             failed=written is not None and written.type == "fail",
         )
 
-    def _check_times(
+    def _check_expiry_times(
         self, written: Pair, timed: Sequence[tuple[Pair, Deadline]], findings: Findings
     ) -> int:
         """Report reads that show an early or late expiry. Return 1 if the key was seen to expire.
@@ -211,15 +218,16 @@ class ExpiryTimes:
         absent: Pair | None = None  # the first read to complete that saw the key expired
         for read, deadline in timed:
             assert read.done is not None
-            if _value(read) is not None:
-                if _is_after(read, deadline):
+            if _observed_value(read) is not None:
+                if _is_after_expiry(read, deadline):
                     _report(findings, LATE, written, read, existed, deadline=deadline.latest)
                 continue
             if existed is None or read.invoke.index < _end_index(existed):
                 continue
             if read.done.time < deadline.earliest:
                 is_stale = any(
-                    _value(p) is not None and p.invoke.index > _end_index(read) for p in reads
+                    _observed_value(p) is not None and p.invoke.index > _end_index(read)
+                    for p in reads
                 )
                 type = STALE if is_stale else EARLY
                 _report(findings, type, written, read, existed, deadline=deadline.earliest)
@@ -228,18 +236,20 @@ class ExpiryTimes:
         if absent is None:
             return 0
         for read in reads:
-            if _value(read) is not None and read.invoke.index > _end_index(absent):
+            if _observed_value(read) is not None and read.invoke.index > _end_index(absent):
                 _report(findings, BACK, written, read, absent, absent=absent)
                 break
         return 1
 
 
-def _deadline_for(read: Pair, written: Pair, clocks: ClockErrors, shown: Pair | None) -> Deadline:
+def _expiry_interval_for(
+    read: Pair, written: Pair, clocks: ClockErrors, shown: Pair | None
+) -> Deadline:
     """Return the expiry interval for a read, ignoring clock faults that began after it."""
     return deadline_of(written, written.invoke.value[1], clocks, shown, until=_end_time(read))
 
 
-def _is_after(read: Pair, deadline: Deadline) -> bool:
+def _is_after_expiry(read: Pair, deadline: Deadline) -> bool:
     return deadline.latest is not None and read.invoke.time > deadline.latest
 
 
@@ -256,7 +266,7 @@ def _report(
     others = [] if other is None or other is written else [(other, _describe_read(other))]
     findings.report(
         type,
-        [*_set_row(written), *others, (read, _describe_read(read))],
+        [*_set_report_rows(written), *others, (read, _describe_read(read))],
         key=key,
         value=key,
         first=written,
@@ -275,7 +285,7 @@ class LinearizableExpiry:
         first: dict[Hashable, Pair] = {}  # the first read to complete that saw the value
         for p in recorded.primary_pairs:
             key = p.invoke.value[0]
-            if _value(p) is not None and (
+            if _observed_value(p) is not None and (
                 key not in first or _end_index(p) < _end_index(first[key])
             ):
                 first[key] = p
@@ -318,7 +328,7 @@ def _implied_expiry(query: Pair) -> tuple[int, int]:
     return query.invoke.time + left_ms * MS, query.done.time + (left_ms + 1) * MS
 
 
-def _value(p: Pair) -> Any:
+def _observed_value(p: Pair) -> Any:
     """Return the value that a read saw. A remaining TTL implies that the key exists."""
     if p.done is None or p.invoke.f == "set" or p.done.value[1] is None:
         return None
@@ -327,7 +337,7 @@ def _value(p: Pair) -> Any:
 
 def _describe_read(p: Pair) -> str:
     """Describe the result of a read."""
-    value, is_ttl_query = _value(p), p.invoke.f == "left"
+    value, is_ttl_query = _observed_value(p), p.invoke.f == "left"
     if p.invoke.f == "touch" and value is not None:
         return f"wrote to the key and found {value}"
     if value is None:
@@ -350,7 +360,7 @@ def _end_time(p: Pair) -> int:
 
 def _first_presence(written: Pair, reads: list[Pair]) -> Pair | None:
     """Return the first operation to complete that shows that the key existed."""
-    showing = [p for p in reads if _value(p) is not None]
+    showing = [p for p in reads if _observed_value(p) is not None]
     if written.type == "ok":
         showing.append(written)
     return min(showing, key=_end_index, default=None)
@@ -367,10 +377,10 @@ def _format_ttl_and_time(written: Pair) -> str:
 def _format_ttl(written: Pair) -> str:
     """Format a key's TTL: `657 ms`, `18 min`."""
     ms = written.invoke.value[1]
-    return f"{ms} ms" if ms < LONG_MS else lasting(ms)
+    return f"{ms} ms" if ms < LONG_MS else format_duration_ms(ms)
 
 
-def _set_row(written: Pair | None) -> list[tuple[Pair, str]]:
+def _set_report_rows(written: Pair | None) -> list[tuple[Pair, str]]:
     if written is None:
         return []
     key = written.invoke.value[0]

@@ -24,7 +24,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 from harness.client import ConnectFailed, WrongReply
-from harness.errors import reason
+from harness.errors import error_reason
 from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.credentials import Credentials
@@ -153,7 +153,7 @@ class RedisConnection:
                 await self._handshake()
         except (rx.RedisError, OSError, TimeoutError, WrongReply) as e:
             await self.close()
-            failed = ConnectFailed(" ".join(reason(e).split())[:160])
+            failed = ConnectFailed(" ".join(error_reason(e).split())[:160])
             failed.wrong_reply = isinstance(e, WrongReply)
             raise failed from e
         except asyncio.CancelledError:  # the caller has timed out or was cancelled

@@ -13,7 +13,7 @@ from typing import Final, Literal
 
 import redis.exceptions as rx
 
-from harness.errors import reason
+from harness.errors import error_reason
 from harness.history.operations import OpType, unclassified, wrong_reply
 from harness.redis.client.replies import WrongReply
 
@@ -99,5 +99,5 @@ def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple
     elif isinstance(error, rx.ConnectionError | OSError | EOFError):
         label = f"connection: {text}"
     else:
-        label = unclassified(text or reason(error))
+        label = unclassified(text or error_reason(error))
     return ("fail" if read or definite else "info"), label

@@ -40,11 +40,13 @@ def is_malformed_redirection(reply: object) -> bool:
     return type(reply) is rx.ResponseError and reply.status_code in REDIRECTION_CODES
 
 
-def _tolerant(with_hiredis: type, without_hiredis: type) -> Any:
+def _tolerant_parser_class(with_hiredis: type, without_hiredis: type) -> Any:
     base = with_hiredis if HIREDIS_AVAILABLE else without_hiredis
     return type(f"Tolerant{base.__name__}", (base,), {"parse_error": staticmethod(parse_error)})
 
 
 # For the argument `parser_class` of connections that speak RESP2.
-ASYNC_PARSER: Final = _tolerant(redis.asyncio.connection.DefaultParser, _AsyncRESP2Parser)
-SYNC_PARSER: Final = _tolerant(redis.connection.DefaultParser, _RESP2Parser)
+ASYNC_PARSER: Final = _tolerant_parser_class(
+    redis.asyncio.connection.DefaultParser, _AsyncRESP2Parser
+)
+SYNC_PARSER: Final = _tolerant_parser_class(redis.connection.DefaultParser, _RESP2Parser)

@@ -12,7 +12,7 @@ import ssl
 from typing import Any
 
 from harness.host import Address
-from harness.inputs.addresses import is_socket, shown
+from harness.inputs.addresses import format_server_address, is_socket
 from harness.inputs.credentials import Credentials
 
 PROBE_TIMEOUT_S = 1.0
@@ -34,9 +34,14 @@ def diagnose_tls(address: Address, credentials: Credentials) -> str | None:
     with contextlib.suppress(OSError):
         if not credentials.tls:
             _try_handshake(address)
-            return f"{shown(address)} requires TLS; pass --tls, or use a rediss:// URL"
+            return (
+                f"{format_server_address(address)} requires TLS; pass --tls, or use a rediss:// URL"
+            )
         if _replies_in_plaintext(address):
-            return f"{shown(address)} does not use TLS; remove --tls, or use a redis:// URL"
+            return (
+                f"{format_server_address(address)} does not use TLS; remove --tls, or "
+                "use a redis:// URL"
+            )
         return _certificate_problem(address, credentials)
     return None
 
@@ -75,13 +80,15 @@ def _certificate_problem(address: Address, credentials: Credentials) -> str | No
     except ssl.SSLCertVerificationError as e:
         why = e.verify_message.rstrip(".")
         return (
-            f"the certificate of {shown(address)} is not trusted ({why}); pass its CA certificate "
+            f"the certificate of {format_server_address(address)} is not trusted ({why}); "
+            "pass its CA certificate "
             "with --tls-ca"
         )
     except ssl.SSLError as e:
         if "CERTIFICATE_REQUIRED" in (e.reason or ""):
             return (
-                f"{shown(address)} requires a client certificate; pass --tls-cert with a file that "
+                f"{format_server_address(address)} requires a client certificate; pass "
+                "--tls-cert with a file that "
                 "contains the certificate and its key"
             )
     return None

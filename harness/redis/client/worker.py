@@ -25,7 +25,7 @@ from harness.redis.client.write_concern import (
     parse_concern,
     with_write_concern,
 )
-from harness.running.worker import Worker, WorkerOptions, not_sent
+from harness.running.worker import Worker, WorkerOptions, fail_unsent_operation
 from harness.workloads.base import Workload
 
 
@@ -105,7 +105,7 @@ class RedisWorker(Worker):
         elif node is not None and op.node is None:
             self._discovery.failed(node)
 
-    def _validated(self, op: Op, done: Op) -> Op:
+    def _validate_completion(self, op: Op, done: Op) -> Op:
         if not isinstance(done, Op):
             raise TypeError(
                 f"the workload's apply() returned {done!r:.40}, but must return the completed "
@@ -113,7 +113,9 @@ class RedisWorker(Worker):
             )
         return done
 
-    async def _failed(self, op: Op, node: str, client: Client, error: Exception) -> Op:
+    async def _complete_after_error(
+        self, op: Op, node: str, client: Client, error: Exception
+    ) -> Op:
         if not isinstance(error, rx.RedisError | OSError | EOFError | WrongReply):
             raise error  # a bug in the workload, which the interpreter records
         self._forget_route(op, node)
@@ -135,10 +137,10 @@ class RedisWorker(Worker):
     async def _redirect(self, op: Op, node: str, *, asking: bool) -> Op:
         """Send an operation to the destination of a MOVED or ASK redirection."""
         try:
-            client = await self._connected(node, readonly=False)
+            client = await self._get_open_client(node, readonly=False)
         except ConnectFailed as e:
             self._forget_route(op, node)
-            return not_sent(op, e)
+            return fail_unsent_operation(op, e)
         assert isinstance(client, RedisClient)
         client.connection.asking, self._redirecting = asking, True
         try:

@@ -41,7 +41,7 @@ class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
             return "WAIT", self.replicas, WAIT_MS
         return "WAITAOF", self.local, self.replicas, WAIT_MS
 
-    async def refuse_unknown(self, connection: RedisConnection) -> None:
+    async def require_server_support(self, connection: RedisConnection) -> None:
         """Raise `UsageError` if a server refuses the command."""
         try:
             await connection.call(*self.command())

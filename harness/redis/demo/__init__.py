@@ -14,7 +14,7 @@ from typing import Final
 
 from harness.errors import UsageError
 from harness.redis.binaries import find_server
-from harness.redis.demo.outcome import SIDES, Outcome, Side, panels_of, play
+from harness.redis.demo.outcome import SIDES, DemoRun, Outcome, execute_demo_run, panels_of
 from harness.redis.demo.page import write_page
 from harness.redis.demo.terminal import print_run, print_summary
 from harness.redis.demo.transcript import Transcript
@@ -22,7 +22,7 @@ from harness.results import plan_run
 from harness.running.progress import Notify
 from harness.verdicts import FAILED, PASSED
 
-__all__ = ["PAGE", "SIDES", "Side", "run"]
+__all__ = ["PAGE", "SIDES", "DemoRun", "run"]
 
 PAGE: Final = "demo.html"
 
@@ -42,7 +42,7 @@ def run(
     outcomes = []
     for side in SIDES:
         with progress() as notify:
-            outcomes.append(_outcome(side, results_dir, binary, notify))
+            outcomes.append(_run_one(side, results_dir, binary, notify))
         print_run(outcomes[-1])
     write_page(results_dir / PAGE, outcomes)
     print_summary(outcomes, results_dir / PAGE)
@@ -52,11 +52,11 @@ def run(
     return PASSED if all(panel.as_expected for panel in panels_of(outcomes)) else FAILED
 
 
-def _outcome(side: Side, results_dir: Path, binary: str | None, notify: Notify) -> Outcome:
+def _run_one(side: DemoRun, results_dir: Path, binary: str | None, notify: Notify) -> Outcome:
     folder = plan_run(results_dir, side.name)
     if side.target == "redis" and binary is None:  # a wrong --binary ends the demo at once
         try:
             find_server("redis")
         except UsageError as e:
             return Outcome(side, folder, Transcript(), error=e)
-    return play(side, side.spec(binary), folder, notify)
+    return execute_demo_run(side, side.spec(binary), folder, notify)

@@ -92,22 +92,24 @@ class Layout:
 
 def side_by_side(panels: Sequence[Panel]) -> list[Markup]:
     """Return an SVG element for each panel, for a page that includes `style()`."""
-    layouts, height = _aligned(panels)
-    return [_drawn([each], WIDTH, height) for each in layouts]
+    layouts, height = _align_layouts(panels)
+    return [_render_svg([each], WIDTH, height) for each in layouts]
 
 
-def picture(panels: Sequence[Panel]) -> str:
+def standalone_svg(panels: Sequence[Panel]) -> str:
     """Return the panels as one SVG file, with its own colours and background."""
-    layouts, height = _aligned(panels)
+    layouts, height = _align_layouts(panels)
     width = MARGIN + len(panels) * (WIDTH + MARGIN)
-    return f"{_drawn(layouts, width, height, alone=True)}\n"
+    return f"{_render_svg(layouts, width, height, alone=True)}\n"
 
 
 def style() -> Markup:
     return Markup(Path(__file__).with_name("drawing.css").read_text(encoding="utf-8"))
 
 
-def _drawn(layouts: Sequence[Layout], width: int, height: int, *, alone: bool = False) -> Markup:
+def _render_svg(
+    layouts: Sequence[Layout], width: int, height: int, *, alone: bool = False
+) -> Markup:
     svg = render_fragment(
         TEMPLATE, layouts=layouts, width=width, height=height, alone=alone,
         style=style() if alone else "", text_width=text_metrics.width,
@@ -117,7 +119,7 @@ def _drawn(layouts: Sequence[Layout], width: int, height: int, *, alone: bool = 
     return Markup(svg)
 
 
-def _aligned(panels: Sequence[Panel]) -> tuple[list[Layout], int]:
+def _align_layouts(panels: Sequence[Panel]) -> tuple[list[Layout], int]:
     """Return layouts whose sections are equally high, and the height of a panel."""
     natural = [_layout(panel, []).sections for panel in panels]
     heights = [max(each) for each in zip_longest(*natural, fillvalue=0)]
@@ -134,38 +136,38 @@ def _layout(panel: Panel, heights: Sequence[int]) -> Layout:
     row: int | None = None  # the top of the previous step, if that ended a blocked command
     for step, ends in panel.outcome.transcript.steps(clients):
         if isinstance(step, Notice):
-            y = layout.end_section(start, _below_labels(y, in_flight), heights)
+            y = layout.end_section(start, _y_below_labels(y, in_flight), heights)
             layout.notices.append((y, step))
             y = start = y + NOTICE
             row = None
         elif ends:
             # Clients that are disconnected together notice it in any order: use one row for both.
-            row = _below_labels(y, in_flight) if row is None else row
+            row = _y_below_labels(y, in_flight) if row is None else row
             box = in_flight.pop(step.sent)
             box.bottom = row + box.reply_height
             y = max(y, box.bottom + GAP)
         else:
             x = PADDING + clients.index(step.client) * (COLUMN + BETWEEN)
-            box = Box(step, x, y, _kind(panel, step))
+            box = Box(step, x, y, _css_classes(panel, step))
             box.bottom = y + (LINE if step.blocked else box.reply_height)
             layout.boxes.append(box)
             if step.blocked:
                 in_flight[step.sent] = box
             y, row = box.bottom + GAP, None
     if in_flight:  # the script ended before their replies
-        y = _below_labels(y, in_flight) + LINE + GAP
+        y = _y_below_labels(y, in_flight) + LINE + GAP
     layout.bottom = layout.end_section(start, y, heights)
     for box in in_flight.values():
         box.bottom = layout.bottom - GAP
     return layout
 
 
-def _below_labels(y: int, in_flight: Mapping[int, Box]) -> int:
+def _y_below_labels(y: int, in_flight: Mapping[int, Box]) -> int:
     """Return `y`, or more if blocked commands need the room for their labels."""
     return max([y, *(box.top + BLOCKED for box in in_flight.values())])
 
 
-def _kind(panel: Panel, command: Command) -> str:
+def _css_classes(panel: Panel, command: Command) -> str:
     kinds = {
         "write" if command.client == "A" else "read": True,
         "blocked": command.blocked,

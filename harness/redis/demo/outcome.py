@@ -15,10 +15,10 @@ from harness.redis.demo.transcript import CLOSED, Command, Transcript
 from harness.results import Run
 from harness.running.progress import Notify
 from harness.spec import Spec
-from harness.verdicts import UNKNOWN, WORDS
+from harness.verdicts import UNKNOWN, VERDICT_NAMES
 
 
-class View(NamedTuple):
+class PanelSpec(NamedTuple):
     """A panel of the page: two clients of a run, and a check of their operations.
 
     Attributes:
@@ -40,7 +40,7 @@ class View(NamedTuple):
     details: tuple[str, ...] = ()
 
 
-class Side(NamedTuple):
+class DemoRun(NamedTuple):
     """The definition of one of the demo's runs. `name` is its folder in the results directory."""
 
     name: str
@@ -48,7 +48,7 @@ class Side(NamedTuple):
     script: type[Script]
     expect: Literal["valid", "invalid"]
     heading: str
-    views: tuple[View, ...]
+    views: tuple[PanelSpec, ...]
     clients: int = 2
 
     def spec(self, binary: str | None = None) -> Spec:
@@ -66,18 +66,18 @@ _AT_THE_PRIMARY: Final = {"A": "Client A writes", "B": "Client B reads"}
 _WRITER: Final = {"A": "Client A, at the primary"}
 
 SIDES: Final = (
-    Side("demo-redis", "redis", LostRead, "invalid", _FAILOVER, (
-        View("{}", _AT_THE_PRIMARY, ["OK", "2", "OK", "0", "2", "1"],
+    DemoRun("demo-redis", "redis", LostRead, "invalid", _FAILOVER, (
+        PanelSpec("{}", _AT_THE_PRIMARY, ["OK", "2", "OK", "0", "2", "1"],
              "B read 2, and then the failover lost it."),
     )),
-    Side("demo-memorydb", "memorydb", NoLostRead, "valid", _FAILOVER, (
-        View("{}", _AT_THE_PRIMARY, ["OK", CLOSED, CLOSED, "1"],
+    DemoRun("demo-memorydb", "memorydb", NoLostRead, "valid", _FAILOVER, (
+        PanelSpec("{}", _AT_THE_PRIMARY, ["OK", CLOSED, CLOSED, "1"],
              "B's read blocked, so B never saw the 2."),
     )),
-    Side("demo-replicas", "memorydb", StaleReplica, "valid", "a replica falls behind", (
-        View("{} primary", _WRITER | {"B": "Client B, at the primary"},
+    DemoRun("demo-replicas", "memorydb", StaleReplica, "valid", "a replica falls behind", (
+        PanelSpec("{} primary", _WRITER | {"B": "Client B, at the primary"},
              ["1", "[1]", "2", "[1, 2]", "[1, 2]"], "Reads saw every acknowledged write."),
-        View("{} replica", _WRITER | {"C": "Client C, at the replica"},
+        PanelSpec("{} replica", _WRITER | {"C": "Client C, at the replica"},
              ["1", "[1]", "2", "[1]", "[1, 2]"], "One read was stale, the next was current.",
              check="converged", verdicts=("did not converge", "converged"),
              details=("staleness", "sessions")),
@@ -89,7 +89,7 @@ SIDES: Final = (
 class Outcome:
     """A run that has either `results`, or the `error` that kept it from finishing."""
 
-    side: Side
+    side: DemoRun
     run: Run
     transcript: Transcript
     version: str = ""
@@ -120,7 +120,7 @@ class Panel:
     """One panel of the demo page: the commands and the verdict of two clients in a run."""
 
     outcome: Outcome
-    view: View
+    view: PanelSpec
 
     @property
     def title(self) -> str:
@@ -145,7 +145,7 @@ class Panel:
     def word(self) -> str:
         """The verdict of the panel's check: valid, invalid or unknown."""
         results = self.outcome.results
-        return WORDS[UNKNOWN if results is None else results.claims[self.view.check].valid]
+        return VERDICT_NAMES[UNKNOWN if results is None else results.claims[self.view.check].valid]
 
     @property
     def verdict(self) -> str:
@@ -165,7 +165,7 @@ class Panel:
         if self.replies != self.view.replies:
             got, wanted = "; ".join(self.replies), "; ".join(self.view.replies)
             parts.append(f'The replies were "{got}" instead of "{wanted}".')
-        return " ".join([*parts, f"The run is {WORDS[results.valid]}."])
+        return " ".join([*parts, f"The run is {VERDICT_NAMES[results.valid]}."])
 
     def contradicts(self, command: Command) -> bool:
         """Return whether a command is a read in a counterexample of the checkers."""
@@ -173,7 +173,9 @@ class Panel:
         return command.client != "A" and any(command.operation in v.operations for v in violations)
 
 
-def play(side: Side, spec: Spec, run: Run, say: Notify = lambda text: None) -> Outcome:
+def execute_demo_run(
+    side: DemoRun, spec: Spec, run: Run, say: Notify = lambda text: None
+) -> Outcome:
     """Execute and check one of the demo's runs.
 
     If a server fails, the outcome holds the error, so that the other runs can still be shown.

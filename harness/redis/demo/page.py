@@ -12,7 +12,7 @@ from harness.redis.demo import drawing
 from harness.redis.demo.outcome import Outcome, panels_of
 from harness.report.template import rendered
 from harness.results.runs import write_whole
-from harness.verdicts import WORDS
+from harness.verdicts import VERDICT_NAMES
 
 TEMPLATE: Final = Path(__file__).with_name("page.html.j2")
 
@@ -30,7 +30,13 @@ def write_page(path: Path, outcomes: Sequence[Outcome]) -> None:
         return quote(os.path.relpath(outcome.run.report, path.parent.resolve()))
 
     page = rendered(
-        TEMPLATE, outcomes=outcomes, failover=failover, replicas=replicas, link=link, words=WORDS,
-        drawing_style=drawing.style(), as_expected=all(each.as_expected for each in panels),
-    )  # fmt: skip
+        TEMPLATE,
+        outcomes=outcomes,
+        failover=failover,
+        replicas=replicas,
+        link=link,
+        words=VERDICT_NAMES,
+        drawing_style=drawing.style(),
+        as_expected=all(each.as_expected for each in panels),
+    )
     write_whole(path, page)

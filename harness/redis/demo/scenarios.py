@@ -16,11 +16,11 @@ from harness.checkers.verdict import Checker
 from harness.db import Failover
 from harness.environments.protocol import CanKill, CanPartition
 from harness.history.events import FinalBegan, Healed
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.list_append import ListAppend
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.database import RedisDatabase
-from harness.redis.demo.script import KEY, POLL_S, Client, Script, Story, held_bytes
+from harness.redis.demo.script import KEY, POLL_S, Client, Script, ScriptRecorder, held_bytes
 from harness.redis.demo.transcript import STALE
 from harness.workloads.base import ScriptContext
 
@@ -39,7 +39,7 @@ class LostRead(Script):
 
     name = "lost-read-on-redis"
 
-    async def steps(self, stage: ScriptContext, story: Story) -> None:
+    async def steps(self, stage: ScriptContext, story: ScriptRecorder) -> None:
         env, target = stage.env, stage.target
         assert isinstance(env, CanKill)
         assert isinstance(env, CanPartition)
@@ -77,7 +77,12 @@ class LostRead(Script):
 
 
 async def _write_and_wait(
-    story: Story, client: Client, value: int, replicas: int, wait_ms: int, executed: asyncio.Event
+    story: ScriptRecorder,
+    client: Client,
+    value: int,
+    replicas: int,
+    wait_ms: int,
+    executed: asyncio.Event,
 ) -> None:
     """Send SET, then WAIT. The write counts as acknowledged only if enough replicas have it.
     `executed` is set between the two commands."""
@@ -90,11 +95,11 @@ async def _write_and_wait(
     if isinstance(reached, Exception):
         return
     # A bare number could be mistaken for a value of the key.
-    story.remark(client, f"{counted(reached, 'replica')} confirmed")
+    story.remark(client, f"{format_count(reached, 'replica')} confirmed")
     if reached >= replicas:
         story.complete(client, op, "ok")
     else:
-        error = f"WAIT reached {reached} of {counted(replicas, 'replica')}"
+        error = f"WAIT reached {reached} of {format_count(replicas, 'replica')}"
         story.complete(client, op, "info", error=error)
 
 
@@ -110,7 +115,7 @@ class NoLostRead(Script):
 
     name = "lost-read-on-memorydb"
 
-    async def steps(self, stage: ScriptContext, story: Story) -> None:
+    async def steps(self, stage: ScriptContext, story: ScriptRecorder) -> None:
         env, target = stage.env, stage.target
         assert isinstance(env, CanPartition)
         assert isinstance(target, RedisDatabase)
@@ -125,13 +130,13 @@ class NoLostRead(Script):
         await env.network.apply({primary: azs} | {az: frozenset({primary}) for az in azs})
         story.announce("Partition", "the primary cannot reach the log")
         writing = story.start(_write(story, a, 2))
-        await _until_held(observer, 1, writing)
+        await _wait_for_held_replies(observer, 1, writing)
         story.waiting(a, "waits for the log")
         reading = story.start(story.get(b))
-        await _until_held(observer, 2, reading)
+        await _wait_for_held_replies(observer, 2, reading)
         story.waiting(b, "waits for A's write")
 
-        new = await _successor(target, [node for node in env.nodes if node != primary])
+        new = await _wait_for_new_primary(target, [node for node in env.nodes if node != primary])
         story.announce("Failover", "a replica takes over, the partition heals")
         await env.network.heal()
         story.ended("partition-log", effective=await held_bytes(env) > 0)
@@ -139,7 +144,7 @@ class NoLostRead(Script):
         await story.get(await story.connect("B", new))
 
 
-async def _write(story: Story, client: Client, value: int) -> bool:
+async def _write(story: ScriptRecorder, client: Client, value: int) -> bool:
     """Send SET; return whether it was acknowledged."""
     op = story.invoke(client, "write", KEY, value)
     if isinstance(await story.send(client, op, "SET", KEY, value), Exception):
@@ -148,7 +153,9 @@ async def _write(story: Story, client: Client, value: int) -> bool:
     return True
 
 
-async def _until_held(observer: RedisConnection, replies: int, task: asyncio.Task[Any]) -> None:
+async def _wait_for_held_replies(
+    observer: RedisConnection, replies: int, task: asyncio.Task[Any]
+) -> None:
     """Wait until the primary holds that many replies, or `task` has received its reply. Unlike a
     pause, this fixes the order of the commands on a busy machine too."""
     while not task.done():
@@ -158,7 +165,7 @@ async def _until_held(observer: RedisConnection, replies: int, task: asyncio.Tas
         await asyncio.sleep(POLL_S)
 
 
-async def _successor(target: RedisDatabase, replicas: list[str]) -> str:
+async def _wait_for_new_primary(target: RedisDatabase, replicas: list[str]) -> str:
     """Wait until one of the replicas is the primary, and return it."""
     while True:
         for node in replicas:
@@ -196,7 +203,7 @@ class StaleReplica(Script):
             "staleness": Staleness(),
         }
 
-    async def steps(self, stage: ScriptContext, story: Story) -> None:
+    async def steps(self, stage: ScriptContext, story: ScriptRecorder) -> None:
         env, target = stage.env, stage.target
         assert isinstance(env, CanPartition)
         assert isinstance(target, RedisDatabase)
@@ -207,7 +214,7 @@ class StaleReplica(Script):
         c = await story.connect("C", replica, any_role=True)
 
         await _append(story, a, 1)
-        await _until_caught_up(target, replicas)
+        await _wait_until_caught_up(target, replicas)
         await _read(story, b)
         await _read(story, c, "replica")
 
@@ -226,10 +233,10 @@ class StaleReplica(Script):
 
         await env.network.heal()
         story.ended("partition-log", effective=True)
-        story.note(Healed())
-        await _until_caught_up(target, replicas)
+        story.record_event(Healed())
+        await _wait_until_caught_up(target, replicas)
         story.announce("Healed", "the replica catches up with the log", is_fault=False)
-        story.note(FinalBegan())
+        story.record_event(FinalBegan())
         latest = await _read(story, b)
         if await _read(story, c, "replica") == latest and latest:
             story.remark(c, "converged")
@@ -239,14 +246,14 @@ class StaleReplica(Script):
                 await _read(story, d, "primary" if node == primary else "replica")
 
 
-async def _append(story: Story, client: Client, value: int) -> None:
+async def _append(story: ScriptRecorder, client: Client, value: int) -> None:
     op = story.invoke(client, "append", LIST, value)
     length = await story.send(client, op, "RPUSH", LIST, value)
     if not isinstance(length, Exception):
         story.complete(client, op, "ok", value=[LIST, [value, length]])
 
 
-async def _read(story: Story, client: Client, role: str | None = None) -> list[int] | None:
+async def _read(story: ScriptRecorder, client: Client, role: str | None = None) -> list[int] | None:
     """Read the list; return None if the read failed. `role`: that of the client's node."""
     op = story.invoke(client, "read", LIST)
     reply = await story.send(client, op, "LRANGE", LIST, 0, -1)
@@ -257,7 +264,7 @@ async def _read(story: Story, client: Client, role: str | None = None) -> list[i
     return values
 
 
-async def _until_caught_up(target: RedisDatabase, replicas: list[str]) -> None:
+async def _wait_until_caught_up(target: RedisDatabase, replicas: list[str]) -> None:
     """Wait until each replica has been seen with all the entries of the primary."""
     behind = set(replicas)
     while behind:

@@ -16,7 +16,7 @@ from harness.db import Disturbance
 from harness.environments.protocol import CanPartition
 from harness.errors import EnvironmentFailed
 from harness.generators import Generator, Nothing
-from harness.history.events import FaultBegan, FaultEnded, What
+from harness.history.events import EventPayload, FaultBegan, FaultEnded
 from harness.history.operations import NO_REPLY, Op, OpType
 from harness.models.register import Register
 from harness.redis.client import ConnectFailed, Form, RedisConnection
@@ -38,7 +38,7 @@ class Client:
     any_role: bool
 
 
-class Story:
+class ScriptRecorder:
     """The actions of a script. Each is recorded when it happens, with its real result."""
 
     def __init__(self, stage: ScriptContext) -> None:
@@ -118,14 +118,14 @@ class Story:
 
     def remark(self, client: Client, text: str) -> None:
         """Annotate the reply to the client's latest command."""
-        self._latest(client).remark = text
+        self._latest_command(client).remark = text
 
     def waiting(self, client: Client, text: str) -> None:
         """Explain why the client's latest command is blocked, if it is still in flight."""
-        if self._latest(client).ended is None:
-            self._latest(client).waiting = text
+        if self._latest_command(client).ended is None:
+            self._latest_command(client).waiting = text
 
-    def _latest(self, client: Client) -> Command:
+    def _latest_command(self, client: Client) -> Command:
         return [each for each in self.transcript.commands if each.client == client.name][-1]
 
     # --- faults
@@ -137,19 +137,21 @@ class Story:
                    time_ns=self._stage.now(), is_fault=is_fault)
         )  # fmt: skip
 
-    def note(self, what: What) -> None:
+    def record_event(self, what: EventPayload) -> None:
         """Record an event in the history."""
         self._stage.recorder.note(what, self._stage.now())
 
     def began(self, fault: str, **did: Any) -> None:
         """Record that a fault began; each kind occurs once. `did`: describes the fault."""
         number = self._numbers[fault] = len(self._numbers) + 1
-        self.note(FaultBegan(fault=fault, number=number, did=did))
+        self.record_event(FaultBegan(fault=fault, number=number, did=did))
 
     def ended(self, fault: str, *, effective: bool, **effect: Any) -> None:
         """Record that a fault ended, with its measured effect."""
         number = self._numbers[fault]
-        self.note(FaultEnded(fault=fault, number=number, effective=effective, effect=effect))
+        self.record_event(
+            FaultEnded(fault=fault, number=number, effective=effective, effect=effect)
+        )
 
 
 def _as_text(reply: Any) -> str:
@@ -189,7 +191,7 @@ class Script:
         return {"linearizable": Linearizable(Register())}
 
     async def play(self, stage: ScriptContext) -> None:
-        story = Story(stage)
+        story = ScriptRecorder(stage)
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 await self.steps(stage, story)
@@ -202,7 +204,7 @@ class Script:
             if stage.folder is not None:
                 story.transcript.write(stage.folder)
 
-    async def steps(self, stage: ScriptContext, story: Story) -> None:
+    async def steps(self, stage: ScriptContext, story: ScriptRecorder) -> None:
         raise NotImplementedError
 
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from harness.printing import COLOUR, Styled, echo, shown
+from harness.printing import COLOUR, Styled, display_path, echo
 from harness.redis.demo.outcome import Outcome, panels_of
 from harness.redis.demo.transcript import Notice
 
@@ -33,7 +33,7 @@ def print_run(outcome: Outcome) -> None:
     if outcome.results is None:
         echo("  This run did not complete.")
     else:
-        echo(f"report  {shown(outcome.run.report)}")
+        echo(f"report  {display_path(outcome.run.report)}")
     echo()
 
 
@@ -51,4 +51,4 @@ def print_summary(outcomes: Sequence[Outcome], page: Path) -> None:
             echo(title, Styled(verdict, COLOUR[panel.word], bold=True), first)
             for line in rest:
                 echo(" " * indent, line)
-    echo(f"page    {shown(page)}")
+    echo(f"page    {display_path(page)}")

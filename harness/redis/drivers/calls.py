@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from harness.history.application_events import DriverCall
-from harness.redis.checkers.driver_effects import ACQUIRE, RELEASE, TAKE
+from harness.redis.checkers.driver_effects import ACQUIRE, POP_JOB_SCRIPT, RELEASE
 
 CALLS_PER_KEY: Final = 2000  # across all callers, to keep sets and lists short
 LEASE_MS: Final = 500
@@ -39,18 +39,22 @@ class CallContext(NamedTuple):
         return f"{self.prefix}{kind}{self.caller // shared}:{self.number // CALLS_PER_KEY}"
 
 
-def _add(context: CallContext) -> list[str]:
+def _set_add_command(context: CallContext) -> list[str]:
     return ["SADD", context.key("set"), str(context.number)]
 
 
-def _count(context: CallContext) -> list[str]:
+def _increment_command(context: CallContext) -> list[str]:
     return ["INCRBY", context.key("counter"), str(context.number)]
 
 
-def _push_or_take(context: CallContext) -> list[str]:
+def _push_or_pop_command(context: CallContext) -> list[str]:
     """Push a job, or take one by a script whose argument is the unique call number."""
     jobs, number = context.key("jobs", shared=2), str(context.number)
-    return ["EVAL", TAKE, "1", jobs, number] if context.caller % 2 else ["RPUSH", jobs, number]
+    return (
+        ["EVAL", POP_JOB_SCRIPT, "1", jobs, number]
+        if context.caller % 2
+        else ["RPUSH", jobs, number]
+    )
 
 
 def _lock_or_release(context: CallContext) -> list[str]:
@@ -81,9 +85,12 @@ def _write_or_read(context: CallContext) -> list[str]:
 
 
 COMMANDS: Final[Mapping[str, Callable[[CallContext], list[str]]]] = {
-    "set": _add, "queue": _push_or_take, "counter": _count, "lock": _lock_or_release,
+    "set": _set_add_command,
+    "queue": _push_or_pop_command,
+    "counter": _increment_command,
+    "lock": _lock_or_release,
     CACHE: _write_or_read,
-}  # fmt: skip
+}
 
 
 def key_of(command: list[str]) -> str:

@@ -19,7 +19,7 @@ from harness.errors import UsageError
 from harness.history.application_events import DriverCall, DriverCalled
 from harness.history.events import Doubt
 from harness.history.files import LINE_BYTES_MAX
-from harness.nemesis.schedule import planned
+from harness.nemesis.schedule import schedule_faults
 from harness.redis.application.running.background import inject, report_progress, wait
 from harness.redis.application.running.phase import environment_of
 from harness.redis.application.running.program import Program
@@ -58,7 +58,7 @@ class _Callers:
         self.over = asyncio.Event()
         self.calls: dict[int, DriverCall] = {}
 
-    async def call(self, caller: int) -> None:
+    async def run_caller(self, caller: int) -> None:
         """Make calls one at a time, at the run's rate, until `over` is set."""
         run, spec = self._run, self._run.spec
         pause_s = spec.concurrency / spec.rate if spec.rate else 0.0
@@ -86,17 +86,17 @@ class _Callers:
             await wait(POLL_INTERVAL_S, self.over)
 
 
-async def call(run: RunContext) -> None:
+async def run_driver_phase(run: RunContext) -> None:
     """Run the workload through the driver while faults are injected."""
     try:
-        await _call(run)
+        await _run_driver(run)
     finally:  # the run owns the keys with its prefix, but no others that the driver wrote
         prefix = key_prefix(run.env, run.folder.path)
         run.keys = {key: None for key in run.keys if key.startswith(prefix)}
         run.owns_keys = True
 
 
-async def _call(run: RunContext) -> None:
+async def _run_driver(run: RunContext) -> None:
     assert run.spec.driver is not None
     env = environment_of(run)
     program = Program(
@@ -116,7 +116,7 @@ async def _call(run: RunContext) -> None:
                 or f"no call to the driver succeeded within {FIRST_REPLY_TIMEOUT_S:g} s"
             )
             errors = [each.error for each in calls if each.error is not None]
-            last = (errors or program.said())[-1:]
+            last = (errors or program.output_tail())[-1:]
             raise UsageError(": ".join([f"{FLAG} {run.spec.driver}", why, *last]))
     _record_calls(run, calls)
     if driver.error is not None:
@@ -129,7 +129,7 @@ async def _run_with_faults(run: RunContext, driver: Driver, callers: _Callers) -
     listening = asyncio.create_task(driver.listen())
     listening.add_done_callback(lambda _: over.set())
     progress = asyncio.create_task(report_progress(run, environment_of(run), over))
-    calling = [asyncio.create_task(callers.call(n)) for n in range(run.spec.concurrency)]
+    calling = [asyncio.create_task(callers.run_caller(n)) for n in range(run.spec.concurrency)]
     first = asyncio.create_task(callers.answered.wait())
     try:
         await asyncio.wait(
@@ -137,7 +137,7 @@ async def _run_with_faults(run: RunContext, driver: Driver, callers: _Callers) -
         )
         if callers.answered.is_set():
             ends_at = run.now() + round(run.spec.time_limit_s * 1e9)
-            await inject(run, planned(run.parts.plan.faults), over)
+            await inject(run, schedule_faults(run.parts.plan.faults), over)
             await wait((ends_at - run.now()) / 1e9, over)
             await callers.await_recovery()
         over.set()

@@ -99,11 +99,11 @@ class Driver:
 
     def _without_password(self, reply: DriverReply) -> DriverReply:
         if reply.error is not None:
-            return DriverReply(reply.id, error=self._hide.in_text(reply.error))
+            return DriverReply(reply.id, error=self._hide.redact_text(reply.error))
         text = json.dumps(reply.value)
         if SAFE_VALUE.fullmatch(text):
             return reply
-        hidden = self._hide.in_text(text)
+        hidden = self._hide.redact_text(text)
         return reply if hidden == text else DriverReply(reply.id, value=hidden)
 
     async def call(self, number: int, command: list[str]) -> DriverReply:

@@ -84,17 +84,17 @@ async def valkey_glide() -> Call:
 DRIVERS = {"redis-py": redis_py, "valkey-glide": valkey_glide}
 
 
-def plain(value: Any) -> Any:
+def to_json_value(value: Any) -> Any:
     """Convert a reply to JSON types."""
     if isinstance(value, bytes):
         return value.decode(errors="backslashreplace")
-    return [plain(each) for each in value] if isinstance(value, list) else value
+    return [to_json_value(each) for each in value] if isinstance(value, list) else value
 
 
-async def answer(call: Call, request: dict[str, Any], output: TextIO) -> None:
+async def handle_request(call: Call, request: dict[str, Any], output: TextIO) -> None:
     """Execute one request, and write its reply."""
     try:
-        result = {"value": plain(await call(request["command"]))}
+        result = {"value": to_json_value(await call(request["command"]))}
     except Exception as e:
         result = {"error": f"{type(e).__name__}: {e}"}
     output.write(json.dumps({"id": request["id"], **result}) + "\n")
@@ -118,7 +118,7 @@ async def main(name: str) -> None:
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     in_flight = set()
     async for line in lines:
-        task = asyncio.create_task(answer(call, json.loads(line), output))
+        task = asyncio.create_task(handle_request(call, json.loads(line), output))
         in_flight.add(task)
         task.add_done_callback(in_flight.discard)
     os._exit(0)  # do not join threads that may be blocked on a server

@@ -18,15 +18,15 @@ import redis.exceptions as rx
 from harness.db import Database, HandsOver
 from harness.environments.protocol import CanStart, Environment, Guarded
 from harness.errors import EnvironmentFailed
-from harness.history.sentences import Told
+from harness.history.sentences import FaultSentence
 from harness.host import Address
 from harness.inputs.search_path import python_command
 from harness.nemesis import victims
 from harness.nemesis.availability import Requirement, min_nodes, target_has
 from harness.nemesis.definition import (
     ANY_NODE,
+    CompletedFault,
     Definition,
-    Done,
     Injection,
     Parameter,
     integer,
@@ -54,14 +54,14 @@ ADMIN_COMMANDS = target_has(
     "administrative commands",
     "does not accept administrative commands from the harness",
 )
-FAILOVER_S = 10.0  # The time allowed for a planned failover or an election.
+FAILOVER_TIMEOUT_S = 10.0  # The time allowed for a planned failover or an election.
 HELLO_S = 3.0  # Sentinels exchange hello messages every 2 s.
 HELLO = "__sentinel__:hello"
 PAUSE_MS = 20_000  # A paused server resumes after this time, even if the harness was killed.
-PROBE_S = 0.3  # A write that takes longer than this counts as paused.
+PAUSE_PROBE_TIMEOUT_S = 0.3  # A write that takes longer than this counts as paused.
 
 
-def _check_hands_over(target: Database, env: Environment) -> str | None:
+def _check_supports_failover(target: Database, env: Environment) -> str | None:
     if isinstance(env, CanStart) and not isinstance(target, HandsOver):
         return (
             f"target {target.name} has no server-side failover command; use the failover fault "
@@ -80,23 +80,27 @@ class ServerFailover(Definition):
         layer=Layer.ROLES, disturbs=frozenset({"roles"}), in_all=False, moves_primary=True
     )
     tags = frozenset({"hands-over"})
-    requires = (Requirement("a failover command", _check_hands_over), ADMIN_COMMANDS, min_nodes(2))
+    requires = (
+        Requirement("a failover command", _check_supports_failover),
+        ADMIN_COMMANDS,
+        min_nodes(2),
+    )
     parameters = {"to": NEW_PRIMARY}
     records = ("how", "old", "asked_for")
     measures = ("new", "took_ms")
     effective_if = "clients have another primary"
 
     @classmethod
-    def describe(cls, did: Mapping[str, Any]) -> Told:
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         how, old, new = did["how"], did.get("old"), did.get("asked_for")
-        return Told(
+        return FaultSentence(
             f"a planned failover{f' from {old}' if old else ''} was requested",
             f"to {new} ({how})" if new else how,
         )
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
-    ) -> Done:
+    ) -> CompletedFault:
         target = system.target
         topology = target.topology()
         shard = topology.of_node(arguments["to"]) or victims.shard_of(arguments["to"], system)
@@ -107,29 +111,33 @@ class ServerFailover(Definition):
             raise Skipped("no replica is available for promotion")
         new = victims.choose(arguments["to"], candidates)
         if isinstance(system.env, CanStart):
-            return await self._handed_over(system, new)
+            return await self._planned_failover(system, new)
         began = system.env.now()
-        how = await self._ask(system, shard.primary, new)
-        new_primary = await _another_primary(system, shard)
+        how = await self._request_failover(system, shard.primary, new)
+        new_primary = await _wait_for_new_primary(system, shard)
         took_ms = system.ms_since(began)
         details = {"how": how, "old": shard.primary, "asked_for": new}
-        return Done(
+        return CompletedFault(
             details, Effect(new_primary is not None, {"new": new_primary, "took_ms": took_ms})
         )
 
     @staticmethod
-    async def _handed_over(system: System[Environment, Any], new: str) -> Done:
+    async def _planned_failover(system: System[Environment, Any], new: str) -> CompletedFault:
         """Fail over a server that the harness started. A new replication ID proves success."""
         began = system.env.now()
         try:
             details = await system.target.hand_over(new)
         except EnvironmentFailed as e:
-            raise _refusal(e) from e
+            raise _rejection_to_skipped(e) from e
         took_ms = system.ms_since(began)
-        return Done({"how": "FAILOVER", **details}, Effect(True, {"new": new, "took_ms": took_ms}))
+        return CompletedFault(
+            {"how": "FAILOVER", **details}, Effect(True, {"new": new, "took_ms": took_ms})
+        )
 
     @staticmethod
-    async def _ask(system: System[Environment, TakesCommands], old: str, new: str) -> str:
+    async def _request_failover(
+        system: System[Environment, TakesCommands], old: str, new: str
+    ) -> str:
         """Request a failover from a Sentinel or a node, and return the command that was sent.
 
         Raises `Skipped` if the command is rejected.
@@ -139,22 +147,22 @@ class ServerFailover(Definition):
             if "cluster_enabled:1" in str(await send(old, "INFO", "cluster")):
                 await send(new, "CLUSTER", "FAILOVER")
                 return "CLUSTER FAILOVER"
-            sentinel = await _sentinel(system, old)
+            sentinel = await _find_sentinel(system, old)
             if sentinel is not None:
                 host, port, name = sentinel
-                await _ask_sentinel(system, (host, port), name)
+                await _request_sentinel_failover(system, (host, port), name)
                 return f"SENTINEL FAILOVER {name}"
-            host, port = await _as_its_primary_sees(system, old, new)
-            ms = round(FAILOVER_S * 1000)
+            host, port = await _replica_address_at_primary(system, old, new)
+            ms = round(FAILOVER_TIMEOUT_S * 1000)
             await send(old, "FAILOVER", "TO", host, port, "TIMEOUT", ms)
             return f"FAILOVER TO {host} {port}"
         except (rx.ResponseError, ConnectFailed) as e:
             raise Skipped(f"the servers rejected the failover: {e}"[:300]) from e
         except EnvironmentFailed as e:
-            raise _refusal(e) from e
+            raise _rejection_to_skipped(e) from e
 
 
-async def _sentinel(
+async def _find_sentinel(
     system: System[Environment, TakesCommands], primary: str
 ) -> tuple[str, int, str] | None:
     """Return the address of a Sentinel that monitors a primary, and its name for that primary."""
@@ -174,7 +182,7 @@ async def _sentinel(
     return host, int(port), name
 
 
-async def _ask_sentinel(
+async def _request_sentinel_failover(
     system: System[Environment, TakesCommands], address: Address, name: str
 ) -> None:
     """Request a failover from a Sentinel, using the nodes' password if it requires a login."""
@@ -191,7 +199,7 @@ async def _ask_sentinel(
             await sentinel.close()
 
 
-async def _as_its_primary_sees(
+async def _replica_address_at_primary(
     system: System[Environment, TakesCommands], primary: str, replica: str
 ) -> tuple[str, int]:
     """Return the address under which a primary lists one of its replicas."""
@@ -205,9 +213,11 @@ async def _as_its_primary_sees(
     return (same or of_port)[0]
 
 
-async def _another_primary(system: System[Environment, TakesCommands], before: Shard) -> str | None:
+async def _wait_for_new_primary(
+    system: System[Environment, TakesCommands], before: Shard
+) -> str | None:
     """Wait until clients are routed to a new primary of a shard, and return that primary."""
-    deadline = system.env.now() + int(FAILOVER_S * 1e9)
+    deadline = system.env.now() + int(FAILOVER_TIMEOUT_S * 1e9)
     while system.env.now() < deadline:
         shard = system.target.topology().shard_named(before.name)
         if shard is not None and shard.primary not in (None, before.primary):
@@ -235,7 +245,9 @@ class ClientPause(Definition):
 
         async def heal() -> Effect:
             try:  # PUBLISH is paused like a write, but changes no data
-                await system.target.ask(node, "PUBLISH", "harness", "probe", timeout_s=PROBE_S)
+                await system.target.ask(
+                    node, "PUBLISH", "harness", "probe", timeout_s=PAUSE_PROBE_TIMEOUT_S
+                )
                 held = False
             except EnvironmentFailed:
                 held = True
@@ -244,7 +256,7 @@ class ClientPause(Definition):
 
         paused = Injection({"node": node}, heal)
         async with rolled_back_on_failure(paused):
-            await asked(system, node, "CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+            await send_admin_command(system, node, "CLIENT", "PAUSE", PAUSE_MS, "WRITE")
         return paused
 
 
@@ -270,12 +282,12 @@ class DebugSleep(Definition):
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
-    ) -> Done:
+    ) -> CompletedFault:
         node, ms = victims.resolve(arguments["victim"], system), arguments["ms"]
         began = system.env.now()
-        await asked(system, node, "DEBUG", "SLEEP", ms / 1000, timeout_s=ms / 1000 + 5)
+        await send_admin_command(system, node, "DEBUG", "SLEEP", ms / 1000, timeout_s=ms / 1000 + 5)
         took_ms = system.ms_since(began)
-        return Done({"node": node, "ms": ms}, Effect(took_ms >= ms, {"took_ms": took_ms}))
+        return CompletedFault({"node": node, "ms": ms}, Effect(took_ms >= ms, {"took_ms": took_ms}))
 
 
 # Settings that change a server's behaviour without causing data loss on their own.
@@ -311,7 +323,7 @@ class ConfigSet(Definition):
         self, system: System[Environment, TakesCommands], arguments: Arguments
     ) -> Injection:
         node, setting = victims.resolve(arguments["victim"], system), arguments["setting"]
-        found = await asked(system, node, "CONFIG", "GET", setting)
+        found = await send_admin_command(system, node, "CONFIG", "GET", setting)
         if len(found) != 2:
             raise Skipped(f"the server has no configuration parameter {setting!r}")
         env, before, key = system.env, str(found[1]), f"config-set {node} {setting}"
@@ -335,7 +347,7 @@ class ConfigSet(Definition):
         async with rolled_back_on_failure(configured):
             if guard is not None:
                 await guard.register(key, _restore_command(system, node, setting, before))
-            await asked(system, node, "CONFIG", "SET", setting, SETTINGS[setting])
+            await send_admin_command(system, node, "CONFIG", "SET", setting, SETTINGS[setting])
         return configured
 
 
@@ -352,7 +364,7 @@ def _restore_command(
     return python_command("harness.redis.faults.restore_config", json.dumps(request))
 
 
-async def asked(
+async def send_admin_command(
     system: System[Environment, TakesCommands], node: str, *command: Any, **options: Any
 ) -> Any:
     """Send an administrative command to a server, and return the reply.
@@ -366,10 +378,10 @@ async def asked(
     except EnvironmentFailed as e:
         if node in system.failing and await system.env.state(node) == "dead":
             raise Skipped(f"{node} exited because of an injected disk error") from e
-        raise _refusal(e) from e
+        raise _rejection_to_skipped(e) from e
 
 
-def _refusal(error: EnvironmentFailed) -> Exception:
+def _rejection_to_skipped(error: EnvironmentFailed) -> Exception:
     if isinstance(error.__cause__, rx.ResponseError):
         return Skipped(f"the server rejected the command: {error}"[:300])
     return error

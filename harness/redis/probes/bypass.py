@@ -24,8 +24,8 @@ from typing import Any, Final
 import msgspec
 import redis.exceptions as rx
 
-from harness.history.application_events import OthersSeen
-from harness.inputs.addresses import shown
+from harness.history.application_events import UnrecordedTrafficSeen
+from harness.inputs.addresses import format_server_address
 from harness.redis.client import ConnectFailed, RedisConnection
 
 POLL_INTERVAL_S: Final = 1.0
@@ -96,7 +96,7 @@ class BypassProbe:
         ends.
         """
         await self._poll()
-        self._poller = asyncio.create_task(self._repeat())
+        self._poller = asyncio.create_task(self._poll_periodically())
         try:
             yield
         finally:
@@ -109,7 +109,7 @@ class BypassProbe:
             self._poller.cancel()
             await asyncio.gather(self._poller, return_exceptions=True)
 
-    async def _repeat(self) -> None:
+    async def _poll_periodically(self) -> None:
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
             await self._poll()
@@ -131,7 +131,7 @@ class BypassProbe:
             return
         identity = dict(_FIELD.findall(info))
         if identity.get("role") == "master":
-            calls = _calls(info)
+            calls = _parse_command_counts(info)
             period = self._periods[node].setdefault(
                 tuple(identity.values()), _PrimaryPeriod(calls, calls)
             )
@@ -174,7 +174,7 @@ class BypassProbe:
 
     async def seen(
         self, executed: RecordedCalls, unanswered: RecordedCalls, scripts: Iterable[str]
-    ) -> OthersSeen:
+    ) -> UnrecordedTrafficSeen:
         """Stop polling, and return the activity of foreign clients.
 
         Args:
@@ -184,12 +184,12 @@ class BypassProbe:
         """
         await self._stop()
         await self._poll()
-        surplus = {node: self._surplus(node, executed) for node in self._periods}
+        surplus = {node: self._unrecorded_commands(node, executed) for node in self._periods}
         names = {name for calls in surplus.values() for name in calls}
         names |= {name for foreign in self._foreign.values() for name in foreign.sent}
         writing = await self._write_commands(sorted(names))
         if writing is None:
-            return OthersSeen(untold="no server reports which commands are writes")
+            return UnrecordedTrafficSeen(untold="no server reports which commands are writes")
         writers = [m for m in self._foreign.values() if not writing.isdisjoint(m.sent)]
         readers = [m for m in self._foreign.values() if m not in writers and m.polls > 1]
         recorded = Counter(executed)
@@ -197,7 +197,7 @@ class BypassProbe:
         # writer could have sent them.
         if not writers:
             recorded += Counter(unanswered)
-            surplus = {node: self._surplus(node, recorded) for node in self._periods}
+            surplus = {node: self._unrecorded_commands(node, recorded) for node in self._periods}
         may_be_from_script = _script_may_call({*executed, *unanswered}, scripts)
         written, uncertain = {}, set[str]()
         for node, calls in surplus.items():
@@ -211,7 +211,7 @@ class BypassProbe:
             if found and (certain or writers):
                 written[node] = certain or found
                 uncertain.update(() if certain else found)
-        return OthersSeen(
+        return UnrecordedTrafficSeen(
             written=written,
             of_scripts=sorted(uncertain),
             writers=[_describe(foreign) for foreign in writers[:MAX_REPORTED_CLIENTS]],
@@ -219,7 +219,7 @@ class BypassProbe:
             untold=self._unavailable,
         )
 
-    def _surplus(self, node: str, recorded: RecordedCalls) -> Calls:
+    def _unrecorded_commands(self, node: str, recorded: RecordedCalls) -> Calls:
         """Return the commands that a node executed in excess of the recorded counts."""
         surplus: Calls = Counter()
         for period in self._periods[node].values():
@@ -247,13 +247,13 @@ def _own_addresses() -> set[str]:
             each = socket.socket(fileno=int(name))
             try:
                 if each.family in (socket.AF_INET, socket.AF_INET6):
-                    found.add(shown(each.getsockname()[:2]))
+                    found.add(format_server_address(each.getsockname()[:2]))
             finally:
                 each.detach()
     return found
 
 
-def _calls(info: str) -> Calls:
+def _parse_command_counts(info: str) -> Calls:
     """Return the successful calls of each command, summed over its subcommands."""
     found: Calls = Counter()
     for name, calls, failed in _CALLS.findall(info):

@@ -39,7 +39,7 @@ class ClockProbe:
     async def watched(self) -> AsyncIterator[None]:
         """Poll the nodes until the end of the block."""
         loop = asyncio.get_running_loop()
-        tasks = [loop.create_task(self._watch(node)) for node in self._samples]
+        tasks = [loop.create_task(self._poll_node(node)) for node in self._samples]
         try:
             yield
         finally:
@@ -47,7 +47,7 @@ class ClockProbe:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _watch(self, node: str) -> None:
+    async def _poll_node(self, node: str) -> None:
         while True:
             connection = self._open_to(node)
             try:

@@ -15,10 +15,10 @@ MAX_EXISTING_KEYS: Final = 1_000_000  # listing more takes too much time and mem
 SCAN_COUNT: Final = 2000
 _DATABASE: Final = re.compile(r"^db(\d+):keys=(\d+)", re.MULTILINE)
 
-Existing = dict[int, set[str]]  # key names in Latin-1, by database; a set may be empty
+ExistingKeys = dict[int, set[str]]  # key names in Latin-1, by database; a set may be empty
 
 
-async def add_existing(connection: RedisConnection, to: Existing) -> bool:
+async def collect_existing_keys(connection: RedisConnection, to: ExistingKeys) -> bool:
     """Add a server's keys to `to`, or return False if there are too many.
 
     Raises `RedisError` or `WrongReply`.

@@ -14,7 +14,7 @@ from itertools import count
 import redis.exceptions as rx
 
 from harness.db import Database
-from harness.errors import EnvironmentFailed, reason
+from harness.errors import EnvironmentFailed, error_reason
 from harness.redis.client import ConnectFailed, RedisConnection, error_code
 from harness.redis.client.errors import ROUTING_CODES
 from harness.topology import Shard, slot_of
@@ -55,7 +55,7 @@ async def await_write(
             except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
                 if isinstance(e, rx.ResponseError) and error_code(e) not in WRITE_REFUSAL_CODES:
                     return  # the server has no DEL, or this user may not send it
-                error = f"{current.primary}: {reason(e)}"
+                error = f"{current.primary}: {error_reason(e)}"
             finally:
                 await connection.close()
         await asyncio.sleep(RETRY_S)

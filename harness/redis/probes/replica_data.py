@@ -32,10 +32,10 @@ import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.history.events import Compared, Difference
+from harness.history.events import Difference, ReplicasCompared
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.probes import streams as copied_streams
-from harness.redis.probes.streams import as_tuple, read_in_parts, stream_of
+from harness.redis.probes.streams import as_tuple, parse_stream_info, read_in_parts
 from harness.topology import Shard
 
 STABLE_ROUNDS: Final = 3
@@ -126,7 +126,7 @@ class _KeyState:
         return f"{self.type} {_format(self.value)}{fields}"
 
 
-class _Node:
+class _NodeReader:
     """Reads the replication state and the data of one node."""
 
     def __init__(self, name: str, open_to: Open) -> None:
@@ -137,7 +137,7 @@ class _Node:
         self._relative: bool | None = None
 
     @property
-    def exact(self) -> bool:
+    def has_absolute_expiry(self) -> bool:
         """Whether the node reports absolute expiry times, and not only TTLs."""
         return self._has_command.get("PEXPIRETIME", True)
 
@@ -180,7 +180,7 @@ class _Node:
             await self._connection.close()
             self._connection = None
 
-    async def position(self) -> tuple[str, str, int]:
+    async def replication_position(self) -> tuple[str, str, int]:
         """Return the node's role (`primary`, `replica`), replication ID and offset.
 
         The ID is empty if the server reports none. A disconnected replica has offset -1.
@@ -208,7 +208,7 @@ class _Node:
             raise CannotCompare(f"{self.name} returned a malformed reply to TIME: {e}") from e
         return seconds * 1000 + micros // 1000
 
-    async def held(self, keys: Sequence[str]) -> dict[str, _KeyState]:
+    async def read_key_states(self, keys: Sequence[str]) -> dict[str, _KeyState]:
         """Return the state of each of the keys that exists on this node."""
         types = await self.in_batches([("TYPE", key) for key in keys])
         for key, type in zip(keys, types, strict=True):
@@ -225,13 +225,15 @@ class _Node:
             if "no such key" in str(value) and isinstance(value, Exception):
                 value = None  # a stream that expired after its TYPE was read
             if type == "stream" and "unknown subcommand" in str(value).lower():
-                value = await read_in_parts(key, self._arrays)  # before Redis 6.0
+                value = await read_in_parts(key, self._call_for_arrays)  # before Redis 6.0
             self._raise_if_error(" ".join(map(str, read)), value)
             if value == _EMPTY.get(type, ...) or value is None:
                 continue  # it expired after its TYPE was read
             try:
                 comparable, consumers = (
-                    stream_of(value) if type == "stream" else (_comparable(type, value), ())
+                    parse_stream_info(value)
+                    if type == "stream"
+                    else (_normalize_value(type, value), ())
                 )
             except (ValueError, TypeError, LookupError) as e:
                 raise CannotCompare(
@@ -245,7 +247,7 @@ class _Node:
     async def _expiry_times(self, keys: Sequence[str]) -> dict[str, int | None]:
         if not keys:
             return {}
-        if await self._has("PEXPIRETIME", keys[0]):
+        if await self._supports_command("PEXPIRETIME", keys[0]):
             found = await self.in_batches([("PEXPIRETIME", key) for key in keys])
             expiry_times = [self._integer("PEXPIRETIME", each) for each in found]
             return {k: d if d >= 0 else None for k, d in zip(keys, expiry_times, strict=True)}
@@ -263,11 +265,11 @@ class _Node:
 
     async def _field_expiry_times(self, keys: Sequence[str]) -> dict[str, Any]:
         """Return, for each hash, the expiry times of its fields that have one."""
-        if not keys or not await self._has("HPEXPIRETIME", keys[0], "FIELDS", 1, "f"):
+        if not keys or not await self._supports_command("HPEXPIRETIME", keys[0], "FIELDS", 1, "f"):
             return {}
-        names = await self._arrays([("HKEYS", key) for key in keys])
+        names = await self._call_for_arrays([("HKEYS", key) for key in keys])
         hashes = [(k, n) for k, n in zip(keys, names, strict=True) if n]
-        found = await self._arrays(
+        found = await self._call_for_arrays(
             [("HPEXPIRETIME", key, "FIELDS", len(n), *n) for key, n in hashes]
         )
         return {
@@ -278,7 +280,7 @@ class _Node:
             if len(expiry_times) == len(n)  # otherwise the hash expired after HKEYS
         }
 
-    async def _arrays(self, commands: Sequence[Sequence[Any]]) -> list[list[Any]]:
+    async def _call_for_arrays(self, commands: Sequence[Sequence[Any]]) -> list[list[Any]]:
         """Return replies that are arrays, [] for null; raises `CannotCompare`."""
         found = await self.in_batches(commands)
         for command, reply in zip(commands, found, strict=True):
@@ -289,7 +291,7 @@ class _Node:
                 )
         return [reply or [] for reply in found]
 
-    async def _has(self, *command: Any) -> bool:
+    async def _supports_command(self, *command: Any) -> bool:
         name = command[0]
         if name not in self._has_command:
             (reply,) = await self.calls(command)
@@ -305,7 +307,7 @@ async def compare(
     now_s: Callable[[], float],
     *,
     gone: Container[str] = (),
-) -> Compared:
+) -> ReplicasCompared:
     """Compare the keys on a shard's primary with those on its replicas.
 
     Args:
@@ -314,38 +316,42 @@ async def compare(
         gone: The nodes to skip.
     """
     absent = [name for name in shard.nodes if name in gone]
-    nodes = {name: _Node(name, open_to) for name in shard.nodes if name not in absent}
+    nodes = {name: _NodeReader(name, open_to) for name in shard.nodes if name not in absent}
     try:
         primary = shard.primary
         if primary is None:
             raise CannotCompare("no node is known to be the primary")
         replicas = [name for name in nodes if name != primary]
         if not replicas:
-            return Compared(keys=len(keys), primary=primary, gone=absent)
-        await _catch_up(nodes[primary], [nodes[name] for name in replicas], now_s)
+            return ReplicasCompared(keys=len(keys), primary=primary, gone=absent)
+        await _wait_for_catch_up(nodes[primary], [nodes[name] for name in replicas], now_s)
         return replace(await _compare_until_stable(nodes, primary, replicas, keys), gone=absent)
     except CannotCompare as e:
-        return Compared(keys=len(keys), primary=shard.primary, error=str(e)[:300], gone=absent)
+        return ReplicasCompared(
+            keys=len(keys), primary=shard.primary, error=str(e)[:300], gone=absent
+        )
     finally:
         for node in nodes.values():
             await node.close()
 
 
-async def _catch_up(primary: _Node, replicas: Sequence[_Node], now_s: Callable[[], float]) -> None:
+async def _wait_for_catch_up(
+    primary: _NodeReader, replicas: Sequence[_NodeReader], now_s: Callable[[], float]
+) -> None:
     """Wait until every replica has reached the primary's current offset.
 
     The replication IDs must match too: a replica that has not yet noticed a restart of its primary
     reports an offset under the old ID.
     """
-    role, _, target_offset = await primary.position()
+    role, _, target_offset = await primary.replication_position()
     if role != "primary":
         raise CannotCompare(f"{primary.name} is no longer the primary")
     deadline = now_s() + CATCH_UP_TIMEOUT_S
     for replica in replicas:
         while True:
             # Query again: a primary gets a new replication ID when its first replica reconnects.
-            _, primary_id, _ = await primary.position()
-            role, replica_id, offset = await replica.position()
+            _, primary_id, _ = await primary.replication_position()
+            role, replica_id, offset = await replica.replication_position()
             follows = not primary_id or not replica_id or replica_id == primary_id
             if role == "primary":
                 raise CannotCompare(f"{replica.name} and {primary.name} both claim to be the "
@@ -363,23 +369,23 @@ async def _catch_up(primary: _Node, replicas: Sequence[_Node], now_s: Callable[[
 
 
 async def _compare_until_stable(
-    nodes: dict[str, _Node], primary: str, replicas: Sequence[str], keys: Sequence[str]
-) -> Compared:
+    nodes: dict[str, _NodeReader], primary: str, replicas: Sequence[str], keys: Sequence[str]
+) -> ReplicasCompared:
     """Compare in rounds until the nodes agree, or the differences are stable."""
     stable, before = 0, None
     suspect_keys = keys
-    first: _Round | None = None
+    first: _ComparisonRound | None = None
     for round_number in range(1, MAX_ROUNDS + 1):
         seen = await _compare_once(nodes, primary, replicas, suspect_keys)
         first, differences = first or seen, seen.lingering | seen.differences
         stable = stable + 1 if differences == before else 1
         before = differences
         if not differences or stable >= STABLE_ROUNDS or seen.lingering:
-            return Compared(
+            return ReplicasCompared(
                 keys=len(keys), held=first.held, primary=primary, replicas=list(replicas),
-                looks=round_number, differences=_reported(primary, differences),
+                looks=round_number, differences=_differences_to_report(primary, differences),
                 count=len(differences), groups=first.groups,
-                consumers=_reported(primary, first.consumers)[:1],
+                consumers=_differences_to_report(primary, first.consumers)[:1],
                 consumers_count=len(first.consumers), late=first.late, late_ms=first.late_ms,
             )  # fmt: skip
         await asyncio.sleep(PAUSE_S)
@@ -387,7 +393,7 @@ async def _compare_until_stable(
     raise CannotCompare(f"the data on the nodes was still changing after {MAX_ROUNDS} comparisons")
 
 
-def _reported(primary: str, differences: _Differences) -> list[Difference]:
+def _differences_to_report(primary: str, differences: _Differences) -> list[Difference]:
     """Return as many differences as fit into a line of the history."""
     reported: list[Difference] = []
     size = 0
@@ -400,7 +406,7 @@ def _reported(primary: str, differences: _Differences) -> list[Difference]:
     return reported
 
 
-class _Round(NamedTuple):
+class _ComparisonRound(NamedTuple):
     """The result of one round of comparison.
 
     Attributes:
@@ -423,16 +429,18 @@ class _Round(NamedTuple):
 
 
 async def _compare_once(
-    nodes: dict[str, _Node], primary: str, replicas: Sequence[str], keys: Sequence[str]
-) -> _Round:
-    by_node = {name: await nodes[name].held(keys) for name in replicas}
-    lingering = {name: await _lingering(nodes[name], by_node[name]) for name in replicas}
-    by_node[primary] = await nodes[primary].held(keys)
+    nodes: dict[str, _NodeReader], primary: str, replicas: Sequence[str], keys: Sequence[str]
+) -> _ComparisonRound:
+    by_node = {name: await nodes[name].read_key_states(keys) for name in replicas}
+    lingering = {
+        name: await _lingering_expired_keys(nodes[name], by_node[name]) for name in replicas
+    }
+    by_node[primary] = await nodes[primary].read_key_states(keys)
     # Time has passed while waiting for the expired keys to disappear.
     if any(state is not None for state in lingering.values()):
-        by_node |= {name: await nodes[name].held(keys) for name in replicas}
+        by_node |= {name: await nodes[name].read_key_states(keys) for name in replicas}
     now_ms = max([await nodes[name].time_ms() for name in (primary, *replicas)])
-    exact = all(node.exact for node in nodes.values())
+    exact = all(node.has_absolute_expiry for node in nodes.values())
     differences: _Differences = {}
     consumers: _Differences = {}
     relative = not exact and await nodes[primary].replicates_relative_ttls()
@@ -472,10 +480,14 @@ async def _compare_once(
         for key, state in (lingering[name] or {}).items()
         if key not in by_node[primary]
     }
-    return _Round(differences, held, groups, consumers, len(late), max(late, default=0), expired)
+    return _ComparisonRound(
+        differences, held, groups, consumers, len(late), max(late, default=0), expired
+    )
 
 
-async def _lingering(replica: _Node, held: dict[str, _KeyState]) -> dict[str, _KeyState] | None:
+async def _lingering_expired_keys(
+    replica: _NodeReader, held: dict[str, _KeyState]
+) -> dict[str, _KeyState] | None:
     """Return the expired keys that a replica still returns after `STABLE_ROUNDS` unchanged rounds.
 
     Returns None, without waiting, if no key has been expired for `EXPIRY_GRACE_MS`.
@@ -489,7 +501,7 @@ async def _lingering(replica: _Node, held: dict[str, _KeyState]) -> dict[str, _K
     stable = 0
     for _ in range(MAX_ROUNDS):
         await asyncio.sleep(PAUSE_S)
-        before, held = remaining, await replica.held(list(remaining))
+        before, held = remaining, await replica.read_key_states(list(remaining))
         remaining = {key: state for key, state in before.items() if held.get(key) == state}
         stable = stable + 1 if remaining == before else 0
         if not remaining or stable == STABLE_ROUNDS:
@@ -532,7 +544,7 @@ def _describe(state: _KeyState | None, other: _KeyState | None) -> str:
     return "nothing" if state is None else state.describe(other)
 
 
-def _comparable(type: str, value: Any) -> Any:
+def _normalize_value(type: str, value: Any) -> Any:
     """Normalize a value for comparison, independently of the server's element order."""
     if type in ("set", "vectorset"):
         return tuple(sorted(value))

@@ -20,7 +20,7 @@ MAX_REPORT_CHARS = 2400  # for all nodes together
 MAX_SAMPLED_SLOTS = 200  # the number of slots checked for keys left on the wrong shard
 
 
-class MovesByHand(MovesSlots):
+class HarnessDrivenMigration(MovesSlots):
     """Slot migration that the harness performs itself, command by command."""
 
     @abstractmethod
@@ -28,7 +28,7 @@ class MovesByHand(MovesSlots):
         """Describe the migrations that the harness still drives, except those that nodes reject."""
 
 
-async def owners(
+async def wait_for_slot_agreement(
     target: MovesSlots, nodes: Sequence[str], used: Sequence[int], now: Callable[[], int]
 ) -> SlotsSeen:
     """Return each node's view of slot ownership, once all agree and no slot is migrating.
@@ -42,11 +42,11 @@ async def owners(
     changes = 0
     while True:
         # Query migrations before owners: one that ends in between would leave the views outdated.
-        by_hand = target.unfinished_moves() if isinstance(target, MovesByHand) else []
+        by_hand = target.unfinished_moves() if isinstance(target, HarnessDrivenMigration) else []
         if by_hand:
             last_by_hand = now()
         moving = await target.moves_under_way()
-        views = [await _owners(target, node) for node in nodes]
+        views = [await _query_slot_owners(target, node) for node in nodes]
         texts = {
             node: None if view is None else _format_owners(view, MAX_REPORT_CHARS // len(nodes))
             for node, view in zip(nodes, views, strict=True)
@@ -62,7 +62,7 @@ async def owners(
         if (agreed and not moving and not unowned) or timed_out:
             target.topology()  # triggers a refresh of the clients' view
             await asyncio.sleep(POLL_INTERVAL_S)
-            strays = await _stray_keys(
+            strays = await _count_keys_in_foreign_slots(
                 target, views[0], used[:: len(used) // MAX_SAMPLED_SLOTS + 1]
             )
             return SlotsSeen(
@@ -88,14 +88,16 @@ def _format_owners(owned: Sequence[tuple[int, int, str]], max_chars: int) -> str
     return f"{text[:max_chars]}… ({len(owned)} ranges, sha256 {digest})"
 
 
-async def _owners(target: MovesSlots, node: str) -> Sequence[tuple[int, int, str]] | None:
+async def _query_slot_owners(
+    target: MovesSlots, node: str
+) -> Sequence[tuple[int, int, str]] | None:
     try:
         return await target.owners(node)
     except EnvironmentFailed:
         return None
 
 
-async def _stray_keys(
+async def _count_keys_in_foreign_slots(
     target: MovesSlots, owners: Sequence[tuple[int, int, str]] | None, slots: Sequence[int]
 ) -> dict[str, int | None]:
     """Count the keys that each primary has in slots that other shards own.

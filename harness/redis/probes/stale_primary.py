@@ -18,7 +18,7 @@ import redis.exceptions as rx
 
 from harness.db import Database
 from harness.environments.protocol import CanWatchPoints
-from harness.history.events import Rival, RivalsSeen
+from harness.history.events import StalePrimaryProbes, StalePrimaryRead
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.topology import Shard, slot_of
 
@@ -50,10 +50,10 @@ class StalePrimaryProbe:
         self._serving = {shard.name: shard.primary for shard in target.topology().shards}
         self._probes: dict[str, asyncio.Task[None]] = {}  # by the old primary
         self._takeovers = 0
-        self._served: list[Rival] = []
-        self._watching = asyncio.create_task(self._watch())
+        self._served: list[StalePrimaryRead] = []
+        self._watching = asyncio.create_task(self._watch_takeovers())
 
-    async def stop(self) -> RivalsSeen | None:
+    async def stop(self) -> StalePrimaryProbes | None:
         """Stop probing and return the findings, or None if no primary was replaced."""
         tasks = [self._watching, *self._probes.values()]
         for task in tasks:
@@ -61,12 +61,12 @@ class StalePrimaryProbe:
         for ended in await asyncio.gather(*tasks, return_exceptions=True):
             if isinstance(ended, Exception):  # a failed probe must not look like a refused read
                 raise ended
-        seen = RivalsSeen(
+        seen = StalePrimaryProbes(
             asked=self._takeovers, count=len(self._served), served=self._served[:MAX_REPORTED_READS]
         )
         return seen if self._takeovers else None
 
-    async def _watch(self) -> None:
+    async def _watch_takeovers(self) -> None:
         while True:
             new, _ = await self._env.next_point(lambda _: True, self._point)
             shard = self._target.topology().of_node(new)
@@ -81,18 +81,22 @@ class StalePrimaryProbe:
 
     async def _probe(self, shard: Shard, old: str, new: str) -> None:
         key = next(k for n in itertools.count() if shard.serves(slot_of(k := f"rival {n}")))
-        if not await self._serves(new, READ_ATTEMPTS[0][1], key):
+        if not await self._serves_as_primary(new, READ_ATTEMPTS[0][1], key):
             return
         self._serving[shard.name], since = new, self._now()
         self._takeovers += 1
         for after_s, commands in READ_ATTEMPTS:
             await asyncio.sleep(after_s)
-            if await self._serves(old, commands, key):
+            if await self._serves_as_primary(old, commands, key):
                 how = commands[-1][0]
-                self._served.append(Rival(old=old, new=new, since=since, time=self._now(), how=how))
+                self._served.append(
+                    StalePrimaryRead(old=old, new=new, since=since, time=self._now(), how=how)
+                )
                 return
 
-    async def _serves(self, node: str, commands: Sequence[Sequence[str]], key: str) -> bool:
+    async def _serves_as_primary(
+        self, node: str, commands: Sequence[Sequence[str]], key: str
+    ) -> bool:
         """Return whether a node serves a read that only a primary may serve."""
         connection = self._open_to(node)
         try:

@@ -27,15 +27,17 @@ class Stream(NamedTuple):
     consumers: tuple[tuple[str, tuple[str, ...]], ...]
 
 
-def stream_of(reply: Any) -> Stream:
+def parse_stream_info(reply: Any) -> Stream:
     """Parse a reply to XINFO STREAM FULL."""
-    stream = _map(reply)
+    stream = _pairs_to_dict(reply)
     groups, consumers = [], []
-    for each in map(_map, stream.get("groups", ())):
+    for each in map(_pairs_to_dict, stream.get("groups", ())):
         pending: list[Any] = next((each[name] for name in _PENDING_FIELDS if name in each), [])
         owned = tuple((entry[0], entry[1]) for entry in pending)
         groups.append((*(each.get(name) for name in _GROUP_FIELDS), owned))
-        names = sorted(str(_map(consumer)["name"]) for consumer in each.get("consumers", ()))
+        names = sorted(
+            str(_pairs_to_dict(consumer)["name"]) for consumer in each.get("consumers", ())
+        )
         consumers.append((str(each["name"]), tuple(names)))
     value = (*(as_tuple(stream.get(name)) for name in _STREAM_FIELDS), tuple(sorted(groups)))
     return Stream(value, tuple(sorted(consumers)))
@@ -53,7 +55,7 @@ async def read_in_parts(
     )
     full_groups = []
     for group in groups:
-        name, last = (_map(group)[field] for field in _GROUP_FIELDS)
+        name, last = (_pairs_to_dict(group)[field] for field in _GROUP_FIELDS)
         consumers, pending = await query(
             [
                 ("XINFO", "CONSUMERS", key, name),
@@ -64,11 +66,13 @@ async def read_in_parts(
             ["name", name, "last-delivered-id", last, "pel", pending, "consumers", consumers]
         )
     known = {"entries": entries, "groups": full_groups}
-    other_fields = {name: value for name, value in _map(stream).items() if name not in known}
+    other_fields = {
+        name: value for name, value in _pairs_to_dict(stream).items() if name not in known
+    }
     return [element for item in {**other_fields, **known}.items() for element in item]
 
 
-def _map(flat: Any) -> dict[str, Any]:
+def _pairs_to_dict(flat: Any) -> dict[str, Any]:
     return dict(zip(flat[::2], flat[1::2], strict=True)) if isinstance(flat, list) else {}
 
 

@@ -107,7 +107,7 @@ class KeyPool:
             self._by_kind[kind] = names[first : first + count]
             first += count
 
-    def holds(self, name: str) -> Contents | None:
+    def contents_of(self, name: str) -> Contents | None:
         """Return what a key contains, None if it is absent."""
         if name not in self._held:
             self._held[name] = self._holds(name)
@@ -117,27 +117,27 @@ class KeyPool:
         """Return the keys assigned to a kind of data."""
         return self._by_kind[kind]
 
-    def alive(self, kind: str) -> Sequence[str]:
+    def existing_keys(self, kind: str) -> Sequence[str]:
         """Return the keys of a kind that currently have its type, or all of them if none does."""
         wanted = TYPES.get(kind, kind)
-        found = [k for k in self._by_kind[kind] if (c := self.holds(k)) and c.kind == wanted]
+        found = [k for k in self._by_kind[kind] if (c := self.contents_of(k)) and c.kind == wanted]
         return found or self._by_kind[kind]
 
-    def unlike(self, name: str) -> Sequence[str]:
+    def keys_of_other_type(self, name: str) -> Sequence[str]:
         """Return the existing keys whose type differs from that of `name`.
 
         Payload keys are excluded, because LCS on two of them would take minutes.
         """
-        contents = self.holds(name)
+        contents = self.contents_of(name)
         return [
             key for key in self.names
-            if (other := self.holds(key)) and key not in self.of("payload")
+            if (other := self.contents_of(key)) and key not in self.of("payload")
             and (contents is None or other.kind != contents.kind)
         ]  # fmt: skip
 
-    def absent(self) -> Sequence[str]:
+    def absent_keys(self) -> Sequence[str]:
         """Return the keys that do not exist."""
-        return [name for name in self.names if self.holds(name) is None]
+        return [name for name in self.names if self.contents_of(name) is None]
 
 
 def pick(rng: random.Random, choices: Sequence[T]) -> T:
@@ -170,29 +170,29 @@ class ArgumentGenerator:
         self.key = ""
         self._used: dict[str, None] = {}
 
-    def draw_key(self, name: str, before: Sequence[Word]) -> str:
+    def choose_key(self, name: str, before: Sequence[Word]) -> str:
         """Choose a key, preferring one that the command does not use yet.
 
         `before` holds the preceding arguments.
         """
         anywhere = name in DESTINATION_ARGUMENTS or self._command in ADDING
-        choices = self._keys.of(self.kind) if anywhere else self._keys.alive(self.kind)
+        choices = self._keys.of(self.kind) if anywhere else self._keys.existing_keys(self.kind)
         fills = anywhere and chance(self.rng, FILLING_PERCENT)
         if fills or self._command in CREATING:
-            absent = self._keys.absent()
+            absent = self._keys.absent_keys()
             choices = [key for key in self._keys.of(self.kind) if key in absent] or choices
         if self._command in NEEDS_RARE_STATE or "DELCONSUMER" in before:
             every = self._keys.names if self._command in EXPIRING else choices
-            choices = [key for key in every if self._suits(key, before)] or choices
+            choices = [key for key in every if self._is_suitable_key(key, before)] or choices
         others = [key for key in choices if key not in self._used]
         others = others or [key for key in self._keys.of(self.kind) if key not in self._used]
         self.key = pick(self.rng, others or choices)
         self._used.setdefault(self.key)
         return self.key
 
-    def _suits(self, key: str, before: Sequence[Word]) -> bool:
+    def _is_suitable_key(self, key: str, before: Sequence[Word]) -> bool:
         """Return whether a key has the state that the command needs to have an effect."""
-        contents = self._keys.holds(key)
+        contents = self._keys.contents_of(key)
         if contents is None or self._command in EXPIRING:
             return contents is not None and contents.expires
         if self._command in ("XACK", "XGROUP"):
@@ -204,7 +204,7 @@ class ArgumentGenerator:
         name = name.replace("_", "-")
         if name in self._times:
             return pick(self.rng, self._times[name])
-        contents = self._keys.holds(self.key) if self.key else None
+        contents = self._keys.contents_of(self.key) if self.key else None
         chooser = getattr(self, "_" + name.rstrip("12").replace("-", "_"), None)
         if chooser is not None:
             return chooser(contents, before)
@@ -214,7 +214,9 @@ class ArgumentGenerator:
             self.rng, NUMBERS if kind == "integer" else FLOATS if kind == "double" else MEMBERS
         )
 
-    def _known(self, existing: Iterable[Word], others: Sequence[Word], percent: int) -> Word:
+    def _prefer_existing(
+        self, existing: Iterable[Word], others: Sequence[Word], percent: int
+    ) -> Word:
         """Choose from `existing` with a chance of `percent`, otherwise from `others`."""
         candidates = list(existing)
         known = chance(self.rng, percent) and bool(candidates)
@@ -233,20 +235,26 @@ class ArgumentGenerator:
             )
         pool: Sequence[Word] = tuple(LOCATIONS) if self.kind == "geo" else MEMBERS
         adds = before[0] in ("SADD", "ZADD")
-        return self._known(contents.items if contents else (), pool, 40 if adds else KNOWN_PERCENT)
+        return self._prefer_existing(
+            contents.items if contents else (), pool, 40 if adds else KNOWN_PERCENT
+        )
 
     def _field(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         fields = contents.items if contents and contents.kind == "hash" else ()
-        return self._known(fields, MEMBERS, 30 if "SET" in str(before[0]) else KNOWN_PERCENT)
+        return self._prefer_existing(
+            fields, MEMBERS, 30 if "SET" in str(before[0]) else KNOWN_PERCENT
+        )
 
     def _pivot(self, contents: Contents | None, before: Sequence[Word]) -> Word:
-        return self._known(contents.items if contents else (), MEMBERS, 95)
+        return self._prefer_existing(contents.items if contents else (), MEMBERS, 95)
 
     def _element(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         searches = before[0] in ("LREM", "LPOS")
         if not searches and chance(self.rng, PAYLOAD_PERCENT):
             return pick(self.rng, PAYLOADS[:2])
-        return self._known(contents.items if contents else (), MEMBERS, 95 if searches else 0)
+        return self._prefer_existing(
+            contents.items if contents else (), MEMBERS, 95 if searches else 0
+        )
 
     def _value(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if before[0] == "SETBIT":
@@ -266,7 +274,7 @@ class ArgumentGenerator:
         return pick(self.rng, MEMBERS)
 
     def _comparison_value(self, contents: Contents | None, before: Sequence[Word]) -> Word:
-        return self._known(contents.items if contents else (), MEMBERS, KNOWN_PERCENT)
+        return self._prefer_existing(contents.items if contents else (), MEMBERS, KNOWN_PERCENT)
 
     def _increment(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         return pick(self.rng, FLOATS if str(before[0]).endswith("FLOAT") else NUMBERS[1:])
@@ -277,14 +285,14 @@ class ArgumentGenerator:
 
     def _start(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if self.kind == "stream":
-            return self._known(contents.items[:3] if contents else (), ("-", "0"), 50)
+            return self._prefer_existing(contents.items[:3] if contents else (), ("-", "0"), 50)
         if "ZREVRANGEBYSCORE" in before:
             return "+inf"
         return pick(self.rng, ("0", "0", "0", "1", "-2", "-3"))
 
     def _end(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if self.kind == "stream":
-            return self._known(contents.items[-3:] if contents else (), ("+",), 50)
+            return self._prefer_existing(contents.items[-3:] if contents else (), ("+",), 50)
         return pick(self.rng, ("-1", "-1", "-1", "1", "2", "-2", "5"))
 
     _stop = _end
@@ -293,13 +301,17 @@ class ArgumentGenerator:
         if before[0] == "ZRANGESTORE":
             return "0"
         scores = contents.scores if contents else ()
-        return self._known([*scores[:2], *("(" + s for s in scores[:1])], ("-inf", "0"), 50)
+        return self._prefer_existing(
+            [*scores[:2], *("(" + s for s in scores[:1])], ("-inf", "0"), 50
+        )
 
     def _max(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         if before[0] == "ZRANGESTORE":
             return "-1"
         scores = contents.scores if contents else ()
-        return self._known([*scores[-2:], *("(" + s for s in scores[-1:])], ("+inf", "10"), 50)
+        return self._prefer_existing(
+            [*scores[-2:], *("(" + s for s in scores[-1:])], ("+inf", "10"), 50
+        )
 
     def _threshold(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         """Choose a trimming threshold for a stream: a MAXLEN, or for MINID one of its oldest entry
@@ -340,8 +352,12 @@ class ArgumentGenerator:
         if "CREATE" in before:
             return pick(self.rng, [name for name in GROUPS if name not in known] or GROUPS)
         if before[0] == "XREADGROUP":  # the key follows the group, so it is not chosen yet
-            every = [g for k in self._keys.alive("stream") if (c := self._keys.holds(k))
-                     for g in c.groups]  # fmt: skip
+            every = [
+                g
+                for k in self._keys.existing_keys("stream")
+                if (c := self._keys.contents_of(k))
+                for g in c.groups
+            ]
             known = [g.name for g in every if g.waiting] or [g.name for g in every]
         if before[0] == "XACK" or "DELCONSUMER" in before:
             known = [group.name for group in contents.groups if group.pending] if contents else []

@@ -53,10 +53,10 @@ def read_docs(docs: Sequence[Any], info: Sequence[Any]) -> list[CommandDoc]:
     """
     flags: dict[str, frozenset[str]] = {}
     for entry in info:
-        _flags(entry, flags)
+        _collect_flags(entry, flags)
     found: list[CommandDoc] = []
     for name, doc in _pairs(docs):
-        _read(name, dict(_pairs(doc)), flags, found)
+        _parse_command_doc(name, dict(_pairs(doc)), flags, found)
     return sorted(found, key=lambda each: each.words)
 
 
@@ -64,34 +64,34 @@ def _pairs(flat: Sequence[Any]) -> list[tuple[str, Any]]:
     return list(zip(flat[::2], flat[1::2], strict=True))
 
 
-def _flags(entry: Any, into: dict[str, frozenset[str]]) -> None:
+def _collect_flags(entry: Any, into: dict[str, frozenset[str]]) -> None:
     if entry:
         into[entry[0]] = frozenset(entry[2])
         for part in entry[9] if len(entry) > 9 else ():
-            _flags(part, into)
+            _collect_flags(part, into)
 
 
-def _read(
+def _parse_command_doc(
     name: str, doc: dict[str, Any], flags: dict[str, frozenset[str]], into: list[CommandDoc]
 ) -> None:
     for part, of_part in _pairs(doc.get("subcommands", ())):
-        _read(part, dict(_pairs(of_part)), flags, into)
+        _parse_command_doc(part, dict(_pairs(of_part)), flags, into)
     flagged = flags.get(name, frozenset())
     usable = flagged & {"readonly", "write"} and not flagged & {"admin", "pubsub"}
     usable = usable and ("noscript" not in flagged or "blocking" in flagged)
-    arguments = tuple(_argument(dict(_pairs(each))) for each in doc.get("arguments", ()))
+    arguments = tuple(_parse_argument(dict(_pairs(each))) for each in doc.get("arguments", ()))
     if usable and any(_has_key(argument) for argument in arguments):
         words = tuple(name.upper().split("|"))
         into.append(CommandDoc(words, doc.get("group", ""), "write" in flagged, arguments))
 
 
-def _argument(doc: dict[str, Any]) -> Argument:
+def _parse_argument(doc: dict[str, Any]) -> Argument:
     return Argument(
         name=doc["name"],
         type=doc["type"],
         token=doc.get("token"),
         flags=frozenset(doc.get("flags", ())),
-        arguments=tuple(_argument(dict(_pairs(each))) for each in doc.get("arguments", ())),
+        arguments=tuple(_parse_argument(dict(_pairs(each))) for each in doc.get("arguments", ())),
     )
 
 
@@ -165,7 +165,7 @@ class _CommandBuilder:
         if "optional" in argument.flags and not chance(rng, OPTIONAL_PERCENT):
             return
         counting, self._open = self._open, None
-        for i in range(self._times(argument)):
+        for i in range(self._choose_repeat_count(argument)):
             if argument.token is not None and (i == 0 or "multiple_token" in argument.flags):
                 self.words.append(argument.token)
             if argument.type == "oneof":
@@ -178,7 +178,7 @@ class _CommandBuilder:
         if counting is not None and argument.type != "key":
             self.ends[counting] = len(self.words)
 
-    def _times(self, argument: Argument) -> int:
+    def _choose_repeat_count(self, argument: Argument) -> int:
         """Choose how many times an argument is repeated."""
         if "multiple" not in argument.flags:
             return 1
@@ -188,7 +188,7 @@ class _CommandBuilder:
         rng, command = self._arguments.rng, str(self.words[0])
         if argument.name not in SOURCES:
             percent = REPEAT_ADDED_PERCENT if command in ADDING else REPEAT_PERCENT
-            return _times(rng, MAX_REPEATS, percent)
+            return _geometric_count(rng, MAX_REPEATS, percent)
         if "NOT" in self.words:
             return 1
         # Prefer several keys for commands that combine them, as opposed to handling each
@@ -196,15 +196,15 @@ class _CommandBuilder:
         is_per_key = command.startswith("X") or command in ANY_KEYS
         limit = 2 if is_per_key or "DIFF" in command or "ZINTER" in command else MAX_KEYS
         return (
-            _times(rng, limit, 20)
+            _geometric_count(rng, limit, 20)
             if is_per_key
-            else min(1 + _times(rng, limit, REPEAT_KEY_PERCENT), limit)
+            else min(1 + _geometric_count(rng, limit, REPEAT_KEY_PERCENT), limit)
         )
 
     def _add_value(self, argument: Argument) -> None:
         if argument.type == "key":
             self.keys.append(len(self.words))
-            self.words.append(self._arguments.draw_key(argument.name, self.words))
+            self.words.append(self._arguments.choose_key(argument.name, self.words))
             return
         if argument.name in COUNT_ARGUMENTS:
             self._open = len(self.words)
@@ -215,7 +215,7 @@ class _CommandBuilder:
         self.words.append(self._arguments.draw(argument.name, argument.type, self.words))
 
 
-def _times(rng: random.Random, limit: int, percent: int) -> int:
+def _geometric_count(rng: random.Random, limit: int, percent: int) -> int:
     """Return a count from 1 to `limit`, which keeps growing with a chance of `percent`."""
     times = 1
     while times < limit and chance(rng, percent):

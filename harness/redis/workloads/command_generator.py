@@ -126,7 +126,7 @@ class CommandGenerator:
         """With `of_fields`, hash fields may get short TTLs too."""
         self._model = model
         self._expire_fields = of_fields
-        commands = [each for each in commands if model.follows(each.words)]
+        commands = [each for each in commands if model.supports_name(each.words)]
         self._commands = {
             writes: [c for c in commands if c.writes is writes] for writes in (False, True)
         }
@@ -145,17 +145,19 @@ class CommandGenerator:
         command = sample[0] if is_invalid else min(sample, key=lambda c: counts.get(name_of(c), 0))
         if not reads and chance(rng, ADDING_PERCENT):
             command = pick(rng, self._adding)
-        candidate = self._effective(command, rng, context)
+        candidate = self._find_effective_call(command, rng, context)
         if (
             candidate
             and not (candidate.effect or reads or is_invalid)
             and chance(rng, FILLING_PERCENT)
         ):
             command = pick(
-                rng, [c for c in self._adding if candidate.kind in kinds_for(c)] or [command]
+                rng, [c for c in self._adding if candidate.kind in key_kinds_for(c)] or [command]
             )
-            candidate = self._effective(command, rng, context, candidate.kind)
-        if candidate is None or not (candidate.effect or self._understands(candidate.words, names)):
+            candidate = self._find_effective_call(command, rng, context, candidate.kind)
+        if candidate is None or not (
+            candidate.effect or self._model_supports(candidate.words, names)
+        ):
             return GeneratedCommand(["GET", names[0]] if reads else ["SET", names[0], "1"], None)
         args = candidate.words
         reads_back = (
@@ -167,15 +169,15 @@ class CommandGenerator:
             named = self._model.keys_of(args) or named  # an invalid call may name no key
         return GeneratedCommand(args, named[0] if named else None)
 
-    def _understands(self, args: Sequence[Word], names: Sequence[str]) -> bool:
+    def _model_supports(self, args: Sequence[Word], names: Sequence[str]) -> bool:
         """Return whether the model supports a command.
 
         The test is expensive and does not depend on the key names, so it is cached without them.
         """
         shape = freeze([A_KEY if arg in names else arg for arg in args])
-        return _is_understood(self._model.version, shape)
+        return _is_supported_by_model(self._model.version, shape)
 
-    def _effective(
+    def _find_effective_call(
         self,
         command: CommandDoc,
         rng: random.Random,
@@ -190,12 +192,12 @@ class CommandGenerator:
         if command.group == "hash" and not self._expire_fields:
             context = context._replace(times=LONG_TIMES)
         for _ in range(EFFECT_ATTEMPTS):
-            used = kind or pick(rng, kinds_for(command))
+            used = kind or pick(rng, key_kinds_for(command))
             args = generate_command(
                 command,
                 ArgumentGenerator(command.words[0], context.keys, rng, used, times=context.times),
             )
-            if self._model.may_follow(args, context.keys.names):
+            if self._model.may_support(args, context.keys.names):
                 if self._model.tried(context.known, args, context.time_ms).effect:
                     return Candidate(args, used, effect=True)
                 fallback = fallback or Candidate(args, used, effect=False)
@@ -210,7 +212,7 @@ class CommandGenerator:
         """
         start, rarest, found = int(rng.random() * len(INVALID_KINDS)), (math.inf, False), args
         for invalid_kind in INVALID_KINDS[start:] + INVALID_KINDS[:start]:
-            call = self._corrupted(args, first, invalid_kind, rng, context.keys)
+            call = self._corrupt_call(args, first, invalid_kind, rng, context.keys)
             if call is not None:
                 outcome = self.outcome(context.known, call, context.time_ms)
                 rarity = context.counts.get(outcome, 0), outcome.endswith(ACCEPTED)
@@ -225,7 +227,7 @@ class CommandGenerator:
         error = self._model.tried(known, args, time_ms).error
         return f"{self._model.name_of(args)}: {error or ACCEPTED}"
 
-    def _corrupted(
+    def _corrupt_call(
         self, args: list[Word], first: int, invalid_kind: str, rng: random.Random, keys: KeyPool
     ) -> list[Word] | None:
         """Make a call invalid in the given way. Return None if the model supports no such call."""
@@ -237,7 +239,9 @@ class CommandGenerator:
                 if positions:
                     position = positions[int(share * len(positions))]
                     others = (
-                        keys.absent() if invalid_kind == ABSENT else keys.unlike(args[position])
+                        keys.absent_keys()
+                        if invalid_kind == ABSENT
+                        else keys.keys_of_other_type(args[position])
                     )
                     corrupted[position] = pick(rng, others or keys.names)
             elif invalid_kind == TOO_FEW:
@@ -249,7 +253,7 @@ class CommandGenerator:
                 corrupted[at] = pick(
                     rng, JUNK[:3] if "BLOCK" in args or args[0][0] == "B" else junk
                 )
-            if corrupted != args and self._model.may_follow(corrupted, keys.names):
+            if corrupted != args and self._model.may_support(corrupted, keys.names):
                 return corrupted
         return None
 
@@ -286,10 +290,10 @@ class CommandGenerator:
                 if not c.words[0].startswith(NONDETERMINISTIC_PREFIXES)
             ],
         )
-        found = self._effective(command, rng, context)
+        found = self._find_effective_call(command, rng, context)
         return found.words if found is not None and found.effect else None
 
-    def change(self, known: Any, key: str, time_ms: int) -> list[Word]:
+    def modifying_command(self, known: Any, key: str, time_ms: int) -> list[Word]:
         """Return a command that changes a key without changing its type."""
         contents: Contents | None = self._model.contents(known, key, time_ms)
         name, *extra_args = CHANGE_COMMANDS["string" if contents is None else contents.kind]
@@ -297,7 +301,7 @@ class CommandGenerator:
 
 
 @lru_cache(20_000)  # The cache is shared by all runs of a fuzzing campaign.
-def _is_understood(version: Hashable, args: Sequence[Word]) -> bool:
+def _is_supported_by_model(version: Hashable, args: Sequence[Word]) -> bool:
     return bool(load("harness.models", "redis")(version).understands(args, (A_KEY,)))
 
 
@@ -305,7 +309,7 @@ def name_of(command: CommandDoc) -> str:
     return " ".join(command.words)
 
 
-def kinds_for(command: CommandDoc) -> Sequence[str]:
+def key_kinds_for(command: CommandDoc) -> Sequence[str]:
     """Return the kinds of keys that a command can use."""
     name, group = command.words[0], command.group
     if group == "string":

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
-from harness.errors import reason
+from harness.errors import error_reason
 from harness.redis.client import DEFINITE_CODES, RedisConnection, error_code, replies, with_roles
 from harness.redis.workloads.command_arguments import Word, pick
 
@@ -86,7 +86,7 @@ async def send_watched(
     except (rx.RedisError, OSError, EOFError) as e:
         await connection.close()  # the connection may still be watching the key
         if first_replies:  # the first command was executed, so the outcome is not `fail`
-            raise rx.ConnectionError(f"in a transaction: {reason(e)}") from e
+            raise rx.ConnectionError(f"in a transaction: {error_reason(e)}") from e
         raise
     return [
         *first_replies,

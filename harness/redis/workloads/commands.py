@@ -35,7 +35,7 @@ from harness.redis.checkers.commands import (
     SILENT_COMMAND,
     LinearizableCommands,
     UnexplainedReplies,
-    effects_of,
+    count_command_effects,
     error_in,
 )
 from harness.redis.client import (
@@ -53,8 +53,8 @@ from harness.redis.workloads.command_generator import (
     CommandGenerator,
     Counts,
 )
-from harness.redis.workloads.command_server import loop_ms, model_of, plain_reply, query_server
 from harness.redis.workloads.command_watch import ROUTING, generate_watched, send_watched
+from harness.redis.workloads.server_info import loop_ms, model_of, query_server, to_model_reply
 from harness.workloads.base import WorkloadOptions, retry_until_ok
 from harness.workloads.keyed import KeyedWorkload
 
@@ -74,7 +74,7 @@ MOVING = frozenset({"COPY", "RENAME", "RENAMENX", "SORT", "GEORADIUS", "GEORADIU
 CACHING = "PFCOUNT"
 SCRIPTS_PERCENT = 3
 WATCHED_PERCENT = 3
-VIEWS_PERCENT = 60  # share of the operations after a failover that re-read the earlier state
+STATE_READS_PERCENT = 60  # share of the operations after a failover that re-read the earlier state
 IN_FLIGHT_PERCENT = 70  # chance of reading a key with a write in flight, if there is one
 FINAL_GROUPS = 4  # the keys of this many newest groups are read in full at the end
 # Each script reads the undeclared key ARGV[1]. COPY also copies the value.
@@ -128,10 +128,10 @@ class RandomCommands(msgspec.Struct, frozen=True):
         if self.left <= 0 and key_to_read is None:
             return self._for_group(self.group + self.stride).next(ctx)
         rng = random.Random(ctx.rng.getrandbits(64))
-        if self.views and key_to_read is None and chance(rng, VIEWS_PERCENT):
+        if self.views and key_to_read is None and chance(rng, STATE_READS_PERCENT):
             at = int(rng.random() * len(self.views))
             remaining = self.views[:at] + self.views[at + 1 :]
-            op = self.workload.view(ctx, self.group, self.views[at])
+            op = self.workload.state_read_invocation(ctx, self.group, self.views[at])
             return op, replace(self, left=self.left - 1, views=remaining)
         written = [key for keys in self.under_way.values() for key in keys]
         if written and key_to_read is None and chance(rng, IN_FLIGHT_PERCENT):
@@ -147,12 +147,12 @@ class RandomCommands(msgspec.Struct, frozen=True):
         if f == "write":
             writes_in_flight = {
                 **writes_in_flight,
-                ctx.worker: self.workload.named(self.group, args),
+                ctx.worker: self.workload.key_indices_in(self.group, args),
             }
         return op, replace(self, left=self.left - 1, looks=read_backs, under_way=writes_in_flight)
 
     def _for_group(self, group: int) -> RandomCommands:
-        left, known = self.workload.operations_of(group), self.workload.nothing
+        left, known = self.workload.operations_per_group(group), self.workload.initial_state
         return replace(self, group=group, left=left, known=known, looks={}, views=(), under_way={})
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
@@ -176,7 +176,7 @@ class RandomCommands(msgspec.Struct, frozen=True):
         )
 
 
-class View(msgspec.Struct, frozen=True):
+class SingleStateRead(msgspec.Struct, frozen=True):
     """Generates one of the commands that read the full state of a group's keys."""
 
     workload: CommandsWorkload
@@ -184,7 +184,7 @@ class View(msgspec.Struct, frozen=True):
     words: Sequence[Any]
 
     def next(self, ctx: Context, /) -> Step:
-        return self.workload.view(ctx, self.group, self.words), Nothing()
+        return self.workload.state_read_invocation(ctx, self.group, self.words), Nothing()
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         return self
@@ -236,7 +236,7 @@ class CommandsWorkload(KeyedWorkload):
     # --- used by `RandomCommands`
 
     @property
-    def nothing(self) -> Any:
+    def initial_state(self) -> Any:
         """The initial state of a group."""
         return self._model.init()
 
@@ -256,11 +256,11 @@ class CommandsWorkload(KeyedWorkload):
             for args in self._generator.views(known, name, time_ms)
         ]
 
-    def named(self, group: int, args: Sequence[Any]) -> list[int]:
+    def key_indices_in(self, group: int, args: Sequence[Any]) -> list[int]:
         """Return the indices of the keys that a command names."""
         return [at for at, name in enumerate(self._names(group)) if name in args]
 
-    def view(self, ctx: Context, group: int, args: Sequence[Any]) -> Op:
+    def state_read_invocation(self, ctx: Context, group: int, args: Sequence[Any]) -> Op:
         """Return the invocation of one command from `full_state_reads`."""
         f = "write" if args[0] == "XREADGROUP" else "read"
         return invocation(ctx, f, [group, self.asked(group, f, list(args))])
@@ -282,7 +282,7 @@ class CommandsWorkload(KeyedWorkload):
         changed = name == SILENT_COMMAND and before != after
         return name if changed or self._model.had_effect(args, reply) else None, None
 
-    def operations_of(self, group: int) -> int:
+    def operations_per_group(self, group: int) -> int:
         return FIELD_OPERATIONS if self.has_field_ttls(group) else OPERATIONS_PER_GROUP
 
     def has_field_ttls(self, group: Any) -> bool:
@@ -318,7 +318,11 @@ class CommandsWorkload(KeyedWorkload):
             script, strings = pick(rng, SCRIPTS), names[:STRING_KEYS]
             return "script", ["EVAL", script, "1", pick(rng, strings), pick(rng, strings)], None
         elif share < self._scripts_percent + WATCHED_PERCENT:
-            return "watched", self._watched(rng, known, names, time_ms, may_expire=may_expire), None
+            return (
+                "watched",
+                self._generate_watch_transaction(rng, known, names, time_ms, may_expire=may_expire),
+                None,
+            )
         else:
             generated = (self._expiring_generator if may_expire else self._generator).draw(
                 rng, known, names, reads=reads, time_ms=time_ms,
@@ -327,7 +331,7 @@ class CommandsWorkload(KeyedWorkload):
         after = None if generated.read_back is None else names.index(generated.read_back)
         return kind_of(generated.words, reads=reads), generated.words, after
 
-    def _watched(
+    def _generate_watch_transaction(
         self,
         rng: random.Random,
         known: Any,
@@ -342,7 +346,7 @@ class CommandsWorkload(KeyedWorkload):
         if write is not None:
             key = pick(rng, self._model.keys_of(write))
         read = self._generator.read_back(known, key, time_ms)
-        change = self._generator.change(known, key, time_ms)
+        change = self._generator.modifying_command(known, key, time_ms)
         steps = generate_watched(rng, key, read, change, write, may_expire=may_expire)
         if len(set(self._model.keys_of(steps[2]))) > 1:
             # The model treats both commands as one atomic step, but WATCH guards only one key.
@@ -368,8 +372,8 @@ class CommandsWorkload(KeyedWorkload):
         parts = []
         for first in range(groups):
             workers = sum(1 << w for w in range(first, self.options.concurrency, groups))
-            left = self.operations_of(first)
-            parts.append(On(workers, RandomCommands(self, first, groups, left, self.nothing)))
+            left = self.operations_per_group(first)
+            parts.append(On(workers, RandomCommands(self, first, groups, left, self.initial_state)))
         return AnyOf(tuple(parts))
 
     def _names(self, group: int) -> tuple[str, ...]:
@@ -391,7 +395,7 @@ class CommandsWorkload(KeyedWorkload):
         ]
         newest = [group for group in sorted(self.used)[-FINAL_GROUPS:] if group in self._known]
         tries += [
-            retry_until_ok(lambda group=group, words=args: View(self, group, words))  # type: ignore[misc]
+            retry_until_ok(lambda group=group, words=args: SingleStateRead(self, group, words))  # type: ignore[misc]
             for group in newest
             for args in self.views(group, self._known[group])
         ]
@@ -425,7 +429,7 @@ class CommandsWorkload(KeyedWorkload):
             wrote = op.f == "write" and args[0] != CACHING
             wrote = wrote or (op.f == "script" and args[1] == COPY and reply != NOTHING)
         try:
-            seen = [args, self._model.reply_to(op.f, args, plain_reply(reply))]
+            seen = [args, self._model.reply_to(op.f, args, to_model_reply(reply))]
         except (ValueError, TypeError, LookupError) as e:
             raise WrongReply(args[0], reply, "a reply of the type that this command returns") from e
         if times:
@@ -435,7 +439,7 @@ class CommandsWorkload(KeyedWorkload):
 
     def had_effect(self, recorded: Recorded, /) -> Mapping[str, int]:
         """Count, for each command, the calls that changed data or returned existing data."""
-        return effects_of(recorded, self._model)
+        return count_command_effects(recorded, self._model)
 
     def wrote(self, op: Op) -> bool | None:
         args, reply = op.value[1][:2]

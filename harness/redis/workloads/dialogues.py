@@ -24,15 +24,15 @@ from harness.errors import UsageError
 from harness.generators import NANOS, Context, Delay, Generator, invocation
 from harness.generators import Step as Next
 from harness.history.dialogues import (
-    ELSEWHERE,
     KEYS,
     MOVE,
+    OTHER_SLOT_KEY,
     PAUSE,
     REFUSED,
     REPLICA,
     STRANGER,
-    Heard,
     Step,
+    StepResult,
     Transcript,
     Words,
     steps_of,
@@ -41,17 +41,17 @@ from harness.history.dialogues import (
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.commands import error_in
-from harness.redis.checkers.dialogue_actions import FLUSHES
 from harness.redis.checkers.dialogues import LinearizableScenarios, UnexplainedScenarioReplies
+from harness.redis.checkers.scenario_actions import FLUSHES
 from harness.redis.client import RedisConnection, WrongReply
-from harness.redis.workloads.command_server import model_of, query_server
-from harness.redis.workloads.dialogue_generator import (
+from harness.redis.workloads.scenario_executor import MAX_DIALOGUE_S, ScenarioExecutor
+from harness.redis.workloads.scenario_generator import (
     DialogueFeatures,
     DialogueGenerator,
     GroupGenerators,
     generators_by_group,
 )
-from harness.redis.workloads.dialogue_player import MAX_DIALOGUE_S, DialoguePlayer
+from harness.redis.workloads.server_info import model_of, query_server
 from harness.topology import slot_of
 from harness.workloads.base import Workload, WorkloadOptions
 
@@ -112,9 +112,9 @@ class Dialogues(Workload):
         return unjudged
 
     def generator(self) -> Generator:
-        return Delay(DialogueOps(self._draw), MIN_INTERVAL_NS)
+        return Delay(DialogueOps(self._generate_steps), MIN_INTERVAL_NS)
 
-    def _draw(self, rng: random.Random, number: int) -> list[Step]:
+    def _generate_steps(self, rng: random.Random, number: int) -> list[Step]:
         """Generate a scenario. Unless the target is fenced, each connection ends with ROLE."""
         features = DialogueFeatures(
             strangers=self._is_fenced,
@@ -147,9 +147,9 @@ class Dialogues(Workload):
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         pool, number, steps = connection.lender, op.value[0], steps_of(op.value)
         assert pool is not None, "a client of the harness has opened it"
-        names = {key: self._name(key, op) for key in (*KEYS, ELSEWHERE)}
+        names = {key: self._name(key, op) for key in (*KEYS, OTHER_SLOT_KEY)}
         several = len(pool.topology().shards) > 1
-        player = DialoguePlayer(pool, names, self._model.bytes_of, number)
+        player = ScenarioExecutor(pool, names, self._model.bytes_of, number)
         # Reuse the recorded start time, because reading the clock again may give a much later time.
         began_ms = int(self._ahead_ms + player.began * 1000)
         await player.play(steps)
@@ -158,23 +158,23 @@ class Dialogues(Workload):
             for step, exchange in zip(steps, player.heard, strict=True)
             if exchange is not None and exchange.answered is not None
         ]
-        if self._is_fenced and slot_of(names[KEYS[0]]) != slot_of(names[ELSEWHERE]):
-            _check_slots(answered)
+        if self._is_fenced and slot_of(names[KEYS[0]]) != slot_of(names[OTHER_SLOT_KEY]):
+            _check_cross_slot_rejected(answered)
         sent = [
             step for step, exchange in zip(steps, player.heard, strict=True) if exchange is not None
         ]
         # Always keep the transcript of a scenario that sent a flush: the checker needs its timing
         # to check concurrent scenarios.
         flushes = any(step.name in FLUSHES for step in sent)
-        if not (flushes or any(_is_data(step, reply) for step, reply in answered)):
+        if not (flushes or any(_is_data_reply(step, reply) for step, reply in answered)):
             in_flight = any(
                 exchange is not None and exchange.answered is None for exchange in player.heard
             )
             return op.completed("info" if in_flight else "fail", error=player.error[:160])
         roles = [reply for step, reply in answered if step.name == "ROLE"]
         transcript = Transcript(
-            heard=list(self._normalized(steps, player.heard)), nodes=player.nodes,
-            began_ms=began_ms, took=round(player.passed),
+            heard=list(self._normalize_exchanges(steps, player.heard)), nodes=player.nodes,
+            began_ms=began_ms, took=round(player.elapsed_us),
             several=several or len(pool.topology().shards) > 1,
             demoted=any(isinstance(role, list) and role[0] != "master" for role in roles),
             outlived=player.outlived,
@@ -182,9 +182,9 @@ class Dialogues(Workload):
         value = msgspec.json.decode(msgspec.json.encode(transcript))
         return op.completed("ok", value=[number, value])
 
-    def _normalized(
-        self, steps: Sequence[Step], exchanges: Sequence[Heard | None]
-    ) -> Iterable[Heard | None]:
+    def _normalize_exchanges(
+        self, steps: Sequence[Step], exchanges: Sequence[StepResult | None]
+    ) -> Iterable[StepResult | None]:
         """Yield the exchanges with their replies in the model's form. Raises `WrongReply`."""
         queued: dict[str, list[Words]] = {}  # commands queued since MULTI, by connection
         for step, exchange in zip(steps, exchanges, strict=True):
@@ -229,7 +229,7 @@ class Dialogues(Workload):
             exchange.answered
             for step, exchange in zip(steps, transcript.heard, strict=True)
             if exchange is not None and exchange.answered is not None
-            if step.line not in others and _is_data(step, exchange.reply)
+            if step.line not in others and _is_data_reply(step, exchange.reply)
         ]
         if transcript.demoted or not times_us:
             return Pair(pair.invoke, pair.done.completed("fail"))
@@ -244,17 +244,19 @@ class Dialogues(Workload):
         return []
 
 
-def _check_slots(answered: Iterable[tuple[Step, Any]]) -> None:
+def _check_cross_slot_rejected(answered: Iterable[tuple[Step, Any]]) -> None:
     """Raise `WrongReply` if a command on keys in two slots was not rejected."""
     for step, reply in answered:
-        crosses = not step.script and ELSEWHERE in step.commands[0] and KEYS[0] in step.commands[0]
+        crosses = (
+            not step.script and OTHER_SLOT_KEY in step.commands[0] and KEYS[0] in step.commands[0]
+        )
         if crosses and not isinstance(reply, dict):
             raise WrongReply(
                 step.name, reply, "a CROSSSLOT error, because the keys are in different slots"
             )
 
 
-def _is_data(step: Step, reply: Any) -> bool:
+def _is_data_reply(step: Step, reply: Any) -> bool:
     """Return whether a reply shows that a command on keys was executed.
 
     The reply may be in the player's form or in the transcript's.

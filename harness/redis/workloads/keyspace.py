@@ -19,7 +19,7 @@ from harness.errors import UsageError
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.set import Set
 from harness.redis.bindings import log_claims
 from harness.redis.client import RedisConnection, WrongReply, replies, with_role, with_roles
@@ -85,7 +85,7 @@ class Keyspace(Workload):
         if others:
             raise UsageError(
                 "--workload keyspace requires an empty database, but the server has "
-                f"{counted(others, 'key')}"
+                f"{format_count(others, 'key')}"
             )
 
     def final(self) -> Generator | None:

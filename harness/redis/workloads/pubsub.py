@@ -144,11 +144,11 @@ class MessagesOfChannels(KeyedWorkload):
         """Return the list of a key."""
         return [f"{self._name(op.value[0])}list"]
 
-    def _watched(self, key: int) -> str:
+    def _watched_key(self, key: int) -> str:
         return f"{self._name(key)}listwatched"
 
     def other_keys(self) -> Iterable[str]:
-        return map(self._watched, self.used)
+        return map(self._watched_key, self.used)
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
@@ -201,13 +201,17 @@ class MessagesOfChannels(KeyedWorkload):
         elif number % 3 == 1:
             wrong = await connection.calls(("MULTI",), *publishes, ("GET",), ("EXEC",))
             if not isinstance(wrong[-1], rx.ExecAbortError):
-                raise wrong[-1] if isinstance(wrong[-1], Exception) else _not_aborted(wrong[-1])
+                raise (
+                    wrong[-1]
+                    if isinstance(wrong[-1], Exception)
+                    else _missing_abort_error(wrong[-1])
+                )
         else:
-            replies.ok("WATCH", await connection.call("WATCH", self._watched(key)))
-            replies.ok("SET", await connection.call("SET", self._watched(key), number))
+            replies.ok("WATCH", await connection.call("WATCH", self._watched_key(key)))
+            replies.ok("SET", await connection.call("SET", self._watched_key(key), number))
             result, _ = await transaction(connection, *publishes)
             if result is not None:
-                raise _not_aborted(result)
+                raise _missing_abort_error(result)
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         """Return the log entries of a published message."""
@@ -235,5 +239,5 @@ class MessagesOfChannels(KeyedWorkload):
         ]
 
 
-def _not_aborted(reply: Any) -> WrongReply:
+def _missing_abort_error(reply: Any) -> WrongReply:
     return WrongReply("EXEC", reply, "an error or nil, because the transaction had to abort")

@@ -102,17 +102,17 @@ def follow_up(op: Op, claims: tuple[str, ...] = CLAIMS) -> Op | None:
         if op.how in ACKNOWLEDGING:
             return Op(-1, 0, "invoke", 0, "ack", [key, entry])
         if op.how == CONSUMERS[0] and entry % UNCLAIMED_EVERY:
-            return _claim(key, entry, claims[entry % len(claims)], ACKNOWLEDGING[0])
+            return _claim_invocation(key, entry, claims[entry % len(claims)], ACKNOWLEDGING[0])
     if op.f == "claim":
         key, (entry, consumer, _) = op.value
         if entry % 3 == 0:
             return Op(-1, 0, "invoke", 0, "ack", [key, entry])
         if entry % 3 == 1 and consumer == ACKNOWLEDGING[0]:
-            return _claim(key, entry, claims[-1 - entry % len(claims)], ACKNOWLEDGING[1])
+            return _claim_invocation(key, entry, claims[-1 - entry % len(claims)], ACKNOWLEDGING[1])
     return None
 
 
-def _claim(key: int, entry: int, how: str, consumer: str) -> Op:
+def _claim_invocation(key: int, entry: int, how: str, consumer: str) -> Op:
     return Op(-1, 0, "invoke", 0, "claim", [key, [entry, consumer, None]], how=how)
 
 
@@ -157,11 +157,11 @@ class Stream(RedisQueue):
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), "deliveries": PendingEntries(self.holder)}
 
-    def _name(self, key: int) -> str:
+    def _queue_key(self, key: int) -> str:
         return f"{self.options.prefix}{{x{key}}}"
 
     def keys_of(self, op: Op) -> list[str]:
-        return [self._name(op.value[0])]
+        return [self._queue_key(op.value[0])]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
@@ -176,7 +176,7 @@ class Stream(RedisQueue):
             return op.completed("ok", value=[key, value])
         if op.f == "pop":
             return op.completed("ok", value=[key, await self._deliver(connection, op, name)])
-        if op.f in ("ack", "claim", "look") and not self._may_follow(op):
+        if op.f in ("ack", "claim", "look") and not self._is_follow_up_possible(op):
             return op.completed("fail", error="not sent, as no client has that entry")
         if op.f == "ack":
             reply = await connection.call("XACK", name, GROUP, self._ids[value])
@@ -186,7 +186,9 @@ class Stream(RedisQueue):
                 sometimes("an entry was acknowledged that was not pending")
             return op.completed("ok", value=[key, [value, bool(acknowledged)]])
         if op.f == "next":
-            return op.completed("ok", value=[key, await self._next(connection, op, name)])
+            return op.completed(
+                "ok", value=[key, await self._wait_for_new_entries(connection, op, name)]
+            )
         if op.f == "claim":
             found = await self._claim(connection, op, name)
             return op.completed("ok", value=[key, [*value[:2], found]])
@@ -194,12 +196,12 @@ class Stream(RedisQueue):
             holder, role = await self._pending_state(connection, name, value[0])
             return op.completed("ok", value=[key, [value[0], *holder]], role=role)
         if op.f == "kept":
-            pending, role = await self._pending(connection, name)
+            pending, role = await self._pending_by_consumer(connection, name)
             return op.completed("ok", value=[key, pending], role=role)
         left, role = await self._undelivered(connection, name)
         return op.completed("ok", value=[key, left], role=role)
 
-    def _may_follow(self, op: Op) -> bool:
+    def _is_follow_up_possible(self, op: Op) -> bool:
         """Return whether the entry of a follow-up operation is available in this run.
 
         A replay of another run's operations may deliver it to another consumer, or not at all.
@@ -219,14 +221,14 @@ class Stream(RedisQueue):
             "STREAMS", *names, *[">"] * len(names),
         ]  # fmt: skip
         try:
-            reply = await self._wait(connection, op, *command)
+            reply = await self._call_blocking(connection, op, *command)
         except rx.ResponseError as e:
             if error_code(e) != "NOGROUP":
                 raise
             for each in names:
                 self._other_keys[each] = None
                 await _create_group(connection, each)  # nothing was delivered yet
-            reply = await self._wait(connection, op, *command)
+            reply = await self._call_blocking(connection, op, *command)
         entries = self._entries("XREADGROUP", reply)
         if entries and reply[0][0] != name:
             raise WrongReply("XREADGROUP", reply, f"an entry of {name}")
@@ -239,11 +241,13 @@ class Stream(RedisQueue):
             return element
         return None
 
-    async def _next(self, connection: RedisConnection, op: Op, name: str) -> list[int]:
+    async def _wait_for_new_entries(
+        self, connection: RedisConnection, op: Op, name: str
+    ) -> list[int]:
         """Wait for new entries with XREAD, outside the group; empty on a timeout."""
         names = keys_to_block_on(op, name)
         block = "BLOCK", round(POP_TIMEOUT_S * 1000)
-        reply = await self._wait(
+        reply = await self._call_blocking(
             connection, op, "XREAD", *block, "STREAMS", *names, *"$" * len(names)
         )
         if reply and reply[0][0] != name:
@@ -275,7 +279,7 @@ class Stream(RedisQueue):
             return (consumer, replies.integer("XPENDING", times, least=0)), role
         return (None, None), role
 
-    async def _pending(
+    async def _pending_by_consumer(
         self, connection: RedisConnection, name: str
     ) -> tuple[list[Any], str | None]:
         """Return the pending entries of each consumer, in order, and the role of the node."""

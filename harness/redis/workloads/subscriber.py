@@ -60,7 +60,7 @@ class Subscriber:
 
         Raises the error if no subscription was established.
         """
-        ending = asyncio.create_task(self._end(for_s))
+        ending = asyncio.create_task(self._end_subscriptions(for_s))
         try:
             async with asyncio.timeout(for_s + SLACK_S):
                 await self._send("", self._subscriptions)
@@ -84,7 +84,7 @@ class Subscriber:
 
     # --- sending
 
-    async def _end(self, for_s: float) -> None:
+    async def _end_subscriptions(self, for_s: float) -> None:
         """End some subscriptions after half the time, and the others at the end.
 
         Sharded channels are subscribed to again first, to test whether the node still serves them.

@@ -33,7 +33,7 @@ KEY_LIFE_NS = 6 * NANOS
 # One WAIT in this many has a short timeout, so that it times out if a replica is slow.
 SHORT_WAIT_EVERY, SHORT_WAIT_MS = 8, 20
 # One WAIT in this many requests one replica more than the write needs.
-GREEDY = 2 * SHORT_WAIT_EVERY
+EXTRA_REPLICA_EVERY = 2 * SHORT_WAIT_EVERY
 WITH_WAIT, BEFORE_READ = "in one piece with WAIT", "before a read"
 VARIANTS = (*write_variants.WRITE_VARIANTS, WITH_WAIT, WITH_WAIT, BEFORE_READ, BEFORE_READ)
 
@@ -128,12 +128,12 @@ class Wait(KeyedWorkload):
         return op.f == "write"
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        return self._traced(op) if op.f == "write" else []
+        return self._log_effects(op) if op.f == "write" else []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
-        return self._traced(op) if op.f == "read" and op.value[1] is not None else []
+        return self._log_effects(op) if op.f == "read" and op.value[1] is not None else []
 
-    def _traced(self, op: Op) -> list[tuple[str, ...]]:
+    def _log_effects(self, op: Op) -> list[tuple[str, ...]]:
         key, value = op.value
         return [("SET", f"{self.options.prefix}w{key}", str(value))]
 
@@ -152,7 +152,7 @@ class Wait(KeyedWorkload):
         commands: list[Sequence[Any]] = [
             *([("ROLE",), write] if op.how == WITH_WAIT else []),
             *([("EXISTS", name)] if op.how == BEFORE_READ else []),
-            ("WAIT", wanted + (value % GREEDY == GREEDY - 1), timeout_ms),
+            ("WAIT", wanted + (value % EXTRA_REPLICA_EVERY == EXTRA_REPLICA_EVERY - 1), timeout_ms),
             ("ROLE",),
         ]
         reply = None if op.how == WITH_WAIT else await send_write(connection, op.how, *write)

@@ -20,7 +20,7 @@ from harness.checkers.linearizability.operation_text import (
 from harness.history.columns import OPEN, freeze
 from harness.history.names import client_name
 from harness.history.operations import Pair
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.report.drawings.text_metrics import escape
 
 MAX_STEPS: Final = 4  # transaction steps in a label
@@ -243,7 +243,7 @@ def _brief(value: Any) -> str:
         return ", ".join(f"{key}: {_brief(each)}" for key, each in value.items())
     if isinstance(value, list):
         if len(value) > MAX_LIST_ITEMS:
-            return f"{counted(len(value), 'value')}, last {_brief(value[-1])}"
+            return f"{format_count(len(value), 'value')}, last {_brief(value[-1])}"
         return " ".join(map(_brief, value))
     return str(value)
 

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from markupsafe import Markup
 
 from harness.checkers.witness import Edge
-from harness.printing import as_shown
+from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation
 from harness.report.drawings.picture import (
     LINE,
@@ -51,7 +51,7 @@ class _Box(NamedTuple):
 def edge_label(edge: Edge) -> str:
     """Return the name of an edge: `rw x`, `real time`."""
     kind = NAMES.get(edge.kind, edge.kind)
-    return kind if edge.key is None else f"{kind} {as_shown(str(edge.key))}"
+    return kind if edge.key is None else f"{kind} {escape_unprintable(str(edge.key))}"
 
 
 def draw(edges: Sequence[Edge], operations: Sequence[Operation], style: DrawingStyle) -> Markup:
@@ -136,8 +136,8 @@ def _svg(name: str, parts: Sequence[str], wide: float, high: float) -> Markup:
 
 
 def _label_lines(o: Operation, max_px: float) -> list[str]:
-    who = as_shown(", ".join(filter(None, [o.who, o.ending])))
-    return [shortened(text, max_px) for text in (who, *map(as_shown, o.lines))]
+    who = escape_unprintable(", ".join(filter(None, [o.who, o.ending])))
+    return [shortened(text, max_px) for text in (who, *map(escape_unprintable, o.lines))]
 
 
 def _node(o: Operation, box: _Box, max_px: float, style: DrawingStyle) -> str:

@@ -57,7 +57,7 @@ class FaultMarks:
                 mark = Mark(label=f"{new} was promoted", time=at, fault=what.number)
                 self._promotions.append(mark)
             else:
-                label = sentences.did(what.fault, what.did).what
+                label = sentences.describe_fault_action(what.fault, what.did).what
                 mark = Mark(label=label, time=began.time, fault=what.number)
                 self._faults.append(_FaultInterval(mark, until))
         self._promotions += list(_elected(recorded.events.of(Primaries), self._promotions))

@@ -18,8 +18,8 @@ import msgspec
 from markupsafe import Markup
 
 from harness.history.names import client_name
-from harness.history.wording import decimals
-from harness.printing import as_shown
+from harness.history.wording import timestamp_decimals
+from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation, ValueHighlighter
 from harness.report.drawings.marks import Mark
 from harness.report.drawings.text_metrics import escape, shortened, width
@@ -71,8 +71,12 @@ def style_of(
     operations: Sequence[Operation], marks: Sequence[Mark] = (), *, timed: bool, link: str = ""
 ) -> DrawingStyle:
     times = [t for o in operations for t in (o.call, o.ret) if t is not None]
-    return DrawingStyle(timed=timed, digits=decimals([*times, *(m.time for m in marks)]), link=link,
-                values=ValueHighlighter.of(operations))  # fmt: skip
+    return DrawingStyle(
+        timed=timed,
+        digits=timestamp_decimals([*times, *(m.time for m in marks)]),
+        link=link,
+        values=ValueHighlighter.of(operations),
+    )
 
 
 class Drawing(NamedTuple):
@@ -169,7 +173,11 @@ def _spans(
     for (i, begin), (_, until) in pairwise(ends):
         if i is not None:
             spans.append(
-                (begin, until, min(2 * max_label_px, width(as_shown(marks[i].label))) + GAP)
+                (
+                    begin,
+                    until,
+                    min(2 * max_label_px, width(escape_unprintable(marks[i].label))) + GAP,
+                )
             )
     return spans
 
@@ -242,7 +250,7 @@ class _HorizontalLayout:
             parts.append(
                 f'<g class="mark" data-op="{moment.time}-ns">'
                 f'<line x1="{x}" x2="{x}" y1="2" y2="{bottom}"/><text x="{x}" dx="4" y="12">'
-                f"{escape(shortened(as_shown(label), 2 * self._max_label_px))}</text></g>"
+                f"{escape(shortened(escape_unprintable(label), 2 * self._max_label_px))}</text></g>"
             )
         return parts
 
@@ -284,14 +292,14 @@ class _HorizontalLayout:
 
 
 def _client(process: str) -> str:
-    return shortened(client_name(as_shown(process)), 110)
+    return shortened(client_name(escape_unprintable(process)), 110)
 
 
 def _label_lines(o: Operation) -> list[tuple[str, str]]:
     """Return each line of a bar, with its class as an attribute."""
     lines = [(line, "") for line in o.label_lines]
     lines += [(note, ' class="note"') for note in o.notes]
-    return [(as_shown(line), attributes) for line, attributes in lines]
+    return [(escape_unprintable(line), attributes) for line, attributes in lines]
 
 
 def _height(o: Operation) -> int:
@@ -302,7 +310,7 @@ def wrap_operation(o: Operation, inside: str, style: DrawingStyle) -> str:
     """Wrap an operation's SVG in a group with a tooltip, or in a link if `style` has one."""
     numbers = " ".join(map(str, style.values.of_operation(o)))
     about = f'class="op {o.kind}" data-op="{o.index}" data-values="{numbers}"'
-    title = f"<title>{escape(as_shown(o.whole))}</title>"
+    title = f"<title>{escape(escape_unprintable(o.whole))}</title>"
     if not style.link:
         return f"<g {about}>{title}{inside}</g>"
     href = escape(style.link.format(o.index))
@@ -325,7 +333,10 @@ def draw_vertical(
     y, top, texts, ends = 4, {}, [], {}
     for moment in moments:
         if moment in flags:
-            text = f"{as_shown(flags[moment].label)}, {style.moment(moment.time, moment.position)}"
+            text = (
+                f"{escape_unprintable(flags[moment].label)}, "
+                f"{style.moment(moment.time, moment.position)}"
+            )
             texts.append(
                 f'<g class="mark" data-op="{moment.time}-ns">'
                 f'<line x1="0" x2="{left - 4}" y1="{y + 8}" y2="{y + 8}"/>'
@@ -343,7 +354,10 @@ def draw_vertical(
         x = column[o.index] * COLUMN_WIDTH_PX
         when = style.moment(o.call, o.index)
         note = ", ".join(filter(None, [f"{_client(o.process)} {o.at}".rstrip(), o.ending, when]))
-        label_lines = [*((as_shown(line), "") for line in o.label_lines), (note, ' class="note"')]
+        label_lines = [
+            *((escape_unprintable(line), "") for line in o.label_lines),
+            (note, ' class="note"'),
+        ]
         lines = [
             f'<text x="{left}" y="{begin + 12 + LINE * i}"{attributes}>'
             f"{style.values.marked(shortened(text, max_label_px), 'tspan')}</text>"

@@ -12,7 +12,7 @@ from typing import Final
 
 import markupsafe
 
-from harness.printing import as_shown
+from harness.printing import escape_unprintable
 
 FONT_SIZE_PX: Final = 12
 # Characters by width, in hundredths of an em.
@@ -59,4 +59,4 @@ def shortened(text: str, max_px: float) -> str:
 
 def escape(text: object) -> markupsafe.Markup:
     """Escape untrusted text for SVG, on a single line."""
-    return markupsafe.escape(as_shown(str(text)))
+    return markupsafe.escape(escape_unprintable(str(text)))

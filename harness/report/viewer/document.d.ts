@@ -48,20 +48,27 @@ declare namespace data {
   }
 
   /**
-   * The content of test.json: what a reader, `harness check` and `harness replay` need to know
-   * about a run. What was asked: `spec`; `command`, which repeats it; `plan`, with the kinds of its
-   * `faults`, those that had `no_room`, and its `operations`, if it has any; and what the names in
-   * it meant, `asked`. What was found:
-   * `target`, `environment`, the `nodes` (empty for n1, n2, … as many as the spec has), `versions`
-   * of everything that affects the run (Python, libraries, the code), and what the servers told,
-   * `found`, which is None until they have started. `started`: ISO 8601. So is `clients_began`, when
-   * the time of the history begins, in the zone of the machine and on the clock of the logs: that of
-   * a simulation begins in 1970. `volatile`: why the target
-   * loses its data when its processes end, if faults end them. `compares`: whether the run compares
-   * what its nodes hold, at the end. `prefix`: of every key. `remedies`: options of the target that
-   * would prevent what the faults may do to it, in sentences. `sooner`: those with which it would
-   * replace a primary sooner. `suggested_options`: for each of these sentences and for `volatile`,
-   * the values of `--option` that it suggests; None in runs of earlier releases.
+   * The content of test.json: everything needed to check or replay a run.
+   *
+   * Attributes:
+   *     command: The command line that repeats the run.
+   *     faults: The kinds of fault in `plan`.
+   *     no_room: Requested kinds of fault that did not fit into the time limit.
+   *     operations: The planned client operations, if any.
+   *     started: The start time, in ISO 8601.
+   *     versions: The versions of Python, the libraries and the code.
+   *     volatile: Why the target loses data when its processes exit, if faults kill them.
+   *     compares: Whether the nodes' data is compared at the end.
+   *     prefix: The prefix of every key.
+   *     nodes: The node names; empty for the default n1, n2, and so on.
+   *     remedies: Advice on target options that would prevent the damage from the faults.
+   *     asked: The definitions that the names in `spec` resolved to.
+   *     found: The servers' topology and settings; None until they have started.
+   *     clients_began: Time zero of the history, in ISO 8601, in the machine's time zone and on the
+   *         clock of the logs. A simulated clock starts in 1970.
+   *     sooner: Advice on options that would speed up failover.
+   *     suggested_options: The `--option` values for each piece of advice and for `volatile`; None
+   *         in earlier releases.
    */
   interface RunRecord {
     format: number;
@@ -80,39 +87,52 @@ declare namespace data {
     prefix: string;
     nodes: Array<string>;
     remedies: Array<string>;
-    asked: Asked | null;
-    found: Found | null;
+    asked: ResolvedSpec | null;
+    found: DiscoveredServers | null;
     clients_began: string;
     sooner: string;
     suggested_options: Record<string, Record<string, string>> | null;
   }
 
   /**
-   * A test. `concurrency`: workers. `rate`: invocations a second over all of them, 0 for no
-   * limit. `time_limit_s`: length of the phase with faults. `interval_s`: mean wait between the
-   * steps of a fault cycle; None: 1.5, less in short runs, which need room for a whole cycle.
-   * `rest_s`: mean time without a fault before each cycle; None: the interval. `storm`: there are no
-   * cycles, each fault begins and ends by itself.
-   * `nodes`: None for three, or as many as the seed draws; addresses that are given here become
-   * `addresses`: host:port,… of servers that already run, see `inputs.addresses`. `environment`:
-   * if it is empty, the one that the addresses or the place ask for. `program`: the command that
-   * starts a node, with `{host}`, `{port}` and others, see `--command`; None for the target's own.
-   * `workload`: if it is empty, the usual one, see `usual_workload`.
-   * `timeout_s`: of an operation; None: drawn for each client. `clients`: `stubborn`, half of them
-   * stay with a primary until it fails, or `following`, all go to the newest one; None: what the
-   * target promises. `place`: the options that environments declare. `fault_commands`: the user's
-   * own faults, by name, each as in `begin=…;heal=…;probe=…`. `beyond_tolerance`: allow faults
-   * beyond the tolerance that the target declares. `plan`: a file with the faults to inject instead
-   * of a drawn plan. `world`: the parameters of a simulated world, if the seed has drawn them.
-   * `bug`: a deliberate one of the target's. `write_concern`: see `parse_concern`. `max_loss_s`,
-   * `max_unavailable_s`, `max_recovery_s`: bounds on what a failure may cost, see the claims `loss`,
-   * `availability` and `recovers`. `require_ok`: how many operations must succeed, and
-   * `require_faults`: how many faults of a kind must have an effect, for the run to be conclusive.
-   * `max_p99_s`: the longest time that 99 % of each kind of operation may take. `value_size`: bytes
-   * of each value that is stored, 0 for numbers alone; None for a mixture. `keys`: how many keys are
-   * written once and read until the end; None for the workload's own number. `env_options`:
-   * those that the class of the environment declares. `client_processes`: how many the workers are
-   * dealt to; None: they are in that of the harness.
+   * The configuration of a test. Most fields correspond to an option of `harness run`.
+   *
+   * Attributes:
+   *     workload: Empty for the default workload.
+   *     environment: If empty, it is derived from `addresses` and `place`.
+   *     nodes: The number of nodes; None for three, or a random number in a randomized simulation.
+   *         Addresses that are passed here move to `addresses`.
+   *     addresses: The `host:port,…` of running servers; see `inputs.addresses`.
+   *     concurrency: The number of workers.
+   *     rate: Total invocations per second; 0 for no limit.
+   *     time_limit_s: The length of the phase with faults.
+   *     interval_s: The mean wait between the steps of a fault cycle. None means 1.5, or less in
+   *         short runs so that a whole cycle fits.
+   *     rest_s: The mean fault-free time before each cycle; None for the interval.
+   *     storm: Start and heal faults independently instead of in cycles.
+   *     timeout_s: The timeout of an operation; None for a random one per client.
+   *     clients: With `stubborn`, half the clients stay with a primary until it fails. With
+   *         `following`, all switch to the newest. None chooses by the target's guarantees.
+   *     program: The command template that starts a node (--command); None for the target's own.
+   *     place: The options that environments declare through entry points.
+   *     env_options: The options that the environment's class declares (--env-option).
+   *     fault_commands: User-defined faults by name, as `begin=…;heal=…;probe=…`.
+   *     beyond_tolerance: Allow faults that exceed the target's fault tolerance.
+   *     plan: A file with the faults to inject instead of a random plan.
+   *     world: The simulator's configuration, if it was generated from the seed.
+   *     bug: The deliberate bug to enable in the target.
+   *     write_concern: The acknowledgements required for each write; see `parse_concern`.
+   *     max_loss_s: The threshold of the check `loss`.
+   *     max_unavailable_s: The threshold of the check `availability`.
+   *     max_recovery_s: The threshold of the check `recovers`.
+   *     max_p99_s: The maximum 99th-percentile latency of each kind of operation.
+   *     require_ok: The successful operations that a conclusive run needs.
+   *     require_faults: The effective faults of each kind that a conclusive run needs.
+   *     value_size: The bytes per stored value; 0 for plain numbers, None for mixed sizes.
+   *     keys: The number of keys that are written once and read until the end; None for the
+   *         workload's default.
+   *     client_processes: The number of processes to run the workers in; None for the harness's own
+   *         process.
    */
   interface Spec {
     target: string;
@@ -138,7 +158,7 @@ declare namespace data {
     expect: "invalid" | "valid";
     beyond_tolerance: boolean;
     plan: string | null;
-    world: World | null;
+    world: SimulatorConfig | null;
     place: Place;
     fault_commands: Record<string, string>;
     bug: string | null;
@@ -164,14 +184,19 @@ declare namespace data {
   }
 
   /**
-   * The parameters of a simulated world, drawn from the seed before the target exists.
+   * The simulator's configuration, generated from the seed before the target is created.
    *
-   * `client_hosts`: number of hosts that clients connect from. `service_ns`: time a server needs for
-   * a command. A segment takes `low_ns` to `high_ns`, and 2 to 17 times that for `slow_per_1024` of
-   * 1024 segments; a link carries `bytes_per_s`. `reads_percent`: share of the operations; None: the
-   * workload's own. `drawn`: fields of the spec that the seed filled in, too.
+   * Attributes:
+   *     client_hosts: The number of hosts that clients connect from.
+   *     service_ns: The time that a server needs for one command.
+   *     low_ns: The minimum latency of a TCP segment.
+   *     high_ns: The maximum normal latency of a TCP segment.
+   *     slow_per_1024: How many of 1024 segments take 2 to 17 times as long.
+   *     bytes_per_s: The bandwidth of each link.
+   *     reads_percent: The share of reads; None for the workload's default.
+   *     drawn: The fields of the spec that were also chosen at random.
    */
-  interface World {
+  interface SimulatorConfig {
     client_hosts: number;
     service_ns: number;
     low_ns: number;
@@ -197,8 +222,12 @@ declare namespace data {
   }
 
   /**
-   * One fault of a plan: it begins `at_s` seconds after the clients start and is healed
-   * `until_s` after that start. `arguments`: drawn by the fault, or written by the user.
+   * One scheduled fault.
+   *
+   * Attributes:
+   *     at_s: When it is injected, in seconds after the clients start.
+   *     arguments: Its parameters, randomly generated or set by the user.
+   *     until_s: When it is healed, in seconds after the clients start.
    */
   interface PlannedFault {
     at_s: number;
@@ -241,17 +270,21 @@ declare namespace data {
   }
 
   /**
-   * What the names in a spec meant when the run began, so that its verdict does not depend on
-   * what classes say later. `classes`: those of the target, the environment and the workload, as
-   * `module:Class`. `promises`: what the target promised, see `Features`. `minimum`: how many
-   * operations of each kind had to succeed. `harms`: what each kind of fault may harm: `disks`,
-   * `memory` (of processes) or `slots`. `claims`: those of the workload.
-   * `invariants`: whether processes checked rules about themselves. `under`: what the target
-   * promised under each kind of fault, as far as it says. `protocol`: the plug-in that supplied the
-   * workload's binding; empty if the target's own `Client` performed the operations. In runs of
-   * earlier releases None, or a fault without harms, is what the classes say now.
+   * The definitions that a run used, stored so that later code changes cannot alter its verdict.
+   *
+   * In runs of earlier releases, None or a missing entry in `harms` means the current definition.
+   *
+   * Attributes:
+   *     classes: The target, environment and workload, as `module:Class`.
+   *     promises: The target's guarantees; see `Features`.
+   *     minimum: The required number of successful operations, by kind.
+   *     harms: What each kind of fault may damage: `disks`, `memory` or `slots`.
+   *     claims: The workload's checks.
+   *     invariants: Whether processes checked internal invariants.
+   *     under: The target's declared guarantee under each kind of fault.
+   *     protocol: The plug-in that supplied the workload's binding; empty for the target's `Client`.
    */
-  interface Asked {
+  interface ResolvedSpec {
     classes: Record<string, string>;
     promises: Array<string> | null;
     minimum: Record<string, number> | null;
@@ -264,8 +297,11 @@ declare namespace data {
   }
 
   /**
-   * What a target promises under a kind of fault. `binds`: False if that is nothing, so that what
-   * the fault does is measured, not judged; `says` has the reason then.
+   * A target's guarantee under one kind of fault.
+   *
+   * Attributes:
+   *     says: The guarantee, or the reason why there is none.
+   *     binds: False if nothing is guaranteed, so that the fault's effects are only measured.
    */
   interface Promise {
     says: string;
@@ -273,10 +309,12 @@ declare namespace data {
   }
 
   /**
-   * What the servers told when they had started. `settings`: by node, those on which it depends
-   * what a killed server keeps; of servers that run already, and that tell them.
+   * The topology and settings that the servers reported at the start.
+   *
+   * Attributes:
+   *     settings: The persistence settings by node, for already running servers that expose them.
    */
-  interface Found {
+  interface DiscoveredServers {
     shards: Array<any>;
     settings: Record<string, Record<string, string>>;
   }
@@ -487,27 +525,32 @@ declare namespace data {
   }
 
   /**
-   * What a run really tested. None: its history does not tell.
+   * The coverage that a run achieved. A field is None if the history lacks the information.
    *
-   * `operations`: those that succeeded, by kind; `effects`: how often each command, or kind of
-   * action, that the workload promises had an effect. `links`: how many held back what was sent on
-   * them, by kind: `nodes`, `clients`, `bus`.
+   * Attributes:
+   *     operations: The number of successful operations, by kind.
+   *     effects: How often each command or action that the workload declares had an effect.
+   *     links: The number of links that blocked traffic, by kind: `nodes`, `clients` or `bus`.
    */
   interface Scope {
     operations: Record<string, number>;
     effects: Record<string, number> | null;
-    nodes: Looked;
+    nodes: NodeCoverage;
     links: Record<string, number> | null;
-    faults: Record<string, Acted>;
-    failovers: Array<Change> | null;
+    faults: Record<string, FaultCoverage>;
+    failovers: Array<FailoverRecord> | null;
   }
 
   /**
-   * The nodes of a run, each in the first list that fits. `answered`: operations; `compared`:
-   * what they hold was compared with what their primary holds; `asked`: only for their role or
-   * slots; `unseen`: none of this is in the history.
+   * How far a run exercised each node. A node appears in the first list that applies.
+   *
+   * Attributes:
+   *     answered: Nodes that replied to operations.
+   *     compared: Nodes whose data was compared with their primary's.
+   *     asked: Nodes that were only queried for their role or slots.
+   *     unseen: All other nodes.
    */
-  interface Looked {
+  interface NodeCoverage {
     answered: Array<string>;
     compared: Array<string>;
     asked: Array<string>;
@@ -515,10 +558,15 @@ declare namespace data {
   }
 
   /**
-   * The faults of a kind. `injected`, `effective`: how many. `effect`: what was measured of them,
-   * summed up. `only_clients`: they acted on links of clients, and on no link between nodes.
+   * Statistics for one kind of fault.
+   *
+   * Attributes:
+   *     injected: The number of faults injected.
+   *     effective: The number of faults with a measured effect.
+   *     effect: The sums of the measurements.
+   *     only_clients: The faults affected client links, but no link between nodes.
    */
-  interface Acted {
+  interface FaultCoverage {
     injected: number;
     effective: number;
     effect: Record<string, number>;
@@ -531,7 +579,7 @@ declare namespace data {
    * before the failover, or by the old primary after it, and whose keys were read later; a loss of
    * them would have been seen.
    */
-  interface Change {
+  interface FailoverRecord {
     shard: string;
     old: string;
     new: string;

@@ -19,19 +19,19 @@ _MAX_INDEX: Final = 2**64 - 2
 _MAX_RANGE: Final = 1_000_000  # positions in a reply to ARGETRANGE
 
 
-def _index(word: bytes) -> int:
+def _parse_index(word: bytes) -> int:
     if not word.isdigit() or len(word) > 20 or int(word) > _MAX_INDEX:
         raise BadSyntax
     return int(word)
 
 
-def _field(index: int) -> bytes:
+def _field_for_index(index: int) -> bytes:
     if index > _MAX_INDEX:
         raise BadSyntax
     return b"%d" % index
 
 
-def _array(call: Call, key: bytes) -> Array:
+def _get_array(call: Call, key: bytes) -> Array:
     """Return the array at a key; a new one that is not stored yet if the key is absent."""
     found: Array | None = call.look(key, Array)
     return Array() if found is None else found
@@ -49,7 +49,7 @@ def _cursor(array: Array) -> int:
     return int(array.get(_CURSOR, 0))
 
 
-def _seek(array: Array, index: int) -> None:
+def _set_cursor(array: Array, index: int) -> None:
     if index:
         array[_CURSOR] = b"%d" % index
     else:
@@ -64,8 +64,8 @@ def _pairs(words: Sequence[bytes]) -> Iterable[tuple[bytes, bytes]]:
 
 def _store(call: Call, key: bytes, values: Iterable[tuple[int, bytes]]) -> int:
     """Store values by index; return how many positions were empty."""
-    fields = {_field(index): value for index, value in values}
-    array = _array(call, key)
+    fields = {_field_for_index(index): value for index, value in values}
+    array = _get_array(call, key)
     before = len(array)
     array.update(fields)
     call.put(key, array)
@@ -73,8 +73,8 @@ def _store(call: Call, key: bytes, values: Iterable[tuple[int, bytes]]) -> int:
 
 
 def _delete(call: Call, key: bytes, indexes: Iterable[int]) -> int:
-    array = _array(call, key)
-    deleted = sum(array.pop(_field(index), None) is not None for index in indexes)
+    array = _get_array(call, key)
+    deleted = sum(array.pop(_field_for_index(index), None) is not None for index in indexes)
     if deleted and not _count(array):
         call.remove(key)
     elif deleted:
@@ -84,41 +84,41 @@ def _delete(call: Call, key: bytes, indexes: Iterable[int]) -> int:
 
 @COMMANDS.command("ARSET", -4, "write denyoom fast", ONE)
 def _arset(call: Call, cmd: Command) -> Any:
-    return _store(call, cmd[1], enumerate(cmd[3:], _index(cmd[2])))
+    return _store(call, cmd[1], enumerate(cmd[3:], _parse_index(cmd[2])))
 
 
 @COMMANDS.command("ARMSET", -4, "write denyoom fast", ONE)
 def _armset(call: Call, cmd: Command) -> Any:
-    return _store(call, cmd[1], [(_index(index), value) for index, value in _pairs(cmd[2:])])
+    return _store(call, cmd[1], [(_parse_index(index), value) for index, value in _pairs(cmd[2:])])
 
 
 @COMMANDS.command("ARDEL", -3, "write fast", ONE)
 def _ardel(call: Call, cmd: Command) -> Any:
-    return _delete(call, cmd[1], [*map(_index, cmd[2:])])
+    return _delete(call, cmd[1], [*map(_parse_index, cmd[2:])])
 
 
 @COMMANDS.command("ARDELRANGE", -4, "write", ONE)
 def _ardelrange(call: Call, cmd: Command) -> Any:
-    ranges = [sorted(map(_index, bounds)) for bounds in _pairs(cmd[2:])]
-    held = _indexes(_array(call, cmd[1]))
+    ranges = [sorted(map(_parse_index, bounds)) for bounds in _pairs(cmd[2:])]
+    held = _indexes(_get_array(call, cmd[1]))
     return _delete(call, cmd[1], [i for i in held if any(low <= i <= high for low, high in ranges)])
 
 
 @COMMANDS.command("ARINSERT", -3, "write denyoom fast", ONE)
 def _arinsert(call: Call, cmd: Command) -> Any:
-    first = _cursor(_array(call, cmd[1]))
+    first = _cursor(_get_array(call, cmd[1]))
     _store(call, cmd[1], enumerate(cmd[2:], first))
     last = first + len(cmd) - 3
-    _seek(_array(call, cmd[1]), last + 1)
+    _set_cursor(_get_array(call, cmd[1]), last + 1)
     return last
 
 
 @COMMANDS.command("ARSEEK", 3, "write fast", ONE)
 def _arseek(call: Call, cmd: Command) -> Any:
-    index, array = _index(cmd[2]), _array(call, cmd[1])
+    index, array = _parse_index(cmd[2]), _get_array(call, cmd[1])
     if not array:
         return 0
-    _seek(array, index)
+    _set_cursor(array, index)
     call.touch(cmd[1])
     return 1
 
@@ -128,17 +128,17 @@ def _arring(call: Call, cmd: Command) -> Any:
     size = integer(cmd[2])
     if size <= 0:
         raise Error("ERR size must be positive")
-    array = _array(call, cmd[1])
-    _resize(array, size)
+    array = _get_array(call, cmd[1])
+    _resize_ring(array, size)
     for value in cmd[3:]:
         index = _cursor(array) % size
-        array[_field(index)] = value
-        _seek(array, index + 1)
+        array[_field_for_index(index)] = value
+        _set_cursor(array, index + 1)
     call.put(cmd[1], array)
     return _cursor(array) - 1
 
 
-def _resize(array: Array, size: int) -> None:
+def _resize_ring(array: Array, size: int) -> None:
     """Move the newest values of a ring to its start, if it shrinks, or grows after it has wrapped
     around. An empty position ends the values that are retained."""
     length, cursor = max(map(int, array.keys() - {_CURSOR}), default=-1) + 1, _cursor(array)
@@ -146,13 +146,13 @@ def _resize(array: Array, size: int) -> None:
         return
     newest: list[bytes] = []
     while len(newest) < min(size, length):
-        value = array.get(_field((cursor - 1 - len(newest)) % length))
+        value = array.get(_field_for_index((cursor - 1 - len(newest)) % length))
         if value is None:
             break
         newest.append(value)
     array.clear()
-    array.update({_field(index): value for index, value in enumerate(reversed(newest))})
-    _seek(array, len(newest))
+    array.update({_field_for_index(index): value for index, value in enumerate(reversed(newest))})
+    _set_cursor(array, len(newest))
 
 
 @COMMANDS.command("ARGET", 3, "readonly fast", ONE)
@@ -162,42 +162,42 @@ def _arget(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("ARMGET", -3, "readonly fast", ONE)
 def _armget(call: Call, cmd: Command) -> Any:
-    array = _array(call, cmd[1])
-    return [array.get(_field(_index(word))) for word in cmd[2:]]
+    array = _get_array(call, cmd[1])
+    return [array.get(_field_for_index(_parse_index(word))) for word in cmd[2:]]
 
 
 @COMMANDS.command("ARGETRANGE", 4, "readonly", ONE)
 def _argetrange(call: Call, cmd: Command) -> Any:
-    start, end = map(_index, cmd[2:])
+    start, end = map(_parse_index, cmd[2:])
     if abs(end - start) >= _MAX_RANGE:
         raise BadSyntax
-    array, step = _array(call, cmd[1]), 1 if start <= end else -1
-    return [array.get(_field(index)) for index in range(start, end + step, step)]
+    array, step = _get_array(call, cmd[1]), 1 if start <= end else -1
+    return [array.get(_field_for_index(index)) for index in range(start, end + step, step)]
 
 
 @COMMANDS.command("ARSCAN", -4, "readonly", ONE)
 def _arscan(call: Call, cmd: Command) -> Any:
-    start, end = map(_index, cmd[2:4])
+    start, end = map(_parse_index, cmd[2:4])
     if len(cmd) > 4 and (len(cmd) != 6 or cmd[4].upper() != b"LIMIT" or integer(cmd[5]) <= 0):
         raise BadSyntax
-    array = _array(call, cmd[1])
+    array = _get_array(call, cmd[1])
     found = [index for index in _indexes(array) if min(start, end) <= index <= max(start, end)]
     found = found if start <= end else found[::-1]
     limit = integer(cmd[5]) if len(cmd) > 4 else None
-    return [[index, array[_field(index)]] for index in found[:limit]]
+    return [[index, array[_field_for_index(index)]] for index in found[:limit]]
 
 
 @COMMANDS.command("ARLEN", 2, "readonly fast", ONE)
 def _arlen(call: Call, cmd: Command) -> Any:
-    return max(_indexes(_array(call, cmd[1])), default=-1) + 1
+    return max(_indexes(_get_array(call, cmd[1])), default=-1) + 1
 
 
 @COMMANDS.command("ARCOUNT", 2, "readonly fast", ONE)
 def _arcount(call: Call, cmd: Command) -> Any:
-    return _count(_array(call, cmd[1]))
+    return _count(_get_array(call, cmd[1]))
 
 
 @COMMANDS.command("ARNEXT", 2, "readonly fast", ONE)
 def _arnext(call: Call, cmd: Command) -> Any:
-    cursor = _cursor(_array(call, cmd[1]))
+    cursor = _cursor(_get_array(call, cmd[1]))
     return cursor if cursor <= _MAX_INDEX else None

@@ -14,10 +14,10 @@ from harness.redis.resp import BadSyntax, Command
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call, Commands
 from targets.engine.models import arrays, vectors
-from targets.engine.models.choices import CHOICE_RULES
 from targets.engine.models.expiry import EXPIRY_RULES
+from targets.engine.models.nondeterminism import CHOICE_RULES
 from targets.engine.models.options import OPTION_RULES
-from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.models.streams import STREAM_RULES
 from targets.engine.table import ONE, merged
 from targets.engine.version import Version
@@ -53,7 +53,7 @@ def modelled_commands(version: Version) -> Commands:
     return merged([commands_of(version), declared, *(c for c, v in types if version.since(v))])
 
 
-COMMAND_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
+COMMAND_RULES: Final[Mapping[str, Callable[[Keyspace, SentCommand], bool]]] = {
     **CHOICE_RULES,
     **OPTION_RULES,
     **EXPIRY_RULES,

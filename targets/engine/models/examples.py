@@ -46,7 +46,7 @@ def example_values(members: Sequence[bytes]) -> Iterator[Value]:
     yield full
 
 
-def more_values(members: Sequence[bytes]) -> Iterator[Value]:
+def edge_case_values(members: Sequence[bytes]) -> Iterator[Value]:
     """Yield values that only replies, not syntax, depend on."""
     yield from members
     for member in members:

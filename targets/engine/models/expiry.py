@@ -12,8 +12,8 @@ from typing import Any, Final
 from harness.redis.resp import Error
 from targets.engine.datatypes.hashes import delete_field
 from targets.engine.frozen_state import Deadline
-from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
-from targets.engine.models.replies import COUNTING, counts_time, is_error
+from targets.engine.models.protocol import NEVER_MS, Keyspace, SentCommand
+from targets.engine.models.replies import TTL_REPLY_UNITS_MS, is_error, ttl_matches
 from targets.engine.parsing import integer
 from targets.engine.values import Hash, Value
 
@@ -28,25 +28,25 @@ _FIELD_EXPIRY: Final = "the expiry of hash fields"  # a reason for an unknown ke
 _LISTING: Final = frozenset({"HGETALL", "HKEYS", "HLEN", "HVALS"})
 
 
-def _bounds(end: int) -> tuple[int, int]:
+def _expiry_bounds(end: int) -> tuple[int, int]:
     return (end.earliest if isinstance(end, Deadline) else end), int(end)
 
 
-def _new_expiry(keyspace: Keyspace, sent: Sent) -> tuple[int, int]:
+def _new_expiry(keyspace: Keyspace, sent: SentCommand) -> tuple[int, int]:
     """Return the bounds of the expiry time that EXPIRE, HEXPIRE or a relative sets."""
     name = sent.entry.name.removeprefix("H")
     given = integer(sent.command[2]) * (1 if name.startswith("P") else 1000)
     if name.endswith("AT"):
         return given, given
     start = sent.called + given
-    return start - keyspace.slack_ms, start + sent.lasted + keyspace.slack_ms
+    return start - keyspace.slack_ms, start + sent.duration_ms + keyspace.slack_ms
 
 
-def _outcomes(conditions: set[bytes], end: int | None, new: tuple[int, int]) -> set[bool]:
+def _condition_outcomes(conditions: set[bytes], end: int | None, new: tuple[int, int]) -> set[bool]:
     """Return the possible results of the conditions for replacing an expiry time."""
     if end is None:
         return {conditions <= {b"NX", b"LT"}}
-    earliest, latest = _bounds(end)
+    earliest, latest = _expiry_bounds(end)
     if latest >= NEVER_MS and conditions:
         return {True, False}
     if b"GT" in conditions:
@@ -56,7 +56,7 @@ def _outcomes(conditions: set[bytes], end: int | None, new: tuple[int, int]) -> 
     return {b"NX" not in conditions}
 
 
-def _expire(keyspace: Keyspace, sent: Sent) -> bool:
+def _expire(keyspace: Keyspace, sent: SentCommand) -> bool:
     key, conditions = sent.keys[0], {word.upper() for word in sent.command[3:]}
     end = keyspace.state.expires.get(key)
     if end is None or not conditions or not conditions <= _CONDITIONS:
@@ -65,9 +65,9 @@ def _expire(keyspace: Keyspace, sent: Sent) -> bool:
         new = _new_expiry(keyspace, sent)
     except Error:
         return keyspace.skip(sent)
-    possible = _outcomes(conditions, end, new)
+    possible = _condition_outcomes(conditions, end, new)
     if not sent.known and len(possible) > 1:
-        earliest, latest = _bounds(end)
+        earliest, latest = _expiry_bounds(end)
         keyspace.state.expires[key] = Deadline.of(min(earliest, new[0]), max(latest, new[1]))
         keyspace.wrote(sent.keys, 0, sent.keys)
         return True
@@ -77,19 +77,19 @@ def _expire(keyspace: Keyspace, sent: Sent) -> bool:
     return not applied or keyspace.check(sent._replace(command=sent.command[:3]))
 
 
-def _about_ttl(keyspace: Keyspace, sent: Sent) -> bool:
+def _check_ttl_command(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute TTL, PERSIST or a relative. Its reply is open if the key may have no TTL."""
     if keyspace.state.expires.get(sent.keys[0], 0) < NEVER_MS:
         return keyspace.check(sent)
     return keyspace.check(sent._replace(known=False), may_change_nothing=True)
 
 
-def _getex(keyspace: Keyspace, sent: Sent) -> bool:
+def _getex(keyspace: Keyspace, sent: SentCommand) -> bool:
     is_open = keyspace.state.expires.get(sent.keys[0], 0) >= NEVER_MS
     return keyspace.check(sent, may_change_nothing=is_open)
 
 
-def _increx(keyspace: Keyspace, sent: Sent) -> bool:
+def _increx(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute INCREX. With BYFLOAT, the increment in the reply has rounding errors."""
     words = {word.upper() for word in sent.command[2:]}
     if b"ENX" in words and keyspace.state.expires.get(sent.keys[0], 0) >= NEVER_MS:
@@ -104,7 +104,7 @@ def _increx(keyspace: Keyspace, sent: Sent) -> bool:
 # --- hash fields
 
 
-def _fields_at(sent: Sent, start: int) -> int:
+def _fields_keyword_index(sent: SentCommand, start: int) -> int:
     """Return the index of the word FIELDS; the number of words if there is none."""
     command = sent.command
     return next(
@@ -112,8 +112,8 @@ def _fields_at(sent: Sent, start: int) -> int:
     )
 
 
-def _expire_fields(keyspace: Keyspace, sent: Sent) -> bool:
-    command, at = sent.command, _fields_at(sent, 3)
+def _expire_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
+    command, at = sent.command, _fields_keyword_index(sent, 3)
     value, fields = keyspace.state.values.get(sent.keys[0]), command[at + 2 :]
     conditions = {word.upper() for word in command[3:at]}
     if type(value) is not Hash or is_error(sent.seen):
@@ -137,7 +137,9 @@ def _expire_fields(keyspace: Keyspace, sent: Sent) -> bool:
         )
     applied = []
     for field, reply in zip(fields, replies, strict=True):
-        possible = _outcomes(conditions, value.ends.get(field), new) if field in value else set()
+        possible = (
+            _condition_outcomes(conditions, value.ends.get(field), new) if field in value else set()
+        )
         if not sent.known and len(possible) > 1:
             return keyspace.skip(sent)
         # 1 means that the TTL was set, 2 that the field was deleted at once.
@@ -150,15 +152,15 @@ def _expire_fields(keyspace: Keyspace, sent: Sent) -> bool:
     return not applied or keyspace.check(sent._replace(command=exact, known=False))
 
 
-def _field_ttls(keyspace: Keyspace, sent: Sent) -> bool:
+def _field_ttls(keyspace: Keyspace, sent: SentCommand) -> bool:
     value, name = keyspace.state.values.get(sent.keys[0]), sent.entry.name[1:]
     ends = value.ends if type(value) is Hash else {}
 
     def agrees(field: bytes, expected: int, seen: Any) -> bool:
-        earliest, latest = _bounds(ends.get(field, 0))
-        if _is_due(ends.get(field), sent):
+        earliest, latest = _expiry_bounds(ends.get(field, 0))
+        if _may_have_expired(ends.get(field), sent):
             return True
-        return counts_time(name, int(expected), seen, latest - earliest + sent.lasted)
+        return ttl_matches(name, int(expected), seen, latest - earliest + sent.duration_ms)
 
     def matches(expected: Any, seen: Any) -> bool:
         if type(seen) is not tuple or len(seen) != len(expected):
@@ -168,30 +170,34 @@ def _field_ttls(keyspace: Keyspace, sent: Sent) -> bool:
     return keyspace.check(sent, matches)
 
 
-def _unless_valkey_9_0(rule: Callable[[Keyspace, Sent], bool]) -> Callable[[Keyspace, Sent], bool]:
+def _unless_valkey_9_0(
+    rule: Callable[[Keyspace, SentCommand], bool],
+) -> Callable[[Keyspace, SentCommand], bool]:
     """Wrap a rule for a command in which the patch releases of Valkey 9.0 differ."""
 
-    def run(keyspace: Keyspace, sent: Sent) -> bool:
+    def run(keyspace: Keyspace, sent: SentCommand) -> bool:
         differs = keyspace.state.version == ("valkey", (9, 0))
         return keyspace.skip(sent) if differs else rule(keyspace, sent)
 
     return run
 
 
-def _is_due(end: int | None, sent: Sent) -> bool:
+def _may_have_expired(end: int | None, sent: SentCommand) -> bool:
     """Return whether an expiry time may have passed when a command was executed."""
-    return end is not None and _bounds(end)[0] <= sent.called + sent.lasted
+    return end is not None and _expiry_bounds(end)[0] <= sent.called + sent.duration_ms
 
 
-def has_due_fields(value: Value | None, sent: Sent) -> bool:
+def has_due_fields(value: Value | None, sent: SentCommand) -> bool:
     """Return whether a value is a hash with fields that have, or may have, expired."""
     if type(value) is not Hash:
         return False
     ends = value.ends
-    return value.lapsed or (bool(ends) and any(_is_due(end, sent) for end in ends.values()))
+    return value.lapsed or (
+        bool(ends) and any(_may_have_expired(end, sent) for end in ends.values())
+    )
 
 
-def run_with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
+def run_with_due_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute a command on hashes of which some fields have, or may have, expired.
 
     Servers reclaim expired fields lazily. Until then HLEN, HSET and HDEL may count them, and a
@@ -204,7 +210,7 @@ def run_with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
     return right
 
 
-def _with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
+def _with_due_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
     name, values = sent.entry.name, keyspace.state.values
     due: set[bytes] = set()
     may_be_absent = False
@@ -215,7 +221,7 @@ def _with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
             delete_field(value, field)
             value.lapsed = True
             keyspace.written.add(key)
-        own = {field for field, end in value.ends.items() if _is_due(end, sent)}
+        own = {field for field, end in value.ends.items() if _may_have_expired(end, sent)}
         due |= own
         if not value:
             keyspace.forget([key], _FIELD_EXPIRY)
@@ -231,15 +237,15 @@ def _with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
     if name in _DELETING or name in ("HDEL", "HSET") or (name in _OVERWRITING and names_due):
         return keyspace.check(sent, lambda expected, seen: True, may_change_nothing=True)
     if name in _LISTING:
-        return _listing(keyspace, sent, due)
-    if name[1:] not in COUNTING and names_due:
+        return _check_whole_hash_read(keyspace, sent, due)
+    if name[1:] not in TTL_REPLY_UNITS_MS and names_due:
         return keyspace.skip(sent)
     if name not in _MAY_REVIVE:
         return keyspace.follow(sent)
     return (sent.known and keyspace.follow(sent)) or keyspace.skip(sent)
 
 
-def _listing(keyspace: Keyspace, sent: Sent, due: set[bytes]) -> bool:
+def _check_whole_hash_read(keyspace: Keyspace, sent: SentCommand, due: set[bytes]) -> bool:
     """Check a read of a whole hash, apart from the fields that may have expired."""
 
     def matches(expected: Any, seen: Any) -> bool:
@@ -256,16 +262,18 @@ def _listing(keyspace: Keyspace, sent: Sent, due: set[bytes]) -> bool:
     return keyspace.check(sent, matches)
 
 
-def _plain(keyspace: Keyspace, sent: Sent) -> bool:
+def _check_with_engine(keyspace: Keyspace, sent: SentCommand) -> bool:
     return keyspace.check(sent)
 
 
-EXPIRY_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
+EXPIRY_RULES: Final[Mapping[str, Callable[[Keyspace, SentCommand], bool]]] = {
     **dict.fromkeys(_SETTING, _expire),
-    **dict.fromkeys(("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "PERSIST"), _about_ttl),
+    **dict.fromkeys(("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "PERSIST"), _check_ttl_command),
     "GETEX": _getex,
     "INCREX": _increx,
     **{f"H{name}": _unless_valkey_9_0(_expire_fields) for name in _SETTING},
-    **{name: _unless_valkey_9_0(_field_ttls) for name in COUNTING if name.startswith("H")},
-    **dict.fromkeys(("HPERSIST", "HSETEX", "HGETEX"), _unless_valkey_9_0(_plain)),
+    **{
+        name: _unless_valkey_9_0(_field_ttls) for name in TTL_REPLY_UNITS_MS if name.startswith("H")
+    },
+    **dict.fromkeys(("HPERSIST", "HSETEX", "HGETEX"), _unless_valkey_9_0(_check_with_engine)),
 }

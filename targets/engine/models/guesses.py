@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from harness.redis.resp import Error
 from targets.engine.execution import Call
-from targets.engine.models.choices import destinations, rejects_arguments
+from targets.engine.models.nondeterminism import destination_keys_of, rejects_arguments
 from targets.engine.models.options import as_on_listpack
-from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.parsing import INT64
 from targets.engine.protocol import Context
 from targets.engine.values import FIRST_ID, SortedSet, Stream
@@ -64,11 +64,11 @@ class Guesses:
         replay looks for a better one. `keys`: those of the operation."""
         return None not in [self.variant(_RULED_OUT, key) for key in [*keys] or [b""]]
 
-    def execute(self, keyspace: Keyspace, sent: Sent) -> list[Any]:
+    def execute(self, keyspace: Keyspace, sent: SentCommand) -> list[Any]:
         """Execute a write with some choice, and return a list with its reply. The list is empty
         if no choice is known that fits; the caller must then forget the destinations."""
         name, state = sent.entry.name, keyspace.state
-        written = destinations(name, sent.keys)
+        written = destination_keys_of(name, sent.keys)
         streams = [value for key in written if type(value := state.values.get(key)) is Stream]
         if not written or any(stream.unseen for stream in streams):  # their ids are placeholders
             return []
@@ -90,7 +90,7 @@ class Guesses:
         state.sharded = sharded
         _set_delivery_times(streams, 0)
         keyspace.written.update(written)
-        keyspace.wrote(call.writes, sent.lasted, sent.keys)
+        keyspace.wrote(call.writes, sent.duration_ms, sent.keys)
         if isinstance(reply, Error) and rejects_arguments(name, reply, known=False):
             return []
         return [reply] if not sent.known or keyspace.shown(sent.words, reply) == sent.seen else []

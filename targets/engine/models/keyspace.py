@@ -19,23 +19,23 @@ from targets.engine.execution import Call
 from targets.engine.frozen_state import Deadline, copied
 from targets.engine.history_encoding import bytes_of, encoded
 from targets.engine.models.base import UNUSED_RNG, WATCH, recorded_reply
-from targets.engine.models.changes import unnoticed
-from targets.engine.models.choices import (
-    destinations,
-    rejects_arguments,
-)
 from targets.engine.models.commands import COMMAND_RULES, modelled_commands
 from targets.engine.models.expiry import has_due_fields, run_with_due_fields
 from targets.engine.models.guesses import Guesses
 from targets.engine.models.listings import LISTINGS, differences
-from targets.engine.models.protocol import NEVER_MS, Sent
+from targets.engine.models.nondeterminism import (
+    destination_keys_of,
+    rejects_arguments,
+)
+from targets.engine.models.protocol import NEVER_MS, SentCommand
 from targets.engine.models.replies import (
-    COUNTING,
-    agrees,
+    TTL_REPLY_UNITS_MS,
     is_error,
+    reply_agrees,
 )
 from targets.engine.models.streams import is_refused_in_script
 from targets.engine.models.unknown_keys import run_on_unknown_keys
+from targets.engine.models.watch_rules import keys_ignored_by_watch
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import find
@@ -51,19 +51,19 @@ Times = tuple[int, int | None]  # of the call and of the reply, in Unix millisec
 Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
 
 
-def decoded(command: Command) -> tuple[Any, ...]:
+def to_history_args(command: Command) -> tuple[Any, ...]:
     """Return a command as a history stores it."""
-    return tuple(map(_decoded, command))
+    return tuple(map(_decode_argument, command))
 
 
-def _decoded(argument: bytes) -> Any:
+def _decode_argument(argument: bytes) -> Any:
     try:
         return argument.decode()
     except UnicodeDecodeError:
         return (argument.decode("latin-1"),)
 
 
-class Copy(NamedTuple):
+class KeySnapshot(NamedTuple):
     """A snapshot of a key's value (None if absent) and expiry time."""
 
     value: Value | None
@@ -114,7 +114,7 @@ class Keyspace:
         self.watches = dict(watches)
         self.broken = set(broken)
         self.written: set[bytes] = set()
-        self.used: dict[bytes, Copy] = {}
+        self.used: dict[bytes, KeySnapshot] = {}
         self.reasons: dict[bytes, str] = {}
         self.skipped: set[str] = set()  # the commands of which some reply was not compared
         self.script_runs: dict[tuple[Any, Times], ScriptRun] = {}  # by arguments and times
@@ -179,7 +179,9 @@ class Keyspace:
         holds for all keys or none: a stream takes its count along when it is copied."""
         return self.guesses is not None and self.guesses.variant("XIDMPRECORD", b"") is not None
 
-    def near(self, keys: Keys | None, called: int, returned: int | None) -> list[bytes]:
+    def maybe_expired_keys(
+        self, keys: Keys | None, called: int, returned: int | None
+    ) -> list[bytes]:
         """Return the keys, of some or of all, that may or may not have expired when a command was
         executed."""
         ends = self.state.expires
@@ -236,7 +238,7 @@ class Keyspace:
 
     # --- listings
 
-    def listed(self, words: Any, seen: Any) -> list[tuple[bytes, bool]]:
+    def listing_mismatches(self, words: Any, seen: Any) -> list[tuple[bytes, bool]]:
         """Return (key, is listed) for each key that a listing wrongly includes or omits."""
         if words[0] not in LISTINGS or is_error(seen):
             return []
@@ -244,14 +246,14 @@ class Keyspace:
         return [
             (key, there)
             for key, there in found
-            if (self._is_known(key) if there else not self.clustered)
+            if (self._is_certainly_absent(key) if there else not self.clustered)
         ]
 
-    def _is_known(self, key: bytes) -> bool:
+    def _is_certainly_absent(self, key: bytes) -> bool:
         """Return whether a key that is not held is surely absent."""
         return not self.has_unnamed_keys and (not self.shared or key in self.written)
 
-    def counts(self, seen: int, unsure: Collection[bytes]) -> bool:
+    def is_possible_key_count(self, seen: int, unsure: Collection[bytes]) -> bool:
         """Return whether the database can have `seen` keys.
 
         The keys in `unsure` may or may not exist. Expired keys count until the server removes them.
@@ -268,11 +270,11 @@ class Keyspace:
 
     # --- saving and restoring keys
 
-    def copy(self, key: bytes) -> Copy:
+    def copy(self, key: bytes) -> KeySnapshot:
         """Return a snapshot of a key for `restore_keys`."""
         value = self.state.values.get(key)
         kept = None if value is None else copied(value)
-        return Copy(kept, self.state.expires.get(key), key in self.unknown)
+        return KeySnapshot(kept, self.state.expires.get(key), key in self.unknown)
 
     def until(self, key: bytes) -> int:
         """Return the earliest time at which a key can expire."""
@@ -287,7 +289,7 @@ class Keyspace:
             return 0
         return NEVER_MS if self.state.expires.get(key, 0) >= NEVER_MS else self.until(key)
 
-    def put_back(self, copies: Mapping[bytes, Copy]) -> None:
+    def restore_keys(self, copies: Mapping[bytes, KeySnapshot]) -> None:
         """Restore keys from their snapshots."""
         state = self.state
         for key, (value, end, unknown) in copies.items():
@@ -321,7 +323,7 @@ class Keyspace:
         ends = self.state.expires
         if ends:
             self.expire([key for key in keys if ends.get(key, NEVER_MS) <= times[0]])
-        sent = Sent(entry, command, words, keys, seen, known, *times)
+        sent = SentCommand(entry, command, words, keys, seen, known, *times)
         if self.unknown and not self.unknown.isdisjoint(keys):
             return run_on_unknown_keys(self, sent)
         if self.fields_expire:
@@ -331,7 +333,7 @@ class Keyspace:
         rule = COMMAND_RULES.get(entry.name)
         return self.check(sent) if rule is None else rule(self, sent)
 
-    def follow(self, sent: Sent) -> bool:
+    def follow(self, sent: SentCommand) -> bool:
         """Execute a command by its rule, once its keys' expired fields are dealt with."""
         if not self.unknown.isdisjoint(sent.keys):
             return run_on_unknown_keys(self, sent)
@@ -344,7 +346,7 @@ class Keyspace:
             self.clear()
         elif entry is not None and entry.write:
             if not is_refused_in_script(self, command):
-                self.run(decoded(command), None, False, times)
+                self.run(to_history_args(command), None, False, times)
         elif entry is not None and entry.name == "PFCOUNT" and len(command) == 2:
             # It caches its result in the key, except in a read-only script and on a node that has
             # just become a replica.
@@ -353,30 +355,30 @@ class Keyspace:
             if variant is None:
                 self.forget(strings, "PFCOUNT in a script")
             elif variant == 0:
-                self.run(decoded(command), None, False, times)
+                self.run(to_history_args(command), None, False, times)
 
-    def skip(self, sent: Sent) -> bool:
+    def skip(self, sent: SentCommand) -> bool:
         """Accept a command that cannot be followed; the keys that it may write become unknown."""
         self.skipped.add(sent.entry.name)
         if sent.entry.write and not is_error(sent.seen):
             self.forget_effect(sent, sent.entry.name)
         return True
 
-    def forget_effect(self, sent: Sent, why: str) -> None:
+    def forget_effect(self, sent: SentCommand, why: str) -> None:
         """Make the keys unknown that a write may have changed, unless its reply shows them or
         its effect is guessed."""
         name = sent.entry.name
         if self.guesses is not None and (reply := self.guesses.execute(self, sent)):
             self.guessed += reply
             return
-        keys = destinations(name, sent.keys)
+        keys = destination_keys_of(name, sent.keys)
         self.forget(keys, why)
         if sent.known and sent.seen == 0 and (name.endswith("STORE") or name == "SORT"):
             self.unknown.difference_update(keys)  # an empty result deletes the destination
 
     def check(
         self,
-        sent: Sent,
+        sent: SentCommand,
         matches: Callable[[Any, Any], bool] | None = None,
         *,
         time_ms: int | None = None,
@@ -391,15 +393,23 @@ class Keyspace:
             may_change_nothing: The server may not have written, so no WATCH must fail.
         """
         name, seen = sent.entry.name, sent.seen
-        spread = self.spread(sent.keys) + sent.lasted if name in COUNTING else 0
+        spread = (
+            self.expiry_uncertainty_ms(sent.keys) + sent.duration_ms
+            if name in TTL_REPLY_UNITS_MS
+            else 0
+        )
         same: Keys = ()
         if self.watches:
-            same = sent.keys if may_change_nothing else unnoticed(name, sent.keys, self.state)
+            same = (
+                sent.keys
+                if may_change_nothing
+                else keys_ignored_by_watch(name, sent.keys, self.state)
+            )
         context = Context(sent.called if time_ms is None else time_ms, UNUSED_RNG)
         call = Call(self.state, self.commands, context)
         reply = call.run(sent.command)
         if call.writes:
-            self.wrote(call.writes, sent.lasted, same)
+            self.wrote(call.writes, sent.duration_ms, same)
         if isinstance(reply, Error):
             if rejects_arguments(name, reply, known=sent.known):
                 return self.skip(sent)
@@ -408,7 +418,7 @@ class Keyspace:
             return True
         self.expected = sent.words, (expected := self.shown(sent.words, reply))
         if matches is None or is_error(seen):
-            return agrees(name, expected, seen, spread)
+            return reply_agrees(name, expected, seen, spread)
         return matches(expected, seen)
 
     def shown(self, words: Any, reply: Any) -> Any:
@@ -441,6 +451,6 @@ class Keyspace:
                 del self.watches[number]
                 self.broken.add(number)
 
-    def spread(self, keys: Keys) -> int:
+    def expiry_uncertainty_ms(self, keys: Keys) -> int:
         ends = [self.state.expires.get(key) for key in keys]
         return max((end - end.earliest for end in ends if isinstance(end, Deadline)), default=0)

@@ -26,11 +26,11 @@ def differences(
         if certain is not None:
             yield certain, False
         reply = () if reply is None else (reply,)
-        names = {_shown(key): key for key in held}
+        names = {_key_as_in_reply(key): key for key in held}
     else:
-        pattern, whole = _asked(args)
-        fits = _fitting(pattern)
-        names = {_shown(key): key for key in held if fits(key)}
+        pattern, whole = _parse_listing_args(args)
+        fits = _glob_matcher(pattern)
+        names = {_key_as_in_reply(key): key for key in held if fits(key)}
         if whole:
             listed_names = set(reply)
             yield from [(key, False) for name, key in names.items() if name not in listed_names]
@@ -41,7 +41,7 @@ def differences(
                 yield key, True
 
 
-def _asked(args: Sequence[Any]) -> tuple[bytes, bool]:
+def _parse_listing_args(args: Sequence[Any]) -> tuple[bytes, bool]:
     """Return the pattern of a listing, and whether it has all keys that match."""
     if args[0] == "KEYS":
         return bytes_of(args[1]), True
@@ -49,7 +49,7 @@ def _asked(args: Sequence[Any]) -> tuple[bytes, bool]:
     return bytes_of(options.get("MATCH", "*")), "TYPE" not in options
 
 
-def _fitting(pattern: bytes) -> Callable[[bytes], bool]:
+def _glob_matcher(pattern: bytes) -> Callable[[bytes], bool]:
     """Return a predicate that matches keys against a glob pattern."""
     if pattern == b"*":
         return lambda key: True
@@ -58,6 +58,6 @@ def _fitting(pattern: bytes) -> Callable[[bytes], bool]:
     return lambda key: matches(key, pattern)
 
 
-def _shown(key: bytes) -> str:
+def _key_as_in_reply(key: bytes) -> str:
     """Return a key as replies show it."""
     return shortened(key.decode("latin-1"))

@@ -31,9 +31,9 @@ from targets.engine.lua.static_analysis import (
     analysed,
 )
 from targets.engine.models.base import UNUSED_RNG
-from targets.engine.models.changes import unnoticed
 from targets.engine.models.keyspace import FLUSHES, Keyspace, Times
 from targets.engine.models.protocol import NEVER_MS
+from targets.engine.models.watch_rules import keys_ignored_by_watch
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import CommandSpec, find
@@ -157,7 +157,7 @@ class Interpretation(Call):
             return
         for site in source.sites[self._next_site :]:
             keys = writable(source._replace(sites=[site]), 0, self.table, declared) or ()
-            command = [_resolved(argument, declared) for argument in site.arguments]
+            command = [_resolve_argument(argument, declared) for argument in site.arguments]
             self._note_use(keys)
             if None in command:
                 self._keyspace.forget(keys, self.stopped or "")
@@ -184,7 +184,7 @@ class Interpretation(Call):
         """Execute a command of the script."""
         if self.stopped is not None:
             return _STOPPED
-        number, command = _unmarked(command)
+        number, command = _split_site_marker(command)
         site = _UNKNOWN_SITE if number is None else self._source.sites[number]
         entry = find(self.table, command)
         keys = keys_named(entry, command)
@@ -195,7 +195,9 @@ class Interpretation(Call):
                 # MONITOR omits some commands without keys. It also omits a command that the server
                 # refused, as for an ACL, and after `pcall` the script continues. A server may
                 # also format a number in a way that the model does not know.
-                is_close = _is_same(command, self._trace[len(self.executed) :], _round_alike)
+                is_close = _matches_traced_command(
+                    command, self._trace[len(self.executed) :], _equal_as_floats
+                )
                 self.diverged = bool(keys) and not (is_close or self._may_catch_refusals())
                 self._stop(OFF_TRACE)
                 return _STOPPED
@@ -221,7 +223,9 @@ class Interpretation(Call):
 
     def _is_next_in_trace(self, command: Command) -> bool:
         position = len(self.executed)
-        return _is_same(command, (self._trace or ())[position : position + 1], _are_notations)
+        return _matches_traced_command(
+            command, (self._trace or ())[position : position + 1], _format_same_number
+        )
 
     def _execute(
         self, entry: CommandSpec[Any], command: Command, keys: Sequence[bytes], site: Site
@@ -234,7 +238,7 @@ class Interpretation(Call):
                 self._stop(f"{name} in a script")
                 return _STOPPED
             return None
-        same = unnoticed(name, keys, self.state) if keyspace.watches else ()
+        same = keys_ignored_by_watch(name, keys, self.state) if keyspace.watches else ()
         self.writes = {}
         reply = super().run(command)
         if self.writes:
@@ -281,7 +285,7 @@ def writable(
     """Return the keys that a script may write from one site on; None if it may write any."""
     found: set[bytes] = set()
     for site in source.sites[first_site:]:
-        for argument in _written_at(site, table):
+        for argument in _keys_written_at_site(site, table):
             if isinstance(argument, bytes):
                 found.add(argument)
             elif isinstance(argument, int):
@@ -293,13 +297,13 @@ def writable(
     return found if source.complete else None
 
 
-def _resolved(argument: Argument, declared: Sequence[bytes]) -> bytes | None:
+def _resolve_argument(argument: Argument, declared: Sequence[bytes]) -> bytes | None:
     if isinstance(argument, int):
         return declared[argument - 1] if 0 < argument <= len(declared) else None
     return argument if isinstance(argument, bytes) else None
 
 
-def _written_at(site: Site, table: Table) -> Iterator[Any]:
+def _keys_written_at_site(site: Site, table: Table) -> Iterator[Any]:
     """Yield the arguments of a site that are keys it may write, and None for unknown keys."""
     name = site.arguments[0]
     entry = table.get(name.upper()) if isinstance(name, bytes) else None
@@ -314,7 +318,7 @@ def _written_at(site: Site, table: Table) -> Iterator[Any]:
         yield site.arguments[-1]
 
 
-class FirstCommand(Call):
+class FirstCommandProbe(Call):
     """Runs a script until its first command, which no data has influenced.
 
     Attributes:
@@ -366,7 +370,7 @@ def _keeps_state(interpreter: Interpreter, body: Any, source: Source) -> bool:
     )
 
 
-def _unmarked(command: Command) -> tuple[int | None, Command]:
+def _split_site_marker(command: Command) -> tuple[int | None, Command]:
     """Return the number of the site that has issued a command, and the command itself."""
     parts = command[0].split(SITE_MARK, 2)
     if len(parts) < 3 or parts[0] or not parts[1].isdigit():
@@ -378,7 +382,7 @@ def _size(reply: Iterable[Any]) -> int:
     return sum(len(each) if isinstance(each, tuple | list) else 1 for each in reply)
 
 
-def _is_same(
+def _matches_traced_command(
     command: Command, traced: Sequence[Command], is_equal: Callable[[bytes, bytes], bool]
 ) -> bool:
     """Return whether a command is the first of `traced`. `is_equal` compares the arguments that
@@ -389,17 +393,17 @@ def _is_same(
     return all(ours == theirs or is_equal(ours, theirs) for ours, theirs in pairs)
 
 
-def _round_alike(first: bytes, second: bytes) -> bool:
+def _equal_as_floats(first: bytes, second: bytes) -> bool:
     try:
         return float(first) == float(second)
     except ValueError:
         return False
 
 
-def _are_notations(first: bytes, second: bytes) -> bool:
+def _format_same_number(first: bytes, second: bytes) -> bool:
     """Return whether two arguments are ways in which servers format the same Lua number. Stored
     data can differ and still round to the same double: two 64-bit ids, or `1.1` and `1.10`."""
-    if not (_round_alike(first, second) and all(map(_FORMATTED.fullmatch, (first, second)))):
+    if not (_equal_as_floats(first, second) and all(map(_FORMATTED.fullmatch, (first, second)))):
         return False
     number = float(first)
     notations = {Decimal(number), *map(Decimal, (repr(number), f"{number:.16g}", f"{number:.17g}"))}

@@ -15,9 +15,9 @@ from typing import Final
 from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
 from targets.engine.models.base import UNUSED_RNG
-from targets.engine.models.choices import is_determined
 from targets.engine.models.digests import MAX_LENGTH, digest
-from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.models.nondeterminism import is_determined
+from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.models.replies import in_any_order, is_error
 from targets.engine.protocol import Context
 from targets.engine.values import Set, SortedSet
@@ -29,7 +29,7 @@ _STORING_SEARCHES: Final = {"GEOSEARCHSTORE": 3, "GEORADIUS": 6, "GEORADIUSBYMEM
 _DISTANCE_STEP: Final = 0.0002  # replies round distances to four decimals
 
 
-def _unless_by_digest(keyspace: Keyspace, sent: Sent) -> bool:
+def _check_digest_condition(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute SET or DELEX. The reply decides IFDEQ and IFDNE; if it does not show the outcome,
     the digest of a short value does."""
     command, first = sent.command, 3 if sent.entry.name == "SET" else 2
@@ -63,7 +63,7 @@ def _has_one_digest(rest: Command, options: Sequence[bytes]) -> bool:
     return len(conditions) == 1 and len(rest) > 1 and _DIGEST.fullmatch(rest[1]) is not None
 
 
-def _sort(keyspace: Keyspace, sent: Sent) -> bool:
+def _sort(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute SORT. BY and GET are followed unless their patterns refer to other keys, which the
     operation does not name."""
     state, value = keyspace.state, keyspace.state.values.get(sent.keys[0])
@@ -79,12 +79,12 @@ def _sort(keyspace: Keyspace, sent: Sent) -> bool:
         state.sharded = sharded
 
 
-def _may_be_refused(sent: Sent) -> bool:
+def _may_be_refused(sent: SentCommand) -> bool:
     """Return whether a SORT has GET, or BY with a pattern, which clusters and ACLs restrict."""
     return any(word.upper() == b"GET" or b"*" in word for word in sent.command[2:])
 
 
-def _remove_by_lex(keyspace: Keyspace, sent: Sent) -> bool:
+def _remove_by_lex(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute ZREMRANGEBYLEX. If the members are not in lexicographic order, because their scores
     differ, the server removes one run of neighbours. The reply's length may tell which."""
     value, (low, high) = keyspace.state.values.get(sent.keys[0]), sent.command[2:]
@@ -93,13 +93,15 @@ def _remove_by_lex(keyspace: Keyspace, sent: Sent) -> bool:
         return keyspace.check(sent)
     if sent.known and sent.seen == 0:
         return True
-    runs = [run for run in _runs(members, low, high) if len(run) == sent.seen]
+    runs = [run for run in _candidate_lex_ranges(members, low, high) if len(run) == sent.seen]
     if not sent.known or len(runs) != 1:
         return keyspace.skip(sent)
     return keyspace.check(sent._replace(command=(b"ZREM", sent.keys[0], *runs[0])))
 
 
-def _runs(members: Sequence[bytes], low: bytes, high: bytes) -> Iterator[list[bytes]]:
+def _candidate_lex_ranges(
+    members: Sequence[bytes], low: bytes, high: bytes
+) -> Iterator[list[bytes]]:
     """Yield the members from each place at which a search for a lower bound can end, up to the
     first member beyond the upper bound."""
     after = [_is_within(member, low, upper=False) for member in members]
@@ -127,11 +129,11 @@ def as_on_listpack(command: Command, value: SortedSet) -> Command:
     may_match = _is_within(members[-1], low, upper=False) and _is_within(
         members[0], high, upper=True
     )
-    run = next(_runs(members, low, high), []) if may_match else []
+    run = next(_candidate_lex_ranges(members, low, high), []) if may_match else []
     return (b"ZREM", command[1], *run) if run else (*command[:2], b"+", b"-")
 
 
-def _search(keyspace: Keyspace, sent: Sent) -> bool:
+def _check_geo_search(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute a geographic search. With COUNT, the stored members are determined if all matches
     fit, or if the nearest (or farthest) members have no tie with the others."""
     if len(sent.keys) < 2:
@@ -146,7 +148,7 @@ def _search(keyspace: Keyspace, sent: Sent) -> bool:
     return keyspace.check(sent)
 
 
-def _without_count(sent: Sent) -> tuple[Command, int]:
+def _without_count(sent: SentCommand) -> tuple[Command, int]:
     """Return the read that lists all matches of a search with their distances, and its COUNT."""
     first = _STORING_SEARCHES[sent.entry.name]
     is_store = sent.entry.name == "GEOSEARCHSTORE"
@@ -168,9 +170,9 @@ def _without_count(sent: Sent) -> tuple[Command, int]:
     return tuple(query), count
 
 
-OPTION_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
-    **dict.fromkeys(("SET", "DELEX"), _unless_by_digest),
+OPTION_RULES: Final[Mapping[str, Callable[[Keyspace, SentCommand], bool]]] = {
+    **dict.fromkeys(("SET", "DELEX"), _check_digest_condition),
     **dict.fromkeys(("SORT", "SORT_RO"), _sort),
-    **dict.fromkeys(_STORING_SEARCHES, _search),
+    **dict.fromkeys(_STORING_SEARCHES, _check_geo_search),
     "ZREMRANGEBYLEX": _remove_by_lex,
 }

@@ -11,7 +11,7 @@ from targets.engine.table import CommandSpec
 NEVER_MS: Final = 1 << 50  # after any time of a run; as a latest expiry time: there may be no TTL
 
 
-class Sent(NamedTuple):
+class SentCommand(NamedTuple):
     """A command with its reply. `called`, `returned`: the times between which it was executed."""
 
     entry: CommandSpec[Any]
@@ -24,7 +24,7 @@ class Sent(NamedTuple):
     returned: int | None
 
     @property
-    def lasted(self) -> int:
+    def duration_ms(self) -> int:
         return NEVER_MS if self.returned is None else self.returned - self.called
 
 
@@ -43,13 +43,13 @@ class Keyspace(Protocol):
 
     def run(self, words: Any, seen: Any, known: bool, times: tuple[int, int | None]) -> bool: ...
 
-    def follow(self, sent: Sent) -> bool: ...
+    def follow(self, sent: SentCommand) -> bool: ...
 
-    def skip(self, sent: Sent) -> bool: ...
+    def skip(self, sent: SentCommand) -> bool: ...
 
     def check(
         self,
-        sent: Sent,
+        sent: SentCommand,
         matches: Callable[[Any, Any], bool] | None = None,
         *,
         time_ms: int | None = None,
@@ -60,7 +60,7 @@ class Keyspace(Protocol):
 
     def forget(self, keys: Iterable[bytes], why: str = "") -> None: ...
 
-    def forget_effect(self, sent: Sent, why: str) -> None: ...
+    def forget_effect(self, sent: SentCommand, why: str) -> None: ...
 
     def counts_records(self) -> bool: ...
 

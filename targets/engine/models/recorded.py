@@ -19,25 +19,34 @@ from targets.engine.frozen_state import Deadline, Frozen, Item, Items, frozen, t
 from targets.engine.history_encoding import bytes_of, encoded
 from targets.engine.lua import functions
 from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
-from targets.engine.models.choices import destinations, replaced_key, sources
+from targets.engine.models.blocking_commands import single_key_variants, variant_for_reply
 from targets.engine.models.commands import modelled_commands
 from targets.engine.models.direct import Direct
 from targets.engine.models.guesses import Guesses
-from targets.engine.models.keyspace import FLUSHES, OTHER, Copy, Keyspace, Watch, decoded
-from targets.engine.models.lua import FirstCommand, keys_named
-from targets.engine.models.parts import Differences, differences
+from targets.engine.models.keyspace import (
+    FLUSHES,
+    OTHER,
+    KeySnapshot,
+    Keyspace,
+    Watch,
+    to_history_args,
+)
+from targets.engine.models.lua import FirstCommandProbe, keys_named
+from targets.engine.models.nondeterminism import destination_keys_of, replaced_key, source_keys_of
 from targets.engine.models.protocol import NEVER_MS
 from targets.engine.models.replies import is_error, reply_of
 from targets.engine.models.scripted import FUNCTION, SCRIPTS, Programs, ScriptedKeyspace
 from targets.engine.models.transfers import Transfers
-from targets.engine.models.values import Given, given, shown
-from targets.engine.models.waits import alone, served
+from targets.engine.models.value_diff import Differences, differences
+from targets.engine.models.values import Given, values_in_reply, values_stored_by
 from targets.engine.state import State
 from targets.engine.table import find, merged
 from targets.engine.values import Hash, Library, SortedSet, Stream, Value
 from targets.engine.version import REFERENCE, Version, unjudged
 
-NEAR_MAX: Final = 4  # keys that may have expired, of which a step tries all combinations
+MAX_EXPIRY_CANDIDATES: Final = (
+    4  # keys that may have expired, of which a step tries all combinations
+)
 WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})  # despite COMMAND
 WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name
 _SEVERAL: Final = frozenset({"DEL", "EXISTS", "MGET", "MSET", "UNLINK"})
@@ -47,7 +56,7 @@ KINDS: Final = ("read", "write", "script", "exec", OTHER)
 Watched = tuple[tuple[Watch, ...], tuple[str, ...]]  # those in force, and those that are broken
 
 
-class Known(NamedTuple):
+class KeyspaceState(NamedTuple):
     """An immutable state of a `Keyspace`. `unknown`, `watches` and `broken` are sorted."""
 
     items: Items = ()
@@ -124,7 +133,7 @@ class RecordedCommands(EngineModel):
             return None
         return libraries[name].functions
 
-    def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
+    def key_access_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, the keys that it names); None if the model lacks
         the command, or cannot find its keys and a newer server may execute it as a write."""
         entry = find(self._commands, tuple(command))
@@ -136,11 +145,13 @@ class RecordedCommands(EngineModel):
     def data_flow(self, command: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
         """Return the keys whose data a command may store in other keys, and the keys that it may
         change; None if they are not known."""
-        use = self.use_of(command)
+        use = self.key_access_of(command)
         if use is None:
             return None
         name, keys = command[0].upper().decode("latin-1"), use[1] if use[0] else ()
-        return sources(name, keys, decoded(tuple(command))), destinations(name, keys)
+        return source_keys_of(name, keys, to_history_args(tuple(command))), destination_keys_of(
+            name, keys
+        )
 
     def replaced_key(self, args: Sequence[Any], reply: Any) -> bytes | None:
         """Return the key that an answered command has replaced with data from its other keys."""
@@ -155,7 +166,7 @@ class RecordedCommands(EngineModel):
         if "pcall" in text:  # pcall lets the script continue after a refused write
             return False
         state = State(sharded=True, version=self.version)
-        call = FirstCommand(state, self._commands)
+        call = FirstCommandProbe(state, self._commands)
         call.run((b"EVAL", text.encode(), *encoded(args[2:])))
         return bool(call.is_write)
 
@@ -182,23 +193,23 @@ class RecordedCommands(EngineModel):
         command = encoded(args)
         return tuple(keys_named(find(self._commands, command), command) or ())
 
-    def served(self, f: str, args: Sequence[Any], observed: Any) -> Any:
+    def narrow_to_served_key(self, f: str, args: Sequence[Any], observed: Any) -> Any:
         """Reduce a blocking multi-key command to the key that served it, or return None."""
-        return served(args, observed) if f in ("read", "write") else None
+        return variant_for_reply(args, observed) if f in ("read", "write") else None
 
-    def given(self, f: str, args: Sequence[Any]) -> Iterable[Given]:
+    def values_written(self, f: str, args: Sequence[Any]) -> Iterable[Given]:
         """Return (key, values) for everything that an operation may store."""
-        return given(f, args, self.use_of)
+        return values_stored_by(f, args, self.key_access_of)
 
     def shown(self, words: Sequence[Any], seen: Any) -> Iterable[tuple[bytes, str]]:
         """Return (key, value) for each stored value that a reply contains verbatim."""
-        return shown(words, seen)
+        return values_in_reply(words, seen)
 
-    def bound(self, f: str, value: Any, *, known: bool) -> list[tuple[bytes, ...]]:
+    def linked_key_groups(self, f: str, value: Any, *, known: bool) -> list[tuple[bytes, ...]]:
         """Return an operation's keys in groups that must be checked together."""
-        return [keys for keys, *_ in self._elements(f, value, known)]
+        return [keys for keys, *_ in self._split_operation(f, value, known)]
 
-    def within(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
+    def restrict_to_keys(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
         """Return (f, value) of an operation restricted to `keys`; None if it does not use them.
 
         The keys must be separable from the operation's other keys.
@@ -206,7 +217,11 @@ class RecordedCommands(EngineModel):
         args, observed, *times = value
         if args[0] == "EXEC" and known and observed is None:
             return None
-        its = [each for each in self._elements(f, value, known) if all(k in keys for k in each[0])]
+        its = [
+            each
+            for each in self._split_operation(f, value, known)
+            if all(k in keys for k in each[0])
+        ]
         if f == OTHER:
             return its and (f, (args, tuple(key for _, key, _ in its), *times))
         if args[0] == WATCH:
@@ -220,7 +235,7 @@ class RecordedCommands(EngineModel):
         commands, replies = (tuple(each[at] for each in its) for at in (1, 2))
         return "exec", (("EXEC", watched, commands), replies if known else None, *times)
 
-    def _elements(
+    def _split_operation(
         self, f: str, value: Any, known: bool
     ) -> list[tuple[tuple[bytes, ...], Any, Any]]:
         """Split an operation into (keys, command, reply) parts with as few keys as possible.
@@ -240,7 +255,7 @@ class RecordedCommands(EngineModel):
         return [
             (self.keys_of("write", its), its, reply)
             for command, its_reply in zip(commands, replies, strict=True)
-            for its, reply in _alone(command, its_reply, known=known)
+            for its, reply in _split_by_key(command, its_reply, known=known)
         ]
 
     # --- states
@@ -256,7 +271,7 @@ class RecordedCommands(EngineModel):
         """Return the fast path for plain commands on a keyspace."""
         return Direct(keyspace, self.version)
 
-    def state_of(self, kept: Mapping[bytes, Copy], watched: Watched) -> Known:
+    def state_of(self, kept: Mapping[bytes, KeySnapshot], watched: Watched) -> KeyspaceState:
         """Build an immutable state from key snapshots and WATCHes."""
         items = []
         for key, (value, end, _) in sorted(kept.items()):
@@ -264,7 +279,7 @@ class RecordedCommands(EngineModel):
                 span = (end.earliest, int(end)) if isinstance(end, Deadline) else None
                 items.append(Item(key, Frozen(value), span))
         unknown = tuple(sorted(key for key, its in kept.items() if its.unknown))
-        return Known(tuple(items), unknown, *watched)
+        return KeyspaceState(tuple(items), unknown, *watched)
 
     def load(self, keyspace: Keyspace, state: Any, keys: Iterable[bytes]) -> None:
         """Load keys from a state into a keyspace, choosing one alternative of an `AnyOf`."""
@@ -276,35 +291,35 @@ class RecordedCommands(EngineModel):
             item = held.get(key)
             value = None if item is None else item.value.value
             end = None if item is None or item.deadline is None else Deadline.of(*item.deadline)
-            copies[key] = Copy(value, end, key in state.unknown)
-        keyspace.put_back(copies)
+            copies[key] = KeySnapshot(value, end, key in state.unknown)
+        keyspace.restore_keys(copies)
         keyspace.watches.update(state.watches)
         keyspace.broken.update(state.broken)
 
-    def fixed(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
+    def state_determined_by(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
         """Return the keys' state after a completed operation; None if it depends on their old
         state.
         """
-        state = self.step(Known(unknown=tuple(sorted(keys))), f, value, True)
-        if not isinstance(state, Known) or state.unknown or state.watches or state.broken:
+        state = self.step(KeyspaceState(unknown=tuple(sorted(keys))), f, value, True)
+        if not isinstance(state, KeyspaceState) or state.unknown or state.watches or state.broken:
             return None
         ends = [item.deadline[1] for item in state.items if item.deadline is not None]
         return state if max(ends, default=0) < NEVER_MS else None
 
-    def differences(self, before: Copy, after: Copy) -> Differences | None:
+    def differences(self, before: KeySnapshot, after: KeySnapshot) -> Differences | None:
         """Return the parts in which two snapshots of a key differ; None if `after` is unknown."""
         if after.unknown:
             return None
         return differences(before.value, after.value, (before.end, after.end))
 
-    def values_differ(self, first: Copy, second: Copy) -> bool:
+    def values_differ(self, first: KeySnapshot, second: KeySnapshot) -> bool:
         """Return whether a read of the value alone distinguishes two copies of a key."""
         return _content(first.value) != _content(second.value)
 
-    def totals_differ(self, first: Copy, second: Copy) -> bool:
+    def totals_differ(self, first: KeySnapshot, second: KeySnapshot) -> bool:
         """Return whether two copies of a key still differ after the same increments and appends,
         which treat an absent key, field or member as zero or empty."""
-        return _totals(first.value) != _totals(second.value)
+        return _without_zeros(first.value) != _without_zeros(second.value)
 
     def encoded(self, args: Sequence[Any]) -> tuple[bytes, ...]:
         """Return a command of a history as the server received it."""
@@ -321,36 +336,36 @@ class RecordedCommands(EngineModel):
     # --- steps
 
     def init(self) -> Hashable:
-        return Known()
+        return KeyspaceState()
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
         if f not in KINDS:
             raise unknown_operation("application", f, ", ".join(KINDS))
         after = self._executed(state, f, value, known)
-        if known or f != "write" or not (waiting := alone(value[0])):
+        if known or f != "write" or not (waiting := single_key_variants(value[0])):
             return after
         others = (self._executed(state, f, (each, *value[1:]), known) for each in waiting.values())
         found = {after, *others} - {state}  # it may have found nothing, or never have happened
         return any_of(found) if found else state
 
-    def _executed(self, state: Known, f: str, value: Any, known: bool) -> Any:
+    def _executed(self, state: KeyspaceState, f: str, value: Any, known: bool) -> Any:
         args, observed, called, returned = value
         keys = None if self._may_use_others(args) else frozenset(self.keys_of(f, args, observed))
         items = [item for item in state.items if keys is None or item.key in keys]
         changing = f != "read"
-        keyspace = self._thawed(state, items, changing=changing)
-        near = keyspace.near(keys, called, returned)
+        keyspace = self._thaw_keyspace(state, items, changing=changing)
+        near = keyspace.maybe_expired_keys(keys, called, returned)
         if not near:
             right = keyspace.execute(f, value, known)
-            return self._frozen(state, keyspace) if right else INCONSISTENT
-        tried = near[:NEAR_MAX]
+            return self._freeze_keyspace(state, keyspace) if right else INCONSISTENT
+        tried = near[:MAX_EXPIRY_CANDIDATES]
         found = []
         for gone in (some for n in range(len(tried) + 1) for some in combinations(tried, n)):
-            keyspace = self._thawed(state, items, changing=changing)
+            keyspace = self._thaw_keyspace(state, items, changing=changing)
             keyspace.expire(gone)
-            keyspace.forget(near[NEAR_MAX:])
+            keyspace.forget(near[MAX_EXPIRY_CANDIDATES:])
             if keyspace.execute(f, value, known):
-                found.append(self._frozen(state, keyspace))
+                found.append(self._freeze_keyspace(state, keyspace))
         return any_of(found) if found else INCONSISTENT
 
     def _may_use_others(self, args: Sequence[Any]) -> bool:
@@ -360,7 +375,9 @@ class RecordedCommands(EngineModel):
             str(each[0]).upper() in WHOLE and not self._programs.trace(each) for each in commands
         )
 
-    def _thawed(self, state: Known, items: Iterable[Item], *, changing: bool) -> Keyspace:
+    def _thaw_keyspace(
+        self, state: KeyspaceState, items: Iterable[Item], *, changing: bool
+    ) -> Keyspace:
         made = ScriptedKeyspace(
             self.version, self.slack_ms, state.unknown, state.watches, state.broken
         )
@@ -368,13 +385,13 @@ class RecordedCommands(EngineModel):
         thaw(made.state, items, changing=changing)
         return made
 
-    def _frozen(self, before: Known, keyspace: Keyspace) -> Known:
+    def _freeze_keyspace(self, before: KeyspaceState, keyspace: Keyspace) -> KeyspaceState:
         items = before.items
         if keyspace.written:
             items = frozen(keyspace.state, items, keyspace.written, 0, 0)
         elif not (keyspace.watches or keyspace.broken or before.watches or before.broken):
             return before
-        return Known(
+        return KeyspaceState(
             items,
             tuple(sorted(keyspace.unknown)),
             tuple(sorted(keyspace.watches.items(), key=lambda its: its[0])),
@@ -391,10 +408,12 @@ def _content(value: Value | None) -> object:
     return None if value is None else Frozen(value)
 
 
-def _totals(value: Value | None) -> object:
+def _without_zeros(value: Value | None) -> object:
     """Return a value without its zeros and empty strings, for comparison."""
     if isinstance(value, Hash):
-        return {field: total for field, text in value.items() if (total := _totals(text))} or None
+        return {
+            field: total for field, text in value.items() if (total := _without_zeros(text))
+        } or None
     if isinstance(value, SortedSet):
         return [(score, member) for score, member in value.order if score] or None
     if isinstance(value, bytes):
@@ -410,7 +429,9 @@ def _reply_of(args: Sequence[Any], reply: Any) -> Any:
         return reply_of(("GET",), reply)
 
 
-def _alone(args: Sequence[Any], observed: Any, *, known: bool) -> list[tuple[tuple[Any, ...], Any]]:
+def _split_by_key(
+    args: Sequence[Any], observed: Any, *, known: bool
+) -> list[tuple[tuple[Any, ...], Any]]:
     """Split a multi-key command into equivalent single-key commands and replies, if possible."""
     name, rest = args[0].upper(), args[1:]
     if len(rest) < 2 or name not in _SEVERAL:

@@ -15,16 +15,16 @@ from targets.engine.introspection.syntax import UNORDERED
 
 FIELDS_SLACK_MS: Final = 60_000  # tolerance for hash field expiry times, which are far ahead
 # Commands that return a TTL or an expiry time, with the unit in milliseconds.
-COUNTING: Final = {
+TTL_REPLY_UNITS_MS: Final = {
     "TTL": 1000, "PTTL": 1, "EXPIRETIME": 1000, "PEXPIRETIME": 1,
     "HTTL": 1000, "HPTTL": 1, "HEXPIRETIME": 1000, "HPEXPIRETIME": 1,
 }  # fmt: skip
 _PAIRS: Final = ("HGETALL",)
-SEARCHES: Final = ("GEOSEARCH", "GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER",
+GEO_SEARCH_COMMANDS: Final = ("GEOSEARCH", "GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER",
                     "GEORADIUSBYMEMBER_RO")  # fmt: skip
 # Of a group: XREADGROUP reaches the log and replicas only with the entries that it delivers. So
 # servers that restarted or were promoted have forgotten how many were read, and idle consumers.
-_FORGOTTEN: Final = ("entries-read", "lag", "consumers")
+_UNREPLICATED_FIELDS: Final = ("entries-read", "lag", "consumers")
 RANKS: Final = frozenset({"LPOS", "ZRANK", "ZREVRANK"})  # 0 means the first position here
 _NOTHING: Final = frozenset({None, 0, -1, -2, "", "0", "none", "matches", "len"})
 
@@ -32,15 +32,15 @@ _NOTHING: Final = frozenset({None, 0, -1, -2, "", "0", "none", "matches", "len"}
 def reply_of(args: Sequence[Any], reply: Any) -> Any:
     """Return a reply in the form that the model compares: bytes as text, lists as tuples, sorted if
     the server's order is unspecified, and errors as their code, since texts differ by version."""
-    normalized = _made(reply)
+    normalized = _to_history_form(reply)
     name = args[0].upper()
     if name == "XGROUP" and str(args[1]).upper() == "CREATECONSUMER" and normalized in (0, 1):
         return 1  # a restart or failover may drop idle consumers, so 0 and 1 are both correct
     if not isinstance(normalized, tuple) or is_error(normalized):
         return normalized
     if name == "XINFO" and str(args[1]).upper() == "GROUPS":
-        return tuple(map(_without_forgotten, normalized))
-    if name in SEARCHES and not {"ASC", "DESC"} & capitals(args):
+        return tuple(map(_without_unreplicated_fields, normalized))
+    if name in GEO_SEARCH_COMMANDS and not {"ASC", "DESC"} & uppercase_args(args):
         return tuple(sorted(normalized, key=repr))
     if name.startswith("SORT") and "ALPHA" in args and not "".join(normalized).isalnum():
         return tuple(sorted(normalized))  # strcoll ends at a NUL, and follows the locale
@@ -52,12 +52,14 @@ def reply_of(args: Sequence[Any], reply: Any) -> Any:
     return tuple(sorted(normalized))
 
 
-def _without_forgotten(group: Sequence[Any]) -> Any:
+def _without_unreplicated_fields(group: Sequence[Any]) -> Any:
     pairs = zip(group[::2], group[1::2], strict=True)
-    return tuple(each for name, value in pairs if name not in _FORGOTTEN for each in (name, value))
+    return tuple(
+        each for name, value in pairs if name not in _UNREPLICATED_FIELDS for each in (name, value)
+    )
 
 
-def as_today(args: Sequence[Any], observed: Any) -> Any:
+def renormalize_reply(args: Sequence[Any], observed: Any) -> Any:
     """Normalize a stored reply again, because an earlier release may have written the history."""
     try:
         return reply_of(args, observed)
@@ -65,9 +67,9 @@ def as_today(args: Sequence[Any], observed: Any) -> Any:
         return observed
 
 
-def agrees(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
+def reply_agrees(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
     """Return whether a reply is the expected one; a count of time may be lower by the slack."""
-    if name not in COUNTING:
+    if name not in TTL_REPLY_UNITS_MS:
         return bool(expected == observed)
     if name.startswith("H"):
         slack_ms += FIELDS_SLACK_MS
@@ -77,9 +79,9 @@ def agrees(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
             and len(expected) == len(observed)
         ):
             return all(
-                counts_time(name, *pair, slack_ms) for pair in zip(expected, observed, strict=True)
+                ttl_matches(name, *pair, slack_ms) for pair in zip(expected, observed, strict=True)
             )
-    return counts_time(name, expected, observed, slack_ms)
+    return ttl_matches(name, expected, observed, slack_ms)
 
 
 def in_any_order(expected: Any, observed: Any) -> bool:
@@ -89,13 +91,13 @@ def in_any_order(expected: Any, observed: Any) -> bool:
     return bool(expected == observed)
 
 
-def counts_time(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
+def ttl_matches(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
     """Return whether one TTL or expiry time is the expected one, or lower by the slack."""
     both = type(expected) is int and type(observed) is int
     if not both or expected < 0 or observed < 0:
         return bool(expected == observed)
     more = FIELDS_SLACK_MS if name.startswith("H") else 0
-    unit = COUNTING[name]
+    unit = TTL_REPLY_UNITS_MS[name]
     return bool(expected - slack_ms // unit - 1 <= observed <= expected + more // unit + 1)
 
 
@@ -119,9 +121,9 @@ def is_shortened(text: str) -> bool:
     return "…" in text  # elsewhere each character is a byte
 
 
-def says_nothing(observed: Any) -> bool:
+def is_empty_reply(observed: Any) -> bool:
     if isinstance(observed, tuple | list):
-        return all(map(says_nothing, observed))
+        return all(map(is_empty_reply, observed))
     return observed in _NOTHING
 
 
@@ -131,7 +133,7 @@ def without_minus_zero(normalized: Any) -> Any:
     return "0" if normalized == "-0" else normalized
 
 
-def _made(reply: Any) -> Any:
+def _to_history_form(reply: Any) -> Any:
     if isinstance(reply, dict):
         return (("error", reply["error"]),)
     if isinstance(reply, bytes):
@@ -145,12 +147,12 @@ def _made(reply: Any) -> Any:
             [
                 each.decode("latin-1")
                 if type(each) is bytes and len(each) <= MAX_INLINE_CHARS and each[-1:] != b")"
-                else _made(each)
+                else _to_history_form(each)
                 for each in reply
             ]
         )
     return reply
 
 
-def capitals(args: Sequence[Any]) -> set[str]:
+def uppercase_args(args: Sequence[Any]) -> set[str]:
     return {word.upper() for word in args if type(word) is str}

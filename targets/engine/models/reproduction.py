@@ -20,9 +20,9 @@ from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call
 from targets.engine.history_encoding import encoded
 from targets.engine.lua.static_analysis import Site
-from targets.engine.models.choices import reads_other_keys
-from targets.engine.models.keyspace import Keyspace, decoded
+from targets.engine.models.keyspace import Keyspace, to_history_args
 from targets.engine.models.lua import Interpretation, Program
+from targets.engine.models.nondeterminism import reads_other_keys
 from targets.engine.models.replies import is_error
 from targets.engine.table import CommandSpec
 
@@ -122,7 +122,7 @@ class _Reproduction(Interpretation):
         is_possible = bool(keys) and keyspace.unknown.isdisjoint(keys)
         before = {key: keyspace.copy(key) for key in keys}
         reply = Call.run(self, command)
-        keyspace.put_back(before)
+        keyspace.restore_keys(before)
         keyspace.guessed.clear()
         keyspace.apply(command, self._times)
         if keyspace.guessed:
@@ -132,7 +132,7 @@ class _Reproduction(Interpretation):
             is_possible = False
         if name in _STORING and reply == "OK" and keyspace.unknown.isdisjoint(keys):
             is_possible = True  # it has replaced the values without reading them
-        if name.startswith("SORT") and reads_other_keys(decoded(command)):
+        if name.startswith("SORT") and reads_other_keys(to_history_args(command)):
             is_possible = False
             keyspace.forget(keys[1:])
         if is_possible and not isinstance(reply, BadSyntax):

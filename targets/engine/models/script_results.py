@@ -10,7 +10,7 @@ from typing import Any
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call
 from targets.engine.lua.static_analysis import analysed
-from targets.engine.models.keyspace import Copy, Keyspace
+from targets.engine.models.keyspace import KeySnapshot, Keyspace
 from targets.engine.models.lua import Program, Trace, keys_named
 from targets.engine.models.reproduction import reproduces
 from targets.engine.protocol import Context
@@ -30,7 +30,7 @@ class PartialScript:
         value: Any,
         program: Program | None,
         trace: Trace | None,
-        before: Mapping[bytes, Copy],
+        before: Mapping[bytes, KeySnapshot],
         *,
         known: bool,
     ) -> None:
@@ -58,7 +58,7 @@ class PartialScript:
 
     def _scratch(self) -> Keyspace:
         scratch = Keyspace(self._keyspace.state.version, self._keyspace.slack_ms)
-        scratch.put_back(self._before)
+        scratch.restore_keys(self._before)
         scratch.guesses = self._keyspace.guesses
         return scratch
 

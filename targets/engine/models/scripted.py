@@ -23,7 +23,7 @@ from harness.history.script_events import (
 from harness.redis.resp import Command
 from targets.engine.history_encoding import bytes_of, encoded
 from targets.engine.lua.static_analysis import analysed
-from targets.engine.models.keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded
+from targets.engine.models.keyspace import FLUSHES, Keyspace, ScriptRun, Times, to_history_args
 from targets.engine.models.lua import (
     OFF_TRACE,
     Interpretation,
@@ -33,7 +33,7 @@ from targets.engine.models.lua import (
     keys_named,
     writable,
 )
-from targets.engine.models.replies import as_today, is_error
+from targets.engine.models.replies import is_error, renormalize_reply
 from targets.engine.models.script_results import PartialScript
 from targets.engine.models.transfers import TRANSFERRING, Transfers
 from targets.engine.table import find
@@ -116,7 +116,7 @@ class ScriptedKeyspace(Keyspace):
     def run(self, words: Any, seen: Any, known: bool, times: Times) -> bool:
         name = words[0].upper() if type(words[0]) is str else ""
         if name == FUNCTION:
-            return self._function(words, seen)
+            return self._run_function_command(words, seen)
         if name in TRANSFERRING:
             right = self.transfers.run(self, words, seen, known, times)
             return super().run(words, seen, known, times) if right is None else right
@@ -128,9 +128,9 @@ class ScriptedKeyspace(Keyspace):
         if declared is None or self._was_refused(command, seen, trace, program):
             return True
         self._named = declared if trace is None else trace.keys
-        return self._script((words, seen, *times), known, program, trace)
+        return self._run_script((words, seen, *times), known, program, trace)
 
-    def _script(
+    def _run_script(
         self, value: Any, known: bool, program: Program | None, trace: Trace | None
     ) -> bool:
         """Execute a script that the server has started; return whether the data explains it."""
@@ -166,11 +166,11 @@ class ScriptedKeyspace(Keyspace):
         elif command[0].upper().endswith(b"_RO"):
             pass
         elif done is None:
-            self._give_up(None, "a script whose text was not recorded")
+            self._forget_writable_keys(None, "a script whose text was not recorded")
         elif done.stopped is not None:
             if known and not is_error(seen):
                 done.finish_unconditional(self._named)
-            self._give_up(done.writable(self._named), done.stopped)
+            self._forget_writable_keys(done.writable(self._named), done.stopped)
         # A guess must also explain what the script did with the result.
         return script is None or len(self.guessed) == guessed or script.is_reproducible
 
@@ -190,7 +190,7 @@ class ScriptedKeyspace(Keyspace):
         if not command[0].upper().endswith(b"_RO"):
             self._named = declared
             keys = writable(analysed(program.text), 0, self.programs.table, declared)
-            self._give_up(keys, AMBIGUOUS_ERROR)
+            self._forget_writable_keys(keys, AMBIGUOUS_ERROR)
         return True
 
     def _contradicts(
@@ -203,7 +203,9 @@ class ScriptedKeyspace(Keyspace):
             return done.diverged
         self.expected = words, (expected := self.shown(words, done.reply))
         if done.unordered is not None:
-            expected, seen = (as_today(decoded(done.unordered), r) for r in (expected, seen))
+            expected, seen = (
+                renormalize_reply(to_history_args(done.unordered), r) for r in (expected, seen)
+            )
         # Versions differ in the code that they give to a script's own error.
         return expected != seen and not (is_error(expected) and is_error(seen))
 
@@ -217,7 +219,7 @@ class ScriptedKeyspace(Keyspace):
             elif entry.write:
                 self.forget(keys_named(entry, command) or (), "a long value in a script")
 
-    def _give_up(self, keys: Iterable[bytes] | None, reason: str) -> None:
+    def _forget_writable_keys(self, keys: Iterable[bytes] | None, reason: str) -> None:
         """Forget the keys that the rest of a script may have written; None stands for all keys."""
         if keys is None:
             self.unbounded = self.has_unnamed_keys = True
@@ -233,7 +235,7 @@ class ScriptedKeyspace(Keyspace):
 
     # --- libraries
 
-    def _function(self, words: Any, seen: Any) -> bool:
+    def _run_function_command(self, words: Any, seen: Any) -> bool:
         """Execute an operation on the libraries.
 
         The pseudo key maps each name that the application has used to the SHA-1 of its code. Other
@@ -244,7 +246,7 @@ class ScriptedKeyspace(Keyspace):
         libraries = Hash(held if isinstance(held, Hash) else {})
         action, *arguments = encoded(words[1:])
         if action == b"LIST":
-            return _lists(libraries, encoded(seen))
+            return _library_list_matches(libraries, encoded(seen))
         if self.clustered:
             self.forget([LIBRARIES_KEY], "FUNCTION in a cluster")
             return True
@@ -263,7 +265,7 @@ def _may_be_aborted(seen: Any) -> bool:
     return is_error(seen) and (seen[0][1] == "ERR" or seen[0][1] in _REFUSED)
 
 
-def _lists(libraries: Mapping[bytes, bytes], reply: Sequence[bytes]) -> bool:
+def _library_list_matches(libraries: Mapping[bytes, bytes], reply: Sequence[bytes]) -> bool:
     """Return whether a list of names and SHA-1s agrees with what is known of the libraries."""
     listed = dict(zip(reply[::2], reply[1::2], strict=True))
     names = {*libraries, *listed} if _OTHERS in libraries else libraries.keys()

@@ -35,25 +35,25 @@ from targets.engine.models.base import (
     any_of,
     recorded_reply,
 )
-from targets.engine.models.examples import MEMBERS, example_values, more_values
-from targets.engine.models.limits import (
+from targets.engine.models.examples import MEMBERS, edge_case_values, example_values
+from targets.engine.models.excluded_commands import (
     CHOOSING,
     depends_on_release,
     has_several_outcomes,
-    is_left_out,
+    is_excluded_command,
 )
 from targets.engine.models.protocol import NEVER_MS
 from targets.engine.models.replies import (
-    COUNTING,
+    GEO_SEARCH_COMMANDS,
     RANKS,
-    SEARCHES,
-    agrees,
-    as_today,
-    capitals,
+    TTL_REPLY_UNITS_MS,
+    is_empty_reply,
     is_error,
     kind_of,
+    renormalize_reply,
+    reply_agrees,
     reply_of,
-    says_nothing,
+    uppercase_args,
     without_minus_zero,
 )
 from targets.engine.parsing import integer
@@ -75,14 +75,14 @@ SAME_ENGINE: Final = (
 )
 # Commands that set a deadline, with the index of the time to live and its unit in milliseconds, and
 # options that do.
-_SETTING: Final = {
+_TTL_COMMANDS: Final = {
     "EXPIRE": (2, 1000), "PEXPIRE": (2, 1), "SETEX": (2, 1000), "PSETEX": (2, 1),
     "HEXPIRE": (2, 1000), "HPEXPIRE": (2, 1),
 }  # fmt: skip
-_OPTIONS: Final = {"EX": 1000, "PX": 1}
+_TTL_OPTIONS: Final = {"EX": 1000, "PX": 1}
 
 
-class Tried(NamedTuple):
+class DryRunResult(NamedTuple):
     """The predicted outcome of a command.
 
     Attributes:
@@ -138,19 +138,19 @@ class CommandModel(EngineModel):
         """Descriptions of the server behaviour that this model cannot check."""
         return [SAME_ENGINE] if self.is_engine else unjudged(self.version)
 
-    def documented(self) -> tuple[Any, Any]:
+    def command_docs(self) -> tuple[Any, Any]:
         """Return the replies to COMMAND DOCS and COMMAND of the commands of this version, for
         servers that have no COMMAND DOCS."""
         names = names_of(self._commands)
         made = documentation(self._commands, names), information(self._commands, names)
-        return _texts(to_resp2(made[0])), _texts(to_resp2(made[1]))
+        return _decode_reply(to_resp2(made[0])), _decode_reply(to_resp2(made[1]))
 
     # --- commands to draw
 
     def understands(self, args: Sequence[Any], keys: Container[str]) -> bool:
         """Return whether the engine has a command that names one or more of these keys and no
         others, and whose reply depends on their data and on the time alone."""
-        if not self.may_follow(args, keys):
+        if not self.may_support(args, keys):
             return False
         command = encoded(args)
         entry = find(self._commands, command)
@@ -158,21 +158,21 @@ class CommandModel(EngineModel):
             entry is not None
             and entry.fits(command)
             and not any(
-                isinstance(self._executed(state, command, TIME_MS), BadSyntax)
-                for state in self._examples(entry.keys_of(command))
+                isinstance(self._run_command(state, command, TIME_MS), BadSyntax)
+                for state in self._sample_states(entry.keys_of(command))
             )
         )
 
-    def follows(self, args: Sequence[str]) -> bool:
+    def supports_name(self, args: Sequence[str]) -> bool:
         """Return whether the model supports any form of this command and subcommand."""
         known = find(self._commands, encoded(args))
-        return known is not None and not is_left_out(known.name, self.version)
+        return known is not None and not is_excluded_command(known.name, self.version)
 
-    def may_follow(self, args: Sequence[Any], keys: Container[str]) -> bool:
+    def may_support(self, args: Sequence[Any], keys: Container[str]) -> bool:
         """Like `understands`, but also accept a wrong arity and options unknown to the engine."""
         command = encoded(args)
         known = find(self._commands, command)
-        if known is None or not self.follows(args[:2]):
+        if known is None or not self.supports_name(args[:2]):
             return False
         fits = known.fits(command)
         if has_several_outcomes(known.name, args):
@@ -193,26 +193,26 @@ class CommandModel(EngineModel):
         """Return whether a command reads or sets an expiry time."""
         name = args[0].upper()
         return (
-            name in COUNTING
-            or name in _SETTING
-            or not _DEADLINE_WORDS.isdisjoint(capitals(args[2:]))
+            name in TTL_REPLY_UNITS_MS
+            or name in _TTL_COMMANDS
+            or not _DEADLINE_WORDS.isdisjoint(uppercase_args(args[2:]))
         )
 
     def time_to_live_ms(self, args: Sequence[Any]) -> int | None:
         """Return the time to live that a command may give to its keys; None if it gives none, or to
         fields of hashes only."""
-        args = _alone(args)
+        args = _unwrap_watch(args)
         name = args[0].upper()
         if name.startswith("H"):
             return None
         word, unit = None, 1
-        if name in _SETTING:
-            at, unit = _SETTING[name]
+        if name in _TTL_COMMANDS:
+            at, unit = _TTL_COMMANDS[name]
             word = args[at] if len(args) > at else None
         else:
             for i, each in enumerate(args[:-1]):
-                if i >= 2 and isinstance(each, str) and each.upper() in _OPTIONS:
-                    word, unit = args[i + 1], _OPTIONS[each.upper()]
+                if i >= 2 and isinstance(each, str) and each.upper() in _TTL_OPTIONS:
+                    word, unit = args[i + 1], _TTL_OPTIONS[each.upper()]
         try:
             return None if word is None else max(0, integer(bytes_of(word))) * unit
         except Error:
@@ -220,7 +220,7 @@ class CommandModel(EngineModel):
 
     def keys_of(self, args: Sequence[Any]) -> list[str]:
         """Return the keys that a command names."""
-        command = encoded(_alone(args))
+        command = encoded(_unwrap_watch(args))
         known = find(self._commands, command)
         return [key.decode("latin-1") for key in _keys_of(known, command)]
 
@@ -229,7 +229,7 @@ class CommandModel(EngineModel):
         named = {key.encode("latin-1") for key in self.keys_of(args)}
         return named.intersection(self._call(state, args, (time_ms,)).reads)
 
-    def could_answer(self, args: Sequence[Any], observed: Any) -> bool:
+    def is_possible_reply_kind(self, args: Sequence[Any], observed: Any) -> bool:
         """Return whether the command produces this reply type or error code in any sample state."""
         if args[0] == WATCH:
             args, observed = args[2], observed[0]
@@ -238,8 +238,8 @@ class CommandModel(EngineModel):
         if entry is None or not entry.fits(command):
             return is_error(observed)
         kinds = {
-            kind_of(self._seen(args, self._executed(state, command, TIME_MS)))
-            for state in self._examples(entry.keys_of(command), command, more=True)
+            kind_of(self._normalize_reply(args, self._run_command(state, command, TIME_MS)))
+            for state in self._sample_states(entry.keys_of(command), command, more=True)
         }
         return kind_of(observed) in kinds
 
@@ -256,13 +256,15 @@ class CommandModel(EngineModel):
                 return None if item.deadline[1] <= time_ms else held._replace(expires=True)
         return None
 
-    def tried(self, state: Any, args: Sequence[Any], time_ms: int = TIME_MS) -> Tried:
+    def tried(self, state: Any, args: Sequence[Any], time_ms: int = TIME_MS) -> DryRunResult:
         """Return what a command would do in a state."""
         call = self._call(state, args, (time_ms,))
         reply = call.reply
         if isinstance(reply, Error):
-            return Tried(_QUOTED.sub("'…'", str(reply)), effect=False)
-        return Tried(None, bool(call.writes) or self.had_effect(args, self._seen(args, reply)))
+            return DryRunResult(_QUOTED.sub("'…'", str(reply)), effect=False)
+        return DryRunResult(
+            None, bool(call.writes) or self.had_effect(args, self._normalize_reply(args, reply))
+        )
 
     def name_of(self, args: Sequence[Any]) -> str:
         """Return the name of a command, with that of its subcommand."""
@@ -274,7 +276,9 @@ class CommandModel(EngineModel):
         """Return whether a reply differs from the reply for absent keys. LTRIM's never does."""
         if type(observed) is int:
             return observed > 0 or (observed < -2) or (observed == 0 and args[0].upper() in RANKS)
-        return args[0].upper() != "LTRIM" and not is_error(observed) and not says_nothing(observed)
+        return (
+            args[0].upper() != "LTRIM" and not is_error(observed) and not is_empty_reply(observed)
+        )
 
     def followed(self, state: Any, f: str, value: Any) -> Any:
         """Return the best estimate of the state after a completed operation.
@@ -291,9 +295,9 @@ class CommandModel(EngineModel):
         command = encoded(args)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
-        thawed = self._state()
+        thawed = self._empty_state()
         items = [item for item in state if item.key in keys]
-        thaw(thawed, items, changing=_changes(entry), words=_groups_in(command))
+        thaw(thawed, items, changing=_may_write(entry), words=_groups_in(command))
         call = Call(thawed, self._commands, Context(times[0] if times else TIME_MS, UNUSED_RNG))
         call.reply = call.run(command)
         return call
@@ -307,7 +311,7 @@ class CommandModel(EngineModel):
         return describe_states(alternatives(state))
 
     def reads(self, f: str, value: Any) -> bool:
-        return f == "read" and not _changes(find(self._commands, encoded(value[0])))
+        return f == "read" and not _may_write(find(self._commands, encoded(value[0])))
 
     def touched(self, f: str, value: Any) -> Sequence[bytes] | None:
         def named(args: Sequence[Any]) -> Sequence[bytes]:
@@ -326,13 +330,13 @@ class CommandModel(EngineModel):
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
         if f == "expire":
-            return _without(state, *value)
+            return _expire_key(state, *value)
         if f == "watched":
-            return self._watched(state, value, known)
+            return self._step_watched_transaction(state, value, known)
         if f not in ("read", "write", "script"):
             raise unknown_operation("redis", f, "read, write, script, watched and expire")
         if value[0][0].upper() in CHOOSING and len(value[0]) in (2, 3):
-            return self._chosen(state, value, known)
+            return self._step_random_members(state, value, known)
         args, observed, *times = value
         if self._before_7:
             observed = without_minus_zero(observed)
@@ -342,18 +346,21 @@ class CommandModel(EngineModel):
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
         items = state if f == "script" else [item for item in state if item.key in keys]
-        changes = f == "script" or _changes(entry)
-        thawed = self._state()
+        changes = f == "script" or _may_write(entry)
+        thawed = self._empty_state()
         thaw(thawed, items, changing=changes, words=None if f == "script" else _groups_in(command))
         call = Call(thawed, self._commands, Context(time_ms, UNUSED_RNG))
-        reply = self._seen(args, call.run(command))
+        reply = self._normalize_reply(args, call.run(command))
         lasted = NEVER_MS if returned is None else returned - time_ms
         if known:
-            name, spread = args[0].upper(), _spread(items) + lasted
+            name, spread = args[0].upper(), _expiry_uncertainty_ms(items) + lasted
             fits = (
-                agrees(name, reply, observed, spread)
-                or agrees(name, reply, as_today(args, observed), spread)
-                or (name in SEARCHES and self._as_near(state, command, reply, observed))
+                reply_agrees(name, reply, observed, spread)
+                or reply_agrees(name, reply, renormalize_reply(args, observed), spread)
+                or (
+                    name in GEO_SEARCH_COMMANDS
+                    and self._differs_only_in_geo_ties(state, command, reply, observed)
+                )
             )
             if not fits:
                 is_excused = not is_error(reply) and self._is_stale_errno(items, command, observed)
@@ -379,7 +386,7 @@ class CommandModel(EngineModel):
             and any(item.key == command[1] for item in items)
         )
 
-    def _watched(self, state: Any, value: Any, known: bool) -> Any:
+    def _step_watched_transaction(self, state: Any, value: Any, known: bool) -> Any:
         """Return the state after a transaction on a watched key. It took effect at one moment: what
         EXEC executed found the key as the first command had left it."""
         (_, key, first, inside), observed, *times = value
@@ -393,7 +400,7 @@ class CommandModel(EngineModel):
         done = self.step(after, "write", (inside, reply, *times), known)
         return done if known else any_of((after, after if touched else done))
 
-    def _chosen(self, state: Any, value: Any, known: bool) -> Any:
+    def _step_random_members(self, state: Any, value: Any, known: bool) -> Any:
         """Return the state after SPOP or SRANDMEMBER. The reply tells which members were chosen;
         without one, all that may have been are considered."""
         (name, key, *counts), observed, *times = value
@@ -424,17 +431,19 @@ class CommandModel(EngineModel):
             for args in removals
         )
 
-    def _as_near(self, state: Any, command: tuple[bytes, ...], reply: Any, observed: Any) -> bool:
+    def _differs_only_in_geo_ties(
+        self, state: Any, command: tuple[bytes, ...], reply: Any, observed: Any
+    ) -> bool:
         """Return whether a geo search differs from the expected reply only in equidistant
         members.
         """
         at = next((i for i, word in enumerate(command) if word.upper() == b"COUNT"), len(command))
         every = (*command[:at], *command[at + 2 :], b"WITHDIST")
-        found = self._executed(self._thawed(state), every, TIME_MS)
+        found = self._run_command(self._thaw_state(state), every, TIME_MS)
         if not isinstance(found, list) or not isinstance(observed, tuple):
             return False
-        metres = {_made_of(place): distance for place, distance, *_ in found}
-        names = [[_name_in(each) for each in listed] for listed in (reply, observed)]
+        metres = {_member_as_in_reply(place): distance for place, distance, *_ in found}
+        names = [[_geo_result_name(each) for each in listed] for listed in (reply, observed)]
         if not names[1] or not set(names[1]) <= metres.keys() or len(set(names[1])) < len(names[1]):
             return False
         near = [[metres[name] for name in listed] for listed in names]
@@ -445,7 +454,9 @@ class CommandModel(EngineModel):
         """Return the reply to a command in a state."""
         command = encoded(args)
         time_ms = times[0] if times else TIME_MS
-        return self._seen(args, self._executed(self._thawed(state), command, time_ms))
+        return self._normalize_reply(
+            args, self._run_command(self._thaw_state(state), command, time_ms)
+        )
 
     def reply_of(self, args: Sequence[Any], reply: Any) -> Any:
         return reply_of(args, reply)
@@ -459,17 +470,17 @@ class CommandModel(EngineModel):
 
     bytes_of = staticmethod(bytes_of)
 
-    def _seen(self, args: Sequence[Any], reply: Any) -> Any:
+    def _normalize_reply(self, args: Sequence[Any], reply: Any) -> Any:
         return recorded_reply(args, reply, shortest=self._shortest)
 
-    def _executed(self, state: State, command: tuple[bytes, ...], time_ms: int) -> Any:
+    def _run_command(self, state: State, command: tuple[bytes, ...], time_ms: int) -> Any:
         # Commands that depend on chance are left out.
         return Call(state, self._commands, Context(time_ms, UNUSED_RNG)).run(command)
 
-    def _state(self) -> State:
+    def _empty_state(self) -> State:
         return State(sharded=True, version=self.version)
 
-    def _examples(
+    def _sample_states(
         self, keys: Sequence[bytes], words: Sequence[bytes] = (), *, more: bool = False
     ) -> Iterator[State]:
         """Yield sample states for checking a command's syntax and reply types.
@@ -477,19 +488,19 @@ class CommandModel(EngineModel):
         Some commands validate their syntax only if the key exists. The sample collections contain
         the command's arguments so that lookups succeed.
         """
-        yield self._state()
+        yield self._empty_state()
         members = tuple(dict.fromkeys((*MEMBERS, *words)))
         values = example_values(members)
         if more:
-            values = chain(values, more_values(members))
+            values = chain(values, edge_case_values(members))
         for value in values:
-            state = self._state()
+            state = self._empty_state()
             for key in keys:
                 state.put(key, value)
             yield state
 
-    def _thawed(self, items: Items) -> State:
-        state = self._state()
+    def _thaw_state(self, items: Items) -> State:
+        state = self._empty_state()
         thaw(state, items, changing=True)
         return state
 
@@ -500,23 +511,23 @@ _QUOTED: Final = re.compile("'[^']*'")
 _DEADLINE_WORDS: Final = frozenset({"EX", "PX", "EXAT", "PXAT"})
 
 
-def _texts(reply: Any) -> Any:
+def _decode_reply(reply: Any) -> Any:
     """Return a reply with its bytes as text."""
     if isinstance(reply, list):
-        return [_texts(each) for each in reply]
+        return [_decode_reply(each) for each in reply]
     return reply.decode("latin-1") if isinstance(reply, bytes) else reply
 
 
-def _made_of(place: bytes) -> str:
+def _member_as_in_reply(place: bytes) -> str:
     return shortened(place.decode("latin-1"))
 
 
-def _name_in(found: Any) -> Any:
+def _geo_result_name(found: Any) -> Any:
     """Return the name of a place that a search has found, perhaps with its distance and more."""
     return found[0] if isinstance(found, tuple) and found else found
 
 
-def _without(state: Any, key: str, earliest: int) -> Any:
+def _expire_key(state: Any, key: str, earliest: int) -> Any:
     """Remove an expired key. Return INCONSISTENT unless its earliest expiry time is `earliest`."""
     name = key.encode()
     for i, item in enumerate(state):
@@ -525,7 +536,7 @@ def _without(state: Any, key: str, earliest: int) -> Any:
     return INCONSISTENT
 
 
-def _spread(items: Sequence[Item]) -> int:
+def _expiry_uncertainty_ms(items: Sequence[Item]) -> int:
     """Return the width of the widest expiry interval among the keys."""
     ends = [item.deadline for item in items if item.deadline is not None]
     return max((latest - earliest for earliest, latest in ends), default=0) if ends else 0
@@ -542,12 +553,12 @@ def _groups_in(command: tuple[bytes, ...]) -> Container[bytes] | None:
 _OF_ALL_GROUPS: Final = frozenset({b"DELREF", b"ACKED", b"XDELEX", b"XACKDEL"})
 
 
-def _alone(args: Sequence[Any]) -> Sequence[Any]:
+def _unwrap_watch(args: Sequence[Any]) -> Sequence[Any]:
     """Return the first command of a watched transaction, or any other command unchanged."""
     return args[2] if args[0] == WATCH else args
 
 
-def _changes(entry: Any) -> bool:
+def _may_write(entry: Any) -> bool:
     """Return whether a command may change keys; PFCOUNT stores what it has counted."""
     return entry is not None and (entry.write or entry.name == "PFCOUNT")
 

@@ -29,8 +29,8 @@ from targets.engine.execution import Call
 from targets.engine.frozen_state import copied
 from targets.engine.history_encoding import shortened
 from targets.engine.models.base import UNUSED_RNG
-from targets.engine.models.choices import rejects_arguments
-from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.models.nondeterminism import rejects_arguments
+from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.models.replies import is_error
 from targets.engine.models.uncertain_streams import (
     DURABLE,
@@ -47,7 +47,7 @@ from targets.engine.parsing import INT64, integer
 from targets.engine.protocol import Context
 from targets.engine.values import FIRST_ID, LAST_ID, Group, Stream, StreamId
 
-Rule = Callable[["Keyspace", "Sent"], bool]
+Rule = Callable[["Keyspace", "SentCommand"], bool]
 _ID: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")
 # The fields of XINFO STREAM that are the same on all nodes and versions.
 _STREAM_FIELDS: Final = (
@@ -67,10 +67,10 @@ class _UndecidedError(Exception):
     """The command depends on an uncertain part of the stream."""
 
 
-def _guarded(rule: Rule) -> Rule:
+def _with_uncertainty_handling(rule: Rule) -> Rule:
     """Wrap a rule with the handling that all stream commands share."""
 
-    def run(keyspace: Keyspace, sent: Sent) -> bool:
+    def run(keyspace: Keyspace, sent: SentCommand) -> bool:
         values = keyspace.state.values
         if is_error(sent.seen):  # NOGROUP and the like do not depend on uncertain parts
             return keyspace.check(sent, time_ms=0)
@@ -107,28 +107,36 @@ def _stream(keyspace: Keyspace, key: bytes) -> Stream:
 
 
 def _check(
-    keyspace: Keyspace, sent: Sent, matches: Callable[[Any, Any], bool] | None = None
+    keyspace: Keyspace, sent: SentCommand, matches: Callable[[Any, Any], bool] | None = None
 ) -> bool:
     """Execute a command, and accept any id in place of a placeholder."""
     unseen = [s.unseen for key in sent.keys if (s := _stream(keyspace, key)).unseen]
     if matches is None and unseen:
-        return keyspace.check(sent, lambda a, b: _same(a, b, unseen[0]), time_ms=0)
+        return keyspace.check(
+            sent, lambda a, b: _equal_up_to_placeholders(a, b, unseen[0]), time_ms=0
+        )
     return keyspace.check(sent, matches, time_ms=0)
 
 
-def _same(expected: Any, seen: Any, unseen: set[StreamId]) -> bool:
+def _equal_up_to_placeholders(expected: Any, seen: Any, unseen: set[StreamId]) -> bool:
     if expected == seen:
         return True
     if type(expected) is tuple and type(seen) is tuple and len(expected) == len(seen):
-        return all(_same(a, b, unseen) for a, b in zip(expected, seen, strict=True))
+        return all(
+            _equal_up_to_placeholders(a, b, unseen) for a, b in zip(expected, seen, strict=True)
+        )
     are_ids = all(type(each) is str and _ID.fullmatch(each) for each in (expected, seen))
-    return are_ids and _id(expected) in unseen and _id(seen) > _id(expected)
+    return (
+        are_ids
+        and _parse_reply_id(expected) in unseen
+        and _parse_reply_id(seen) > _parse_reply_id(expected)
+    )
 
 
 # --- parts of recorded replies
 
 
-def _id(text: Any) -> StreamId:
+def _parse_reply_id(text: Any) -> StreamId:
     found = _ID.fullmatch(text) if type(text) is str else None
     if found is None:
         raise _ContradictionError
@@ -145,7 +153,10 @@ def _array(seen: Any, least: int = 0) -> tuple[Any, ...]:
 
 def _ids(entries: Any) -> list[StreamId]:
     """Return the ids in an array of entries, or of ids."""
-    return [_id(each if type(each) is str else _array(each, 1)[0]) for each in _array(entries)]
+    return [
+        _parse_reply_id(each if type(each) is str else _array(each, 1)[0])
+        for each in _array(entries)
+    ]
 
 
 def _map(seen: Any) -> dict[Any, Any]:
@@ -174,25 +185,25 @@ def _last_to_trim(stream: Stream, parsed: AddOptions) -> StreamId:
     return next(earlier, FIRST_ID)
 
 
-def _heeds_groups(stream: Stream, parsed: AddOptions) -> bool:
+def _trim_depends_on_groups(stream: Stream, parsed: AddOptions) -> bool:
     return parsed.policy in (b"ACKED", b"DELREF") and bool(stream.groups)
 
 
 def _trim_approximately(stream: Stream, parsed: AddOptions) -> None:
     last = _last_to_trim(stream, parsed)
-    if last != FIRST_ID and _heeds_groups(stream, parsed):
+    if last != FIRST_ID and _trim_depends_on_groups(stream, parsed):
         raise _UndecidedError
     stream.trimmable = max(stream.trimmable, last)
 
 
 def _require_exact_trimming(stream: Stream, parsed: AddOptions) -> None:
-    if _heeds_groups(stream, parsed) and is_uncertain(stream):
+    if _trim_depends_on_groups(stream, parsed) and is_uncertain(stream):
         raise _UndecidedError
     if parsed.strategy == b"MINID":
         _require_unambiguous(stream, [parsed.least])
 
 
-def _xadd(keyspace: Keyspace, sent: Sent) -> bool:
+def _xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
     command, key = sent.command, sent.keys[0]
     parsed = add_options(keyspace.state, command, adding=True)
     stream = _stream(keyspace, key)
@@ -206,7 +217,7 @@ def _xadd(keyspace: Keyspace, sent: Sent) -> bool:
     word, generated = command[parsed.at], parsed.id is None or not parsed.id.exact
     is_unseen = False
     if sent.known and sent.seen is not None and generated:
-        entry_id = _id(sent.seen)
+        entry_id = _parse_reply_id(sent.seen)
         if parsed.idempotent and (entry_id <= stream.last_id or stream.last_id in stream.unseen):
             _require_unambiguous(stream, [entry_id])
             return True  # a duplicate
@@ -243,7 +254,7 @@ def _xadd(keyspace: Keyspace, sent: Sent) -> bool:
     return is_correct
 
 
-def _xtrim(keyspace: Keyspace, sent: Sent) -> bool:
+def _xtrim(keyspace: Keyspace, sent: SentCommand) -> bool:
     parsed = add_options(keyspace.state, sent.command, adding=False)
     stream, seen = _stream(keyspace, sent.keys[0]), sent.seen
     if not stream.entries:
@@ -262,7 +273,7 @@ def _xtrim(keyspace: Keyspace, sent: Sent) -> bool:
         _trim_approximately(stream, parsed)
         keyspace.wrote(sent.keys, 0, sent.keys)
         return True
-    if _heeds_groups(stream, parsed):
+    if _trim_depends_on_groups(stream, parsed):
         raise _UndecidedError
     most = stream.entries.bisect_right(_last_to_trim(stream, parsed))
     if not 0 < seen <= most:
@@ -313,7 +324,7 @@ def _observe_range(stream: Stream, requested: _Range, seen: Sequence[StreamId] |
             raise _ContradictionError
 
 
-def _xrange(keyspace: Keyspace, sent: Sent) -> bool:
+def _xrange(keyspace: Keyspace, sent: SentCommand) -> bool:
     command, stream = sent.command, _stream(keyspace, sent.keys[0])
     if sent.known and is_uncertain(stream):
         reverse = sent.entry.name == "XREVRANGE"
@@ -349,7 +360,7 @@ def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:
     return len(set(keys)) < len(set(zip(keys, ids, strict=True)))
 
 
-def _xread(keyspace: Keyspace, sent: Sent) -> bool:
+def _xread(keyspace: Keyspace, sent: SentCommand) -> bool:
     call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
     parsed = read_options(call, sent.command, in_group=sent.entry.write)
     if b"$" in parsed.ids:  # it refers to the time of the call, not to that of the reply
@@ -393,7 +404,7 @@ def _xread(keyspace: Keyspace, sent: Sent) -> bool:
     return _as_consumer(keyspace, sent, groups, parsed.group[1])
 
 
-def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
+def _xreadgroup(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute XREADGROUP. With CLAIM, it first returns idle pending entries, and each entry has
     its idle time and delivery count."""
     command = sent.command
@@ -417,7 +428,9 @@ def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
         if word == b">" and group.pending:
             if not sent.known:
                 raise _UndecidedError
-            claimed = _take_over(_stream(keyspace, key), group, command[3], _array(entries))
+            claimed = _claim_pending_entries(
+                _stream(keyspace, key), group, command[3], _array(entries)
+            )
             keyspace.wrote([key], 0, [key])
         if parsed.most and claimed >= parsed.most:
             continue
@@ -434,7 +447,9 @@ def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
     return not replies
 
 
-def _take_over(stream: Stream, group: Group, consumer: bytes, entries: Sequence[Any]) -> int:
+def _claim_pending_entries(
+    stream: Stream, group: Group, consumer: bytes, entries: Sequence[Any]
+) -> int:
     """Give a consumer the pending entries in a reply to XREADGROUP CLAIM; return their number."""
     ids = _ids(entries)
     _require_unambiguous(stream, ids)
@@ -464,7 +479,7 @@ def _observe_history(
             group.pending[entry_id].count_varies = True
         return
     seen = _ids(entries)
-    _identify(stream, entries)
+    _resolve_placeholder_ids(stream, entries)
     for entry_id, entry in zip(seen, entries, strict=True):
         if _array(entry, 2)[1] is None and may_be_trimmed(stream, entry_id):
             trim_through(stream, entry_id)
@@ -473,7 +488,7 @@ def _observe_history(
             pending.consumer = consumer
 
 
-def _identify(stream: Stream, entries: Sequence[Any]) -> None:
+def _resolve_placeholder_ids(stream: Stream, entries: Sequence[Any]) -> None:
     """Learn the unseen ids of some entries of a reply, each from its position and fields."""
     for entry_id, entry in zip(_ids(entries), entries, strict=True):
         if not is_ambiguous(stream, entry_id):
@@ -494,7 +509,7 @@ def _identify(stream: Stream, entries: Sequence[Any]) -> None:
 
 
 def _as_consumer(
-    keyspace: Keyspace, sent: Sent, groups: Mapping[bytes, Group], name: bytes
+    keyspace: Keyspace, sent: SentCommand, groups: Mapping[bytes, Group], name: bytes
 ) -> bool:
     """Execute a command of a consumer. Versions differ in whether it creates a consumer that gets
     no entries, and in whether they replicate that."""
@@ -508,7 +523,7 @@ def _as_consumer(
     return is_correct
 
 
-def _claim(keyspace: Keyspace, sent: Sent) -> bool:
+def _claim(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute XCLAIM or XAUTOCLAIM. The reply tells which entries were idle for long enough."""
     command, key = sent.command, sent.keys[0]
     stream, automatic = _stream(keyspace, key), sent.entry.name == "XAUTOCLAIM"
@@ -520,7 +535,7 @@ def _claim(keyspace: Keyspace, sent: Sent) -> bool:
     claimed: Sequence[Any] = ()
     if sent.known:
         claimed = _array(_array(sent.seen, 3)[1] if automatic else sent.seen)
-        _identify(stream, claimed)
+        _resolve_placeholder_ids(stream, claimed)
     ids = _claim_candidates(stream, group, sent)
     for entry_id in _ids(sent.seen[2]) if automatic and sent.known else ():
         _require_unambiguous(stream, [entry_id])
@@ -552,7 +567,7 @@ def _claim(keyspace: Keyspace, sent: Sent) -> bool:
     return is_correct
 
 
-def _claim_candidates(stream: Stream, group: Group, sent: Sent) -> list[StreamId]:
+def _claim_candidates(stream: Stream, group: Group, sent: SentCommand) -> list[StreamId]:
     """Return the ids that a claim may examine."""
     command = sent.command
     if sent.entry.name == "XAUTOCLAIM":
@@ -567,7 +582,7 @@ def _claim_candidates(stream: Stream, group: Group, sent: Sent) -> list[StreamId
     return ids
 
 
-def _by_ids(keyspace: Keyspace, sent: Sent) -> bool:
+def _check_ack_or_delete(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute a command that acknowledges, releases or deletes the entries that it names."""
     command, name = sent.command, sent.entry.name
     stream = _stream(keyspace, sent.keys[0])
@@ -588,14 +603,14 @@ def _by_ids(keyspace: Keyspace, sent: Sent) -> bool:
     return _check(keyspace, sent)
 
 
-def _xsetid(keyspace: Keyspace, sent: Sent) -> bool:
+def _xsetid(keyspace: Keyspace, sent: SentCommand) -> bool:
     stream = _stream(keyspace, sent.keys[0])
     if stream.unseen or stream.trimmable != FIRST_ID:
         raise _UndecidedError
     return _check(keyspace, sent)
 
 
-def _xcfgset(keyspace: Keyspace, sent: Sent) -> bool:
+def _xcfgset(keyspace: Keyspace, sent: SentCommand) -> bool:
     stream, options = keyspace.state.values.get(sent.keys[0]), sent.command[2:]
     if type(stream) is not Stream:
         return not sent.known
@@ -610,7 +625,7 @@ def _xcfgset(keyspace: Keyspace, sent: Sent) -> bool:
     return True
 
 
-def _xidmprecord(keyspace: Keyspace, sent: Sent) -> bool:
+def _xidmprecord(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute XIDMPRECORD, which changes only the idempotency records."""
     stream = keyspace.state.values.get(sent.keys[0])
     if type(stream) is not Stream:
@@ -634,14 +649,14 @@ def _count_record(keyspace: Keyspace, key: bytes) -> None:
         keyspace.written.add(key)
 
 
-def _position_group(keyspace: Keyspace, sent: Sent) -> bool:
+def _position_group(keyspace: Keyspace, sent: SentCommand) -> bool:
     if sent.command[4] != b"$":
         position = stream_id(sent.command[4], strict=False)
         _require_unambiguous(_stream(keyspace, sent.keys[0]), [position])
     return _check(keyspace, sent)
 
 
-def _create_consumer(keyspace: Keyspace, sent: Sent) -> bool:
+def _create_consumer(keyspace: Keyspace, sent: SentCommand) -> bool:
     group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
     is_new = group is not None and sent.command[4] not in group.consumers
     is_correct = _check(keyspace, sent)
@@ -650,7 +665,7 @@ def _create_consumer(keyspace: Keyspace, sent: Sent) -> bool:
     return is_correct
 
 
-def _delete_consumer(keyspace: Keyspace, sent: Sent) -> bool:
+def _delete_consumer(keyspace: Keyspace, sent: SentCommand) -> bool:
     group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
     if group is not None and UNKNOWN_OWNER in group.consumers:
         raise _UndecidedError
@@ -671,13 +686,13 @@ def _observe_length(stream: Stream, length: Any) -> None:
     stream.trimmable = FIRST_ID
 
 
-def _xlen(keyspace: Keyspace, sent: Sent) -> bool:
+def _xlen(keyspace: Keyspace, sent: SentCommand) -> bool:
     if sent.known:
         _observe_length(_stream(keyspace, sent.keys[0]), sent.seen)
     return _check(keyspace, sent)
 
 
-def _xinfo_stream(keyspace: Keyspace, sent: Sent) -> bool:
+def _xinfo_stream(keyspace: Keyspace, sent: SentCommand) -> bool:
     if not sent.known:
         return True
     stream, seen = _stream(keyspace, sent.keys[0]), _map(sent.seen)
@@ -688,12 +703,14 @@ def _xinfo_stream(keyspace: Keyspace, sent: Sent) -> bool:
         names = [name for name in _STREAM_FIELDS if name in expected and name in seen]
         if any(seen.get(name, value) != value for name, value in stream.settings):
             return False
-        return "length" in seen and all(_same(expected[n], seen[n], stream.unseen) for n in names)
+        return "length" in seen and all(
+            _equal_up_to_placeholders(expected[n], seen[n], stream.unseen) for n in names
+        )
 
     return _check(keyspace, sent, matches)
 
 
-def _xinfo_consumers(keyspace: Keyspace, sent: Sent) -> bool:
+def _xinfo_consumers(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check the consumers' pending counts, and that no durable consumer is missing. There may be
     more consumers: a blocked XREADGROUP creates one long before it takes effect."""
     group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
@@ -715,7 +732,7 @@ def _xinfo_consumers(keyspace: Keyspace, sent: Sent) -> bool:
     return _check(keyspace, sent, matches)
 
 
-def _xpending(keyspace: Keyspace, sent: Sent) -> bool:
+def _xpending(keyspace: Keyspace, sent: SentCommand) -> bool:
     command, stream = sent.command, _stream(keyspace, sent.keys[0])
     group = stream.groups.get(command[2])
     if group is None or not sent.known:
@@ -724,16 +741,18 @@ def _xpending(keyspace: Keyspace, sent: Sent) -> bool:
     if len(command) == 3:
         parts = 3 if unowned else 4
         return _check(
-            keyspace, sent, lambda a, b: _same(a[:parts], _array(b)[:parts], stream.unseen)
+            keyspace,
+            sent,
+            lambda a, b: _equal_up_to_placeholders(a[:parts], _array(b)[:parts], stream.unseen),
         )
     if command[3].upper() == b"IDLE" or len(command) < 6 or (unowned and len(command) > 6):
         raise _UndecidedError
     _require_unambiguous(stream, [interval_start(command[3]), interval_end(command[4])])
 
     def same_entry(expected: Any, seen: Any) -> bool:
-        pending = group.pending[_id(expected[0])]
+        pending = group.pending[_parse_reply_id(expected[0])]
         return (
-            _same(expected[0], _array(seen, 4)[0], stream.unseen)
+            _equal_up_to_placeholders(expected[0], _array(seen, 4)[0], stream.unseen)
             and (pending.consumer == UNKNOWN_OWNER or expected[1] == seen[1])
             and (pending.count_varies or expected[3] == seen[3])
         )
@@ -761,6 +780,6 @@ _RULES: Final[Mapping[str, Rule]] = {
     **dict.fromkeys(("XGROUP|CREATE", "XGROUP|SETID"), _position_group),
     **dict.fromkeys(("XRANGE", "XREVRANGE"), _xrange),
     **dict.fromkeys(("XCLAIM", "XAUTOCLAIM"), _claim),
-    **dict.fromkeys(("XACK", "XACKDEL", "XDEL", "XDELEX", "XNACK"), _by_ids),
+    **dict.fromkeys(("XACK", "XACKDEL", "XDEL", "XDELEX", "XNACK"), _check_ack_or_delete),
 }
-STREAM_RULES: Final = {name: _guarded(rule) for name, rule in _RULES.items()}
+STREAM_RULES: Final = {name: _with_uncertainty_handling(rule) for name, rule in _RULES.items()}

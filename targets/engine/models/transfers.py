@@ -17,7 +17,7 @@ from typing import Any, Final
 from harness.redis.resp import Command
 from targets.engine.frozen_state import Deadline, Frozen
 from targets.engine.history_encoding import encoded
-from targets.engine.models.keyspace import Copy, Keyspace, Times, decoded
+from targets.engine.models.keyspace import KeySnapshot, Keyspace, Times, to_history_args
 from targets.engine.models.replies import is_error, reply_of
 from targets.engine.serialization import rdb
 from targets.engine.values import VectorSet
@@ -27,9 +27,9 @@ EXCHANGE: Final = "(exchange)"  # with the numbers of two routes, and keys: one 
 TRANSFERRING: Final = frozenset(
     {"MOVE", "COPY", "DUMP", "RESTORE", RECEIVE.upper(), EXCHANGE.upper()}
 )
-_ABSENT: Final = Copy(None, None, False)
+_ABSENT: Final = KeySnapshot(None, None, False)
 _PLACEHOLDER: Final = b"(restored value)"
-_UNKNOWN: Final = Copy(None, None, True)
+_UNKNOWN: Final = KeySnapshot(None, None, True)
 
 
 @dataclass
@@ -47,7 +47,7 @@ class _Route:
     name: str
     replaces: bool = True
     succeeded: bool = True
-    values: dict[bytes, Copy] | None = None
+    values: dict[bytes, KeySnapshot] | None = None
     blocked: bool | None = None
 
 
@@ -95,13 +95,13 @@ class Transfers:
         route = _Route(str(words[0]).upper(), replaces=found[2], succeeded=reply is not None)
         self._sources[command, times] = route
         self._routes.append(route)
-        return RECEIVE, str(len(self._routes) - 1), *decoded((found[1],))
+        return RECEIVE, str(len(self._routes) - 1), *to_history_args((found[1],))
 
     def add_swap(self, keys: Iterable[bytes]) -> tuple[Any, Any]:
         """Add a SWAPDB; return the words of its operations in the two databases."""
         one, other = str(len(self._routes)), str(len(self._routes) + 1)
         self._routes += _Route("SWAPDB"), _Route("SWAPDB")
-        names = decoded(tuple(sorted(keys)))
+        names = to_history_args(tuple(sorted(keys)))
         return (EXCHANGE, one, other, *names), (EXCHANGE, other, one, *names)
 
     def unparsed_payload(self, words: Sequence[Any]) -> str | None:
@@ -176,9 +176,9 @@ class Transfers:
         if source.value is None:
             return None
         key, stand_in = command[1], (*command[:3], rdb.dump(_PLACEHOLDER), *command[4:])
-        right = keyspace.run(decoded(stand_in), seen, known, times)
+        right = keyspace.run(to_history_args(stand_in), seen, known, times)
         if keyspace.state.values.get(key) == _PLACEHOLDER:
-            keyspace.put_back({key: source._replace(end=keyspace.state.expires.get(key))})
+            keyspace.restore_keys({key: source._replace(end=keyspace.state.expires.get(key))})
         return right
 
     def _export(
@@ -217,14 +217,14 @@ def _expire(keyspace: Keyspace, keys: Iterable[bytes], times: Times) -> None:
     keyspace.expire([key for key in keys if keyspace.state.is_expired(key, times[0])])
 
 
-def _store(keyspace: Keyspace, key: bytes, value: Copy, name: str) -> None:
+def _store(keyspace: Keyspace, key: bytes, value: KeySnapshot, name: str) -> None:
     if value.unknown:
         keyspace.forget([key], name)
     else:
-        keyspace.put_back({key: value})
+        keyspace.restore_keys({key: value})
         keyspace.written.add(key)
 
 
-def _comparable(copy: Copy) -> Hashable:
+def _comparable(copy: KeySnapshot) -> Hashable:
     earliest = copy.end.earliest if isinstance(copy.end, Deadline) else None
     return None if copy.value is None else Frozen(copy.value), earliest, copy.end, copy.unknown

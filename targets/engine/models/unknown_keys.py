@@ -12,10 +12,10 @@ from typing import Any, Final
 from targets.engine.execution import Call
 from targets.engine.frozen_state import Deadline
 from targets.engine.models.base import UNUSED_RNG
-from targets.engine.models.changes import EMPTY_IF_ABSENT, deleted_all
-from targets.engine.models.choices import replaced_key
-from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
-from targets.engine.models.replies import capitals, is_error, is_shortened
+from targets.engine.models.nondeterminism import replaced_key
+from targets.engine.models.protocol import NEVER_MS, Keyspace, SentCommand
+from targets.engine.models.replies import is_error, is_shortened, uppercase_args
+from targets.engine.models.watch_rules import EMPTY_IF_ABSENT, deleted_all
 from targets.engine.protocol import Context
 
 # Commands that overwrite or delete a key regardless of its previous value.
@@ -25,10 +25,10 @@ _SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
 _UNCHANGED: Final = b"(unknown value)"
 
 
-def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
+def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute a command of which some key may hold anything, and learn what it reveals."""
     name, keys, seen = sent.entry.name, sent.keys, sent.seen
-    if _fixes(sent):
+    if _overwrites_keys(sent):
         held = sum(key in keyspace.state.values for key in set(keys))
         unknown = keyspace.unknown.intersection(keys)
         keyspace.unknown -= unknown
@@ -39,7 +39,7 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
     destination = replaced_key(name, keys, sent.words)
     if destination is not None and keyspace.unknown.intersection(keys) == {destination}:
         return _store(keyspace, sent, destination)
-    made = _made_by(name, sent.command, seen) if sent.known else None
+    made = _command_to_rebuild_key(name, sent.command, seen) if sent.known else None
     if name == "HGETALL" and keyspace.fields_expire:
         return True  # it shows neither the fields' TTLs nor whether expired fields remain
     if made is None:
@@ -56,7 +56,7 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
     return True
 
 
-def _store(keyspace: Keyspace, sent: Sent, key: bytes) -> bool:
+def _store(keyspace: Keyspace, sent: SentCommand, key: bytes) -> bool:
     """Execute a command that replaces an unknown key with a result computed from known keys."""
     keyspace.forget([key])  # ends its WATCHes: it may have been absent, and may stay absent
     keyspace.unknown.discard(key)
@@ -73,18 +73,20 @@ def _reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:
     return next((reasons[key] for key in keys if key in unknown and key in reasons), "")
 
 
-def _fixes(sent: Sent) -> bool:
+def _overwrites_keys(sent: SentCommand) -> bool:
     """Return whether a command replaced or deleted its keys regardless of their values."""
     if is_error(sent.seen):
         return False
     if sent.entry.name == "SETNX":
         return bool(sent.known and sent.seen == 1)
-    conditions = _BY_OLD_VALUE & capitals(sent.words[3:])
+    conditions = _BY_OLD_VALUE & uppercase_args(sent.words[3:])
     was_absent = conditions == {"NX"} and sent.known and sent.seen == "OK"
     return sent.entry.name in _FIXING and (not conditions or was_absent)
 
 
-def _made_by(name: str, command: tuple[bytes, ...], seen: Any) -> tuple[bytes, ...] | None:
+def _command_to_rebuild_key(
+    name: str, command: tuple[bytes, ...], seen: Any
+) -> tuple[bytes, ...] | None:
     """Return a command that recreates the value in a reply.
 
     Return () if the key is absent, and None if the reply does not reveal the whole value.

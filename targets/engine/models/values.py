@@ -11,7 +11,7 @@ from typing import Any, Final
 from targets.engine.history_encoding import encoded, shortened
 from targets.engine.models.base import WATCH
 from targets.engine.models.keyspace import FLUSHES, OTHER
-from targets.engine.models.replies import capitals, is_error
+from targets.engine.models.replies import is_error, uppercase_args
 
 # Commands that put nothing into a key but some of their arguments, as they are.
 _STORING: Final = """
@@ -38,7 +38,7 @@ Use = Callable[[Sequence[bytes]], tuple[bool, Sequence[bytes]] | None]
 Given = tuple[bytes | None, Sequence[str] | None]
 
 
-def given(f: str, args: Sequence[Any], use_of: Use) -> Iterator[Given]:
+def values_stored_by(f: str, args: Sequence[Any], use_of: Use) -> Iterator[Given]:
     """Yield (key, values in reply form) that an operation may store. None means any key or
     value.
     """
@@ -55,31 +55,31 @@ def given(f: str, args: Sequence[Any], use_of: Use) -> Iterator[Given]:
             yield None, None
         elif name in ("MSET", "MSETNX"):
             for key, value in zip(command[1::2], command[2::2], strict=False):
-                yield key, _as_shown([value])
+                yield key, _to_reply_form([value])
         elif use[0]:
-            values = _as_shown(command[2:]) if name in STORING else None
+            values = _to_reply_form(command[2:]) if name in STORING else None
             yield from ((key, values) for key in use[1])
 
 
-def shown(words: Sequence[Any], reply: Any) -> Iterator[tuple[bytes, str]]:
+def values_in_reply(words: Sequence[Any], reply: Any) -> Iterator[tuple[bytes, str]]:
     """Yield (key, value) for each stored value that a reply contains verbatim."""
     if reply is None or is_error(reply):
         return
     name = str(words[0]).upper()
     if name == "EXEC":
         for each, command_reply in zip(words[2], reply, strict=False):
-            yield from shown(each, command_reply)
+            yield from values_in_reply(each, command_reply)
     elif name == "MGET":
         for key, value in zip(encoded(words[1:]), reply, strict=False):
             if isinstance(value, str):
                 yield key, value
     elif name in SHOWING:
         values = reply if isinstance(reply, list | tuple) else [reply]
-        if name.startswith("Z") and "WITHSCORES" in capitals(words[2:]):
+        if name.startswith("Z") and "WITHSCORES" in uppercase_args(words[2:]):
             values = values[::2]  # a server writes scores in its own way
         (key,) = encoded(words[1:2])
         yield from ((key, value) for value in values if isinstance(value, str))
 
 
-def _as_shown(values: Sequence[bytes]) -> list[str]:
+def _to_reply_form(values: Sequence[bytes]) -> list[str]:
     return [shortened(value.decode("latin-1")) for value in values]

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call, Commands
-from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.parsing import floating, integer
 from targets.engine.table import ONE
 from targets.engine.values import VectorSet
@@ -175,17 +175,17 @@ def _is_close(expected: Any, seen: Any) -> bool:
     return all(math.isclose(a, b, abs_tol=tolerance) for a, b in pairs)
 
 
-def _check_vector(keyspace: Keyspace, sent: Sent) -> bool:
+def _check_vector(keyspace: Keyspace, sent: SentCommand) -> bool:
     return keyspace.check(sent, _is_close)
 
 
-def _check_attributes(keyspace: Keyspace, sent: Sent) -> bool:
+def _check_attributes(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Empty attributes are returned as nil or as an empty string, depending on the command that
     set them."""
     return keyspace.check(sent, lambda expected, seen: expected == (None if seen == "" else seen))
 
 
-def _write(keyspace: Keyspace, sent: Sent) -> bool:
+def _write(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Whether a module's write aborts a WATCH is up to the module."""
     return keyspace.check(sent, may_change_nothing=True)
 

@@ -14,12 +14,12 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from harness.errors import EnvironmentFailed, reason
+from harness.errors import EnvironmentFailed, error_reason
 from harness.history.events import DifferentKey, Digests, LogEntry
 from targets.engine.protocol import Engine
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py.audit.collector import Collector
-from targets.memorydb_py.audit.differences import Differences, Held, NodeData, held_in
+from targets.memorydb_py.audit.differences import Differences, Held, NodeData, engine_contents
 from targets.memorydb_py.audit.reconstruction import (
     ERRORS,
     AuditableEngine,
@@ -28,19 +28,19 @@ from targets.memorydb_py.audit.reconstruction import (
     replay,
 )
 from targets.memorydb_py.log.interface import LogCopies, Unreachable
-from targets.memorydb_py.snapshots.objects import ObjectsOf, ObjectStore
+from targets.memorydb_py.snapshots.objects import ObjectStore, ShardObjectStore
 from targets.memorydb_py.snapshots.snapshot import positions, read, restore
 
 # Limits that keep the record within one line of the history:
-SNAPSHOTS_TOLD = 15
-MOVES_TOLD = 3
-KEYS_TOLD = 3  # of each node and snapshot
+MAX_REPORTED_SNAPSHOTS = 15
+MAX_REPORTED_MIGRATIONS = 3
+MAX_REPORTED_KEYS = 3  # of each node and snapshot
 SNAPSHOTS_WITH_KEYS = 5
 BYTES_WITH_KEYS = 3000
 REASON = 80  # characters of why a node does not show its keys
 
 
-class Stored(NamedTuple):
+class StoredSnapshot(NamedTuple):
     """A stored snapshot at position `n`. If it is unreadable, `digest` is the error message."""
 
     n: int
@@ -48,7 +48,7 @@ class Stored(NamedTuple):
     data: AuditableEngine | None = None
 
 
-class Look(NamedTuple):
+class ShardObservation(NamedTuple):
     """One observation of a shard.
 
     Attributes:
@@ -59,7 +59,7 @@ class Look(NamedTuple):
 
     trimmed: int
     nodes: Mapping[str, str]
-    snapshots: Mapping[str, Stored]
+    snapshots: Mapping[str, StoredSnapshot]
     log: Replayed
 
     @property
@@ -67,25 +67,28 @@ class Look(NamedTuple):
         return [node for node, digest in self.nodes.items() if digest != self.log.digest]
 
     @property
-    def wrong_snapshots(self) -> list[tuple[str, Stored]]:
+    def wrong_snapshots(self) -> list[tuple[str, StoredSnapshot]]:
         made = self.log.digests
         return [
             (name, its) for name, its in self.snapshots.items() if its.digest != made.get(its.n)
         ]
 
 
-class Unlike(NamedTuple):
+class DifferingKeys(NamedTuple):
     """The number of keys that differ from the replayed log, and the first few of them."""
 
     number: int
     told: list[DifferentKey]
 
 
-ALIKE = Unlike(0, [])
+ALIKE = DifferingKeys(0, [])
 
 
 def recorded(
-    shard: str, collector: Collector, found: Look, unlike: Mapping[str, Unlike | str]
+    shard: str,
+    collector: Collector,
+    found: ShardObservation,
+    unlike: Mapping[str, DifferingKeys | str],
 ) -> Digests:
     """Build an audit's record. `unlike` has the differing keys or an error per data holder."""
     copies = collector.copies
@@ -98,20 +101,22 @@ def recorded(
         nodes=dict(found.nodes),
         replay=found.log.digest,
         copies=collector.entries(),
-        compared=copies.compared(),
+        compared=copies.count_compared_entries(),
         differing=copies.differing[:20],
         entries=copies.last,
         trimmed=found.trimmed,
-        snapshots=dict(differing_first[:SNAPSHOTS_TOLD]),
+        snapshots=dict(differing_first[:MAX_REPORTED_SNAPSHOTS]),
     )
     hidden = {node: why[:REASON] for node, why in unlike.items() if isinstance(why, str)}
     if hidden:
         record = replace(record, hidden=hidden)
-    known = {holder: its for holder, its in unlike.items() if isinstance(its, Unlike) and its.told}
-    return _with_keys(record, known) if known else record
+    known = {
+        holder: its for holder, its in unlike.items() if isinstance(its, DifferingKeys) and its.told
+    }
+    return _add_differing_keys(record, known) if known else record
 
 
-def _with_keys(record: Digests, unlike: Mapping[str, Unlike]) -> Digests:
+def _add_differing_keys(record: Digests, unlike: Mapping[str, DifferingKeys]) -> Digests:
     """Add the counts of differing keys, and as many examples as fit, taken round-robin."""
     record = replace(
         record,
@@ -144,56 +149,64 @@ class AuditedLog:
         """Replay the log; return the result and its comparison with AZs, nodes and snapshots."""
         await self.collector.stop()
         try:
-            found = await self._settled(objects, nodes)
-            at_nodes = {node: await self._keys_at(node, nodes) for node in found.wrong_nodes}
+            found = await self._poll_until_converged(objects, nodes)
+            at_nodes = {
+                node: await self._differing_keys_on_node(node, nodes) for node in found.wrong_nodes
+            }
             if at_nodes and all(its == ALIKE for its in at_nodes.values()):
-                found = await self._look(objects, nodes)  # they agree by now
+                found = await self._observe_shard(objects, nodes)  # they agree by now
             in_snapshots = {
-                name: self._unlike(name, held_in(data), n)
+                name: self._diff_against_log(name, engine_contents(data), n)
                 for name, (n, _, data) in found.wrong_snapshots[:SNAPSHOTS_WITH_KEYS]
                 if data is not None
             }
         except (OSError, ValueError, EnvironmentFailed, Unreachable, *ERRORS) as e:
-            return Replayed(), Digests(shard=self._shard, error=reason(e)[:200])
+            return Replayed(), Digests(shard=self._shard, error=error_reason(e)[:200])
         return found.log, recorded(self._shard, self.collector, found, at_nodes | in_snapshots)
 
-    async def _settled(self, objects: ObjectStore | None, nodes: NodeData) -> Look:
+    async def _poll_until_converged(
+        self, objects: ObjectStore | None, nodes: NodeData
+    ) -> ShardObservation:
         """Poll until the nodes match the log, at most `TRIES` times."""
         for _ in range(TRIES):
-            found = await self._look(objects, nodes)
+            found = await self._observe_shard(objects, nodes)
             if not found.wrong_nodes and all(self.collector.entries().values()):
                 break  # else an AZ may not know yet what is committed
             await asyncio.sleep(0.1)
         return found
 
-    async def _look(self, objects: ObjectStore | None, nodes: NodeData) -> Look:
-        snapshots = await self._stored(objects)
+    async def _observe_shard(
+        self, objects: ObjectStore | None, nodes: NodeData
+    ) -> ShardObservation:
+        snapshots = await self._read_snapshots(objects)
         trimmed = await self.collector.read_all()
         digests = await nodes.digests(self._shard)
         log = replay(
-            self.collector.copies.log, self._empty(), [each.n for each in snapshots.values()]
+            self.collector.copies.log,
+            self._new_empty_engine(),
+            [each.n for each in snapshots.values()],
         )
-        return Look(trimmed, digests, snapshots, log)
+        return ShardObservation(trimmed, digests, snapshots, log)
 
-    async def _stored(self, objects: ObjectStore | None) -> dict[str, Stored]:
+    async def _read_snapshots(self, objects: ObjectStore | None) -> dict[str, StoredSnapshot]:
         """Return the stored snapshots, by name."""
-        found: dict[str, Stored] = {}
+        found: dict[str, StoredSnapshot] = {}
         if objects is None:
             return found
-        its = ObjectsOf(objects, self._shard)
+        its = ShardObjectStore(objects, self._shard)
         for n, short in positions(await its.names()):
             name = its.full(short)
             try:
-                snapshot, engine = read(await its.get(short)), self._empty()
+                snapshot, engine = read(await its.get(short)), self._new_empty_engine()
                 await restore(engine, snapshot)
-                found[name] = Stored(snapshot.id.n, engine.digest().decode(), engine)
+                found[name] = StoredSnapshot(snapshot.id.n, engine.digest().decode(), engine)
             except FileNotFoundError:
                 continue  # deleted meanwhile
             except Malformed as e:
-                found[name] = Stored(n, f"unreadable: {e}")
+                found[name] = StoredSnapshot(n, f"unreadable: {e}")
         return found
 
-    def _empty(self) -> AuditableEngine:
+    def _new_empty_engine(self) -> AuditableEngine:
         engine = self._engine()
         if not isinstance(engine, AuditableEngine):
             raise ValueError(
@@ -203,7 +216,7 @@ class AuditedLog:
 
     # --- which keys differ
 
-    async def _keys_at(self, node: str, nodes: NodeData) -> Unlike | str:
+    async def _differing_keys_on_node(self, node: str, nodes: NodeData) -> DifferingKeys | str:
         """Return a node's differing keys, or the reason why they could not be read.
 
         Those keys are read twice, because a key can expire between reading the node and the log.
@@ -216,26 +229,28 @@ class AuditedLog:
         except EnvironmentFailed as e:
             return str(e)
         await self.collector.read_all()
-        return self._unlike(node, held, among=keys)
+        return self._diff_against_log(node, held, among=keys)
 
-    def _unlike(
+    def _diff_against_log(
         self,
         holder: str,
         held: Held,
         upto: int | None = None,
         among: Sequence[bytes] | None = None,
-    ) -> Unlike:
+    ) -> DifferingKeys:
         """Return the keys that differ from the log replayed up to a position."""
         differences = self._differences(upto)
         keys = differences.keys(held, among)
-        told = [differences.described(holder, key, held) for key in keys[:KEYS_TOLD]]
-        return Unlike(len(keys), told)
+        told = [
+            differences.describe_difference(holder, key, held) for key in keys[:MAX_REPORTED_KEYS]
+        ]
+        return DifferingKeys(len(keys), told)
 
     def _differences(self, upto: int | None = None) -> Differences:
-        logged = self._empty()
+        logged = self._new_empty_engine()
         log = self.collector.copies.log
         replay([each for each in log if upto is None or each.last <= upto], logged)
-        return Differences(logged, self._empty)
+        return Differences(logged, self._new_empty_engine)
 
 
 class Auditor:
@@ -279,7 +294,7 @@ class Auditor:
         audited = {shard: await log.audit(objects, nodes) for shard, log in self.logs.items()}
         changed = changed_by_moves({shard: made for shard, (made, _) in audited.items()})
         return [effect for made, _ in audited.values() for effect in made.effects], [
-            replace(found, moved_wrong=changed[shard][:MOVES_TOLD])
+            replace(found, moved_wrong=changed[shard][:MAX_REPORTED_MIGRATIONS])
             for shard, (_, found) in audited.items()
         ]
 

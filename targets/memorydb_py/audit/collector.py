@@ -31,7 +31,7 @@ class Copies:
         """The n of the last entry that is known."""
         return self.log[-1].last if self.log else 0
 
-    def take(self, copy: str, after: int, batches: Sequence[Batch]) -> None:
+    def add_batches(self, copy: str, after: int, batches: Sequence[Batch]) -> None:
         """Add the batches that a copy has after n; raises ValueError if earlier ones were never
         read."""
         if after > self.last:
@@ -54,7 +54,7 @@ class Copies:
         """Return how many entries a copy was seen to contain."""
         return self._count(lambda holders: copy in holders)
 
-    def compared(self) -> int:
+    def count_compared_entries(self) -> int:
         """Return how many entries were seen in more than one copy."""
         return self._count(lambda holders: len(holders) > 1)
 
@@ -108,7 +108,7 @@ class Collector:
 
     async def _read_after(self, name: str, after: int, timeout_s: float) -> int:
         def take(after: int, batches: Sequence[Batch]) -> None:
-            self.copies.take(name, after, batches)
+            self.copies.add_batches(name, after, batches)
             self._read[name] = batches[-1].last if batches else after
 
         return await self._source.read(name, after, take, timeout_s)

@@ -28,7 +28,7 @@ from targets.memorydb_py.audit.reconstruction import AuditableEngine
 from targets.memorydb_py.node.admission import DIGEST
 from targets.memorydb_py.topology import Shards
 
-SHOWN = 80  # characters of a value
+MAX_EXCERPT_CHARS = 80  # characters of a value
 BEFORE = 20  # characters of context before the first difference
 
 # How to read a value of a type; what comes in no particular order is sorted.
@@ -46,7 +46,7 @@ UNORDERED = (b"set", b"hash")
 Held = Mapping[bytes, Command | None]
 
 
-def held_in(engine: AuditableEngine) -> Held:
+def engine_contents(engine: AuditableEngine) -> Held:
     """Return what an engine has."""
     return {key: engine.recreated(key) for key in engine.keys}
 
@@ -73,28 +73,30 @@ class Differences:
         # Equal sets may have got their members in another order.
         return self._digest(its) != self._digest(logged)
 
-    def described(self, holder: str, key: bytes, held: Held) -> DifferentKey:
+    def describe_difference(self, holder: str, key: bytes, held: Held) -> DifferentKey:
         """Describe how a key on `holder`, a node or snapshot, differs from the log."""
         effects = held.get(key, (b"DEL", key)), self._logged.recreated(key)
-        here, there = (self._words(key, effect) for effect in effects)
+        here, there = (self._format_value(key, effect) for effect in effects)
         if here == there:  # the difference is invisible to reads, as with consumer group state
             here, there = (f"digest {self._digest(effect)} of {here}" for effect in effects)
-        here, there = contrasted(here, there)
-        return DifferentKey(holder=holder, key=word(key)[:SHOWN], held=here, logged=there)
+        here, there = excerpts_at_difference(here, there)
+        return DifferentKey(
+            holder=holder, key=format_bytes(key)[:MAX_EXCERPT_CHARS], held=here, logged=there
+        )
 
-    def _alone(self, effect: Command) -> AuditableEngine:
+    def _single_key_engine(self, effect: Command) -> AuditableEngine:
         """Return an engine with one key, or none if the effect deletes it."""
         engine = self._empty()
         engine.apply([effect])
         return engine
 
     def _digest(self, effect: Command | None) -> str:
-        return "" if effect is None else self._alone(effect).digest().decode()[:8]
+        return "" if effect is None else self._single_key_engine(effect).digest().decode()[:8]
 
-    def _words(self, key: bytes, effect: Command | None) -> str:
+    def _format_value(self, key: bytes, effect: Command | None) -> str:
         if effect is None:
             return "a value that could not be read"
-        engine = self._alone(effect)
+        engine = self._single_key_engine(effect)
         if key not in engine.keys:
             return "nothing"
         kind = _reply(engine, (b"TYPE", key))
@@ -104,7 +106,9 @@ class Differences:
             return f"digest {self._digest(effect)}"
         deadline = _reply(engine, (b"PEXPIRETIME", key))
         until = f", expires at {deadline} ms" if type(deadline) is int and deadline > 0 else ""
-        return f"{kind.decode()} {words(sorted(value) if kind in UNORDERED else value)}{until}"
+        return (
+            f"{kind.decode()} {format_reply(sorted(value) if kind in UNORDERED else value)}{until}"
+        )
 
 
 def _reply(engine: AuditableEngine, command: Command) -> Any:
@@ -112,31 +116,31 @@ def _reply(engine: AuditableEngine, command: Command) -> Any:
     return outcome.reply if isinstance(outcome, Outcome) else Error("ERR it answers later")
 
 
-def words(reply: Any) -> str:
+def format_reply(reply: Any) -> str:
     """Format a reply as text."""
     if isinstance(reply, list | tuple):
-        return f"[{', '.join(map(words, reply))}]"
-    return word(number_text(reply) if isinstance(reply, float) else reply)
+        return f"[{', '.join(map(format_reply, reply))}]"
+    return format_bytes(number_text(reply) if isinstance(reply, float) else reply)
 
 
-def word(text: bytes) -> str:
+def format_bytes(text: bytes) -> str:
     """Format bytes as text, quoted and escaped if necessary."""
     shown = text.decode("utf-8", "backslashreplace")
     plain = shown.isprintable() and not set(shown) & set(' ,[]"')
     return shown if shown and plain else json.dumps(shown)
 
 
-def contrasted(one: str, other: str) -> tuple[str, str]:
+def excerpts_at_difference(one: str, other: str) -> tuple[str, str]:
     """Return excerpts of two texts around their first difference."""
-    if max(len(one), len(other)) <= SHOWN:
+    if max(len(one), len(other)) <= MAX_EXCERPT_CHARS:
         return one, other
     equal = itertools.takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))
     start = max(0, sum(1 for _ in equal) - BEFORE)
-    return _cut(one, start), _cut(other, start)
+    return _excerpt(one, start), _excerpt(other, start)
 
 
-def _cut(text: str, start: int) -> str:
-    end = start + SHOWN
+def _excerpt(text: str, start: int) -> str:
+    end = start + MAX_EXCERPT_CHARS
     return f"{'…' if start else ''}{text[start:end]}{'…' if text[end:] else ''}"
 
 
@@ -181,7 +185,7 @@ class NodeData:
             keys = await _all_keys(connection) if among is None else list(among)
             held: dict[bytes, Command | None] = {}
             for start in range(0, len(keys), BATCH):
-                held |= await _held(connection, keys[start : start + BATCH])
+                held |= await _read_keys(connection, keys[start : start + BATCH])
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
             raise EnvironmentFailed(f"its keys could not be read: {e}") from e
         finally:
@@ -189,7 +193,7 @@ class NodeData:
         return held
 
 
-async def _calls(connection: RedisConnection, *commands: Sequence[Any]) -> list[Any]:
+async def _send_pipeline(connection: RedisConnection, *commands: Sequence[Any]) -> list[Any]:
     async with asyncio.timeout(READ_TIMEOUT_S):
         return await connection.calls(*commands)
 
@@ -198,7 +202,7 @@ async def _all_keys(connection: RedisConnection) -> list[bytes]:
     found: dict[bytes, None] = {}
     cursor = "0"
     while True:
-        (reply,) = await _calls(connection, ("SCAN", cursor, "COUNT", 10 * BATCH))
+        (reply,) = await _send_pipeline(connection, ("SCAN", cursor, "COUNT", 10 * BATCH))
         if isinstance(reply, Exception):
             raise reply
         cursor, keys = reply
@@ -207,13 +211,15 @@ async def _all_keys(connection: RedisConnection) -> list[bytes]:
             return list(found)
 
 
-async def _held(connection: RedisConnection, keys: Sequence[bytes]) -> dict[bytes, Command | None]:
+async def _read_keys(
+    connection: RedisConnection, keys: Sequence[bytes]
+) -> dict[bytes, Command | None]:
     """Read the given keys from a node.
 
     A key that an earlier migration left in another shard's slot is unreadable, and maps to None.
     """
-    dumps = await _calls(connection, *(("DUMP", key) for key in keys))
-    ends = await _calls(connection, *(("PEXPIRETIME", key) for key in keys))
+    dumps = await _send_pipeline(connection, *(("DUMP", key) for key in keys))
+    ends = await _send_pipeline(connection, *(("PEXPIRETIME", key) for key in keys))
     held: dict[bytes, Command | None] = {}
     for key, dump, end in zip(keys, dumps, ends, strict=True):
         if isinstance(dump, rx.MovedError) or isinstance(end, Exception):

@@ -9,12 +9,12 @@ from typing import Protocol, runtime_checkable
 
 from targets.engine.protocol import Digestible, Engine, Movable, PlainEngine
 from targets.memorydb_py import entries
-from targets.memorydb_py.entries import Inapplicable, check
+from targets.memorydb_py.entries import InapplicableEntry, check
 from targets.memorydb_py.log.interface import Batch
-from targets.memorydb_py.slots.moves import FLUSHES, Moves, among, concerning
+from targets.memorydb_py.slots.moves import FLUSHES, Moves, slot_in_ranges, split_migrating_effects
 from targets.memorydb_py.slots.ownership import slot_of
 
-ERRORS = (Inapplicable, entries.Undecodable)  # of `replay`
+ERRORS = (InapplicableEntry, entries.UndecodableBatch)  # of `replay`
 
 
 @runtime_checkable
@@ -48,9 +48,9 @@ def replay(
     log: Sequence[Batch], engine: AuditableEngine, positions: Container[int] = ()
 ) -> Replayed:
     """Replay a log with an empty engine. `positions`: where digests are wanted, if batches end
-    there. Raises `Inapplicable` and `Undecodable`."""
+    there. Raises `InapplicableEntry` and `UndecodableBatch`."""
     moves, made = Moves(engine), Replayed()
-    moved = _Moved(made, engine, moves)
+    moved = _MigrationDigests(made, engine, moves)
     for batch in log:
         for n, entry in enumerate(entries.decode(batch.payload), batch.first):
             if isinstance(entry, entries.Moving):
@@ -67,7 +67,7 @@ def replay(
     return made
 
 
-class _Moved:
+class _MigrationDigests:
     """Computes the digests of the data sent and received by slot migrations."""
 
     def __init__(self, made: Replayed, engine: AuditableEngine, moves: Moves) -> None:
@@ -83,7 +83,7 @@ class _Moved:
         for move, out in self._moves.outgoing.items():
             if not out.committed:
                 commands = self._engine.commands
-                wanted, _ = concerning(entry, out.slots, out.copied, commands)
+                wanted, _ = split_migrating_effects(entry, out.slots, out.copied, commands)
                 if wanted:
                     self._add(move, entries.encode_parts([(False, wanted)]))
 
@@ -98,7 +98,7 @@ class _Moved:
                 self._add(move, parts)
             case entries.Commit(move):
                 slots, keys = self._moves.outgoing[move].slots, self._engine.staging()
-                its = [key for key in self._engine.keys if among(slot_of(key), slots)]
+                its = [key for key in self._engine.keys if slot_in_ranges(slot_of(key), slots)]
                 check(keys.apply([self._engine.recreated(key) for key in its]))
                 self._made.given[move] = self._end(move, keys)
             case entries.Abort(move):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.hunting import Hunting, Pace, Trial
+from harness.hunting import Hunting, HuntScenario, TimeScale
 
 TWO, THREE = {"shards": "2"}, {"shards": "3"}
 OFTEN, NEVER = {"snapshots": "15"}, {"snapshots": "0"}
@@ -32,98 +32,220 @@ BOTH = (*DIALOGUES, *REGISTER)
 
 HUNTING = Hunting(
     # Reads of registers show most, and reads of several at once show what those of one can't.
-    workloads=("register", "dialogues", "list-append", "rw-register", "set", "queue", "lock",
-               "replica-reads", "counter", "ttl", "wait", "keyspace"),
+    workloads=(
+        "register",
+        "dialogues",
+        "list-append",
+        "rw-register",
+        "set",
+        "queue",
+        "lock",
+        "replica-reads",
+        "counter",
+        "ttl",
+        "wait",
+        "keyspace",
+    ),
     trials=(
-        Trial(nemesis="cut-and-kill"),
+        HuntScenario(nemesis="cut-and-kill"),
         # Commits take long, so that what is shown before one is seen.
-        Trial(nemesis="slow-disk", paced=ALWAYS,
-              workloads=(*DIALOGUES, "keyspace", *DIALOGUES * 2, "list-append", "messages")),
-        Trial(nemesis="slow-disk,reset", options=PATIENT, workloads=REGISTER * 2,
-              paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 4.0}),
-        Trial(nemesis="slow-disk", options={"max-waiting": "3"}, workloads=("list-append",),
-              paced=ALWAYS),
+        HuntScenario(
+            nemesis="slow-disk",
+            paced=ALWAYS,
+            workloads=(*DIALOGUES, "keyspace", *DIALOGUES * 2, "list-append", "messages"),
+        ),
+        HuntScenario(
+            nemesis="slow-disk,reset",
+            options=PATIENT,
+            workloads=REGISTER * 2,
+            paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 4.0},
+        ),
+        HuntScenario(
+            nemesis="slow-disk",
+            options={"max-waiting": "3"},
+            workloads=("list-append",),
+            paced=ALWAYS,
+        ),
         # The primary stays, and in the end holds all that is not in the log.
-        Trial(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
-        Trial(nemesis="move-slots", nodes=4, options=TWO,
-              workloads=(*BOTH, "messages", "queue", "wait", *DIALOGUES),
-              paced={"interval_s": 1.5, "rest_s": 0.1, "time_limit_s": 3.0}),
+        HuntScenario(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
+        HuntScenario(
+            nemesis="move-slots",
+            nodes=4,
+            options=TWO,
+            workloads=(*BOTH, "messages", "queue", "wait", *DIALOGUES),
+            paced={"interval_s": 1.5, "rest_s": 0.1, "time_limit_s": 3.0},
+        ),
         # A primary loses its place while clients use it.
-        Trial(nemesis="partition-log", workloads=("replica-reads", "messages")),
-        Trial(nemesis="partition-log", options=TIGHT, workloads=BOTH, paced=LONG),
-        Trial(nemesis="partition-acks", workloads=REGISTER),
-        Trial(nemesis="partition-log", workloads=DIALOGUES, paced=LOOPS),
-        Trial(nemesis="partition-acks", workloads=DIALOGUES, paced=LOOPS),
-        Trial(nemesis="partition-turn", options=TIGHT, workloads=COUNTER,
-              paced={**FEW, **LONG, "time_limit_s": 6.0}),
-        Trial(nemesis="partition-acks,partition-one-way,failover", options=TIGHT, storm=True,
-              workloads=REGISTER, paced=STORMY),
-        Trial(nemesis="partition-log,partition-one,pause", storm=True, workloads=REGISTER * 2,
-              paced={**STORMY, "interval_s": 0.8}),
-        Trial(nemesis="failover,reset", options={"snapshots": "400"}, storm=True,
-              workloads=("messages", *DIALOGUES), paced={"interval_s": 0.4, "time_limit_s": 3.0}),
-        Trial(nemesis="clock-jump,partition-log", workloads=("ttl",)),
-        Trial(nemesis="partition-log,clock-jump", options=TIGHT, workloads=COUNTER, paced=SOON),
-        Trial(nemesis="pause-and-kill", workloads=REGISTER),
-        Trial(nemesis="pause", workloads=REGISTER, paced={"rest_s": 0.2, "time_limit_s": 4.0}),
-        Trial(nemesis="failover,kill,restart", options=NEVER, storm=True, workloads=COUNTER * 3,
-              paced=STORMY),
-        Trial(nemesis="ambush,failover", workloads=REGISTER, paced=RELAY),
-        Trial(nemesis="ambush,failover,kill", options=TIGHT, storm=True, workloads=COUNTER * 2,
-              paced={**STORMY, "interval_s": 0.9, "time_limit_s": 10.0}),
+        HuntScenario(nemesis="partition-log", workloads=("replica-reads", "messages")),
+        HuntScenario(nemesis="partition-log", options=TIGHT, workloads=BOTH, paced=LONG),
+        HuntScenario(nemesis="partition-acks", workloads=REGISTER),
+        HuntScenario(nemesis="partition-log", workloads=DIALOGUES, paced=LOOPS),
+        HuntScenario(nemesis="partition-acks", workloads=DIALOGUES, paced=LOOPS),
+        HuntScenario(
+            nemesis="partition-turn",
+            options=TIGHT,
+            workloads=COUNTER,
+            paced={**FEW, **LONG, "time_limit_s": 6.0},
+        ),
+        HuntScenario(
+            nemesis="partition-acks,partition-one-way,failover",
+            options=TIGHT,
+            storm=True,
+            workloads=REGISTER,
+            paced=STORMY,
+        ),
+        HuntScenario(
+            nemesis="partition-log,partition-one,pause",
+            storm=True,
+            workloads=REGISTER * 2,
+            paced={**STORMY, "interval_s": 0.8},
+        ),
+        HuntScenario(
+            nemesis="failover,reset",
+            options={"snapshots": "400"},
+            storm=True,
+            workloads=("messages", *DIALOGUES),
+            paced={"interval_s": 0.4, "time_limit_s": 3.0},
+        ),
+        HuntScenario(nemesis="clock-jump,partition-log", workloads=("ttl",)),
+        HuntScenario(
+            nemesis="partition-log,clock-jump", options=TIGHT, workloads=COUNTER, paced=SOON
+        ),
+        HuntScenario(nemesis="pause-and-kill", workloads=REGISTER),
+        HuntScenario(
+            nemesis="pause", workloads=REGISTER, paced={"rest_s": 0.2, "time_limit_s": 4.0}
+        ),
+        HuntScenario(
+            nemesis="failover,kill,restart",
+            options=NEVER,
+            storm=True,
+            workloads=COUNTER * 3,
+            paced=STORMY,
+        ),
+        HuntScenario(nemesis="ambush,failover", workloads=REGISTER, paced=RELAY),
+        HuntScenario(
+            nemesis="ambush,failover,kill",
+            options=TIGHT,
+            storm=True,
+            workloads=COUNTER * 2,
+            paced={**STORMY, "interval_s": 0.9, "time_limit_s": 10.0},
+        ),
         # A replica falls behind, or begins anew.
-        Trial(nemesis="partition-one", options=OFTEN, workloads=("wait", "messages", "sessions")),
-        Trial(nemesis="restart", options=OFTEN, workloads=("replica-reads", *DIALOGUES),
-              paced={"interval_s": 0.3, "time_limit_s": 3.0}),
-        Trial(nemesis="slow-disk,slow,partition-one", storm=True, workloads=("wait", "sessions"),
-              paced={"interval_s": 0.3, "time_limit_s": 3.5}),
-        Trial(nemesis="pause", options=OFTEN, workloads=COUNTER,  # past a trim
-              paced={"rate": 80.0, "interval_s": 1.2, "rest_s": 0.2, "time_limit_s": 6.0}),
-        Trial(nemesis="damage-snapshot,restart", options=OFTEN, storm=True, workloads=COUNTER,
-              paced=STORMY),
-        Trial(nemesis="damage-snapshot", workloads=("set",),
-              paced={"interval_s": 0.1, "rest_s": 1.2, "time_limit_s": 3.0}),
+        HuntScenario(
+            nemesis="partition-one", options=OFTEN, workloads=("wait", "messages", "sessions")
+        ),
+        HuntScenario(
+            nemesis="restart",
+            options=OFTEN,
+            workloads=("replica-reads", *DIALOGUES),
+            paced={"interval_s": 0.3, "time_limit_s": 3.0},
+        ),
+        HuntScenario(
+            nemesis="slow-disk,slow,partition-one",
+            storm=True,
+            workloads=("wait", "sessions"),
+            paced={"interval_s": 0.3, "time_limit_s": 3.5},
+        ),
+        HuntScenario(
+            nemesis="pause",
+            options=OFTEN,
+            workloads=COUNTER,  # past a trim
+            paced={"rate": 80.0, "interval_s": 1.2, "rest_s": 0.2, "time_limit_s": 6.0},
+        ),
+        HuntScenario(
+            nemesis="damage-snapshot,restart",
+            options=OFTEN,
+            storm=True,
+            workloads=COUNTER,
+            paced=STORMY,
+        ),
+        HuntScenario(
+            nemesis="damage-snapshot",
+            workloads=("set",),
+            paced={"interval_s": 0.1, "rest_s": 1.2, "time_limit_s": 3.0},
+        ),
         # The log gets another leader, which may lack something.
-        Trial(nemesis="partition-azs", workloads=REGISTER, paced=RELAY),
-        Trial(nemesis="slow-disk,partition-az", workloads=REGISTER, paced=RELAY),
-        Trial(nemesis="partition-az,wipe", workloads=REGISTER, paced=RELAY),
-        Trial(nemesis="wipe-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}),
-        Trial(nemesis="partition-azs,partition-az,slow-disk,restart", storm=True,
-              workloads=COUNTER * 4, paced=BEYOND),
-        Trial(nemesis="split-and-kill", workloads=REGISTER),
-        Trial(nemesis="slow-disk,power-all", options=OFTEN, workloads=("set", "replica-reads")),
-        Trial(nemesis="slow-disk,power-all", options=NEVER, workloads=("replica-reads",) * 2,
-              paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0}),
-        Trial(nemesis="partition-azs,power-all"),
-        Trial(nemesis="damage-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}),
+        HuntScenario(nemesis="partition-azs", workloads=REGISTER, paced=RELAY),
+        HuntScenario(nemesis="slow-disk,partition-az", workloads=REGISTER, paced=RELAY),
+        HuntScenario(nemesis="partition-az,wipe", workloads=REGISTER, paced=RELAY),
+        HuntScenario(nemesis="wipe-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}),
+        HuntScenario(
+            nemesis="partition-azs,partition-az,slow-disk,restart",
+            storm=True,
+            workloads=COUNTER * 4,
+            paced=BEYOND,
+        ),
+        HuntScenario(nemesis="split-and-kill", workloads=REGISTER),
+        HuntScenario(
+            nemesis="slow-disk,power-all", options=OFTEN, workloads=("set", "replica-reads")
+        ),
+        HuntScenario(
+            nemesis="slow-disk,power-all",
+            options=NEVER,
+            workloads=("replica-reads",) * 2,
+            paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0},
+        ),
+        HuntScenario(nemesis="partition-azs,power-all"),
+        HuntScenario(
+            nemesis="damage-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}
+        ),
         # What is tolerated does not stop the shard for long.
-        Trial(nemesis="partition-azs", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
-        Trial(nemesis="partition-az", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
-        Trial(nemesis="pause", workloads=COUNTER, paced=LASTING, bounds=GOES_ON),
-        Trial(nemesis="slow-disk", options={"lease-ms": "600", "backoff-ms": "1000"},
-              workloads=COUNTER, paced={**ALWAYS, "timeout_s": 2.0}, bounds={"max_p99_s": 1.0}),
-        Trial(nemesis="slow-disk,reset", options={"lease-ms": "1000", "backoff-ms": "2500"},
-              workloads=COUNTER, paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 5.0,
-                                        "timeout_s": 2.0}, bounds=GOES_ON),
+        HuntScenario(nemesis="partition-azs", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
+        HuntScenario(nemesis="partition-az", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
+        HuntScenario(nemesis="pause", workloads=COUNTER, paced=LASTING, bounds=GOES_ON),
+        HuntScenario(
+            nemesis="slow-disk",
+            options={"lease-ms": "600", "backoff-ms": "1000"},
+            workloads=COUNTER,
+            paced={**ALWAYS, "timeout_s": 2.0},
+            bounds={"max_p99_s": 1.0},
+        ),
+        HuntScenario(
+            nemesis="slow-disk,reset",
+            options={"lease-ms": "1000", "backoff-ms": "2500"},
+            workloads=COUNTER,
+            paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 5.0, "timeout_s": 2.0},
+            bounds=GOES_ON,
+        ),
         # A move of slots is disturbed.
-        Trial(nemesis="move-and-kill", nodes=4, options=TWO, workloads=("ttl", *DIALOGUES)),
-        Trial(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO, workloads=REGISTER),
-        Trial(nemesis="move-slots,restart", nodes=4, options=TWO | OFTEN, workloads=("ttl",)),
-        Trial(nemesis="slow-disk,move-slots", nodes=4, options=TWO, workloads=("list-append",)),
-        Trial(nemesis="move-slots,membership", nodes=6, options=THREE, workloads=REGISTER),
-        Trial(nemesis="move-slots,partition-log", nodes=4, options=TWO, workloads=REGISTER),
-        Trial(nemesis="ambush,move-slots", nodes=4, options=TWO, workloads=REGISTER),
-        Trial(nemesis="move-slots,failover,restart", nodes=4, options=TWO | OFTEN, storm=True,
-              workloads=("counter", "list-append", "register"),
-              paced={**STORMY, "interval_s": 0.6, "rate": 80.0}),
-        Trial(nemesis="slow-disk,move-slots,failover,restart", nodes=4, options=TWO | OFTEN,
-              storm=True, workloads=REGISTER, paced={**STORMY, "time_limit_s": 10.0}),
-        Trial(nemesis="move-and-kill", nodes=4, options=TWO, workloads=COUNTER * 2,
-              paced={**FEW, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0}),
-        Trial(nemesis="damage"),  # sampled later: `damage-behind` is among the first runs
+        HuntScenario(nemesis="move-and-kill", nodes=4, options=TWO, workloads=("ttl", *DIALOGUES)),
+        HuntScenario(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO, workloads=REGISTER),
+        HuntScenario(
+            nemesis="move-slots,restart", nodes=4, options=TWO | OFTEN, workloads=("ttl",)
+        ),
+        HuntScenario(
+            nemesis="slow-disk,move-slots", nodes=4, options=TWO, workloads=("list-append",)
+        ),
+        HuntScenario(nemesis="move-slots,membership", nodes=6, options=THREE, workloads=REGISTER),
+        HuntScenario(nemesis="move-slots,partition-log", nodes=4, options=TWO, workloads=REGISTER),
+        HuntScenario(nemesis="ambush,move-slots", nodes=4, options=TWO, workloads=REGISTER),
+        HuntScenario(
+            nemesis="move-slots,failover,restart",
+            nodes=4,
+            options=TWO | OFTEN,
+            storm=True,
+            workloads=("counter", "list-append", "register"),
+            paced={**STORMY, "interval_s": 0.6, "rate": 80.0},
+        ),
+        HuntScenario(
+            nemesis="slow-disk,move-slots,failover,restart",
+            nodes=4,
+            options=TWO | OFTEN,
+            storm=True,
+            workloads=REGISTER,
+            paced={**STORMY, "time_limit_s": 10.0},
+        ),
+        HuntScenario(
+            nemesis="move-and-kill",
+            nodes=4,
+            options=TWO,
+            workloads=COUNTER * 2,
+            paced={**FEW, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0},
+        ),
+        HuntScenario(nemesis="damage"),  # sampled later: `damage-behind` is among the first runs
     ),
     options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},
-    pace=Pace(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
+    pace=TimeScale(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
     # Not `max-record-bytes`: the model behind `commands` does not know who is refused for it.
     domains={
         "lease-ms": ("100",),
@@ -135,4 +257,4 @@ HUNTING = Hunting(
         "snapshots": ("0", "15", "400"),
         "shards": ("2", "3"),
     },
-)  # fmt: skip
+)

@@ -12,7 +12,7 @@ from targets.bugs import Bugs, Hit, Right
 from targets.memorydb_py.log.interface import Batch, Id
 from targets.memorydb_py.log.messages import Propose, Record, Refusal, Vote
 from targets.memorydb_py.log.raft.leader import Leader
-from targets.memorydb_py.log.raft.terms import Terms
+from targets.memorydb_py.log.raft.terms import ElectionState
 from targets.memorydb_py.log.serving.feeds import Feed, Feeds
 from targets.memorydb_py.log.serving.requests import Proposals
 from targets.memorydb_py.log.session.requests import Requests
@@ -52,7 +52,7 @@ def refused_and_tried_again(right: Right, hit: Hit, requests: Requests, refusal:
     requests._propose(leader, refusal.number, again)
 
 
-@BUGS.replaces(Proposals, "_again")
+@BUGS.replaces(Proposals, "_handle_retry_or_conflict")
 def checked_before_written(
     right: Right, hit: Hit, proposals: Proposals, connection: Any, ask: Propose
 ) -> None:
@@ -114,8 +114,8 @@ def one_az_is_enough(right: Right, hit: Hit, leader: Leader) -> None:
         hit()
 
 
-@BUGS.replaces(Terms, "_is_new_enough")
-def damaged_records_forgotten(right: Right, hit: Hit, terms: Terms, vote: Vote) -> bool:
+@BUGS.replaces(ElectionState, "_is_log_up_to_date")
+def damaged_records_forgotten(right: Right, hit: Hit, terms: ElectionState, vote: Vote) -> bool:
     """A log replica with corrupted records votes as if it had never acknowledged those records."""
     index = terms._store.index
     is_new_enough = (vote.last_term, vote.last_index) >= (index.term_at(index.last), index.last)

@@ -16,7 +16,7 @@ from targets.memorydb_py.node.moving.exports import Exports
 from targets.memorydb_py.node.moving.imports import Imports
 from targets.memorydb_py.node.moving.mover import Mover
 from targets.memorydb_py.node.moving.routing import Routing
-from targets.memorydb_py.slots.moves import Incoming, Moves, concerning
+from targets.memorydb_py.slots.moves import Incoming, Moves, split_migrating_effects
 from targets.memorydb_py.slots.ownership import slot_of
 
 AGAIN = 1  # entries
@@ -35,7 +35,7 @@ def new_keys_not_copied(
     moves, commands = exports._moves, exports._node.engine.commands
     for move in exports.under_way:
         out = moves.outgoing[move]
-        if concerning(effects, out.slots, out.copied, commands)[1]:
+        if split_migrating_effects(effects, out.slots, out.copied, commands)[1]:
             hit()
 
 
@@ -56,7 +56,9 @@ def deletions_not_forwarded(
     right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part]
 ) -> None:
     """Keys deleted during a slot migration reappear on the destination shard."""
-    _without(right, hit, its, upto, parts, lambda n, effect: effect[0] in (b"DEL", b"UNLINK"))
+    _receive_dropping_effects(
+        right, hit, its, upto, parts, lambda n, effect: effect[0] in (b"DEL", b"UNLINK")
+    )
 
 
 @BUGS.replaces(Incoming, "receive")
@@ -65,10 +67,10 @@ def first_effect_forwarded(
 ) -> None:
     """During a slot migration, only the first write of a transaction reaches the destination
     shard."""
-    _without(right, hit, its, upto, parts, lambda n, effect: n > 0)
+    _receive_dropping_effects(right, hit, its, upto, parts, lambda n, effect: n > 0)
 
 
-def _without(
+def _receive_dropping_effects(
     right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part], lost: Any
 ) -> None:
     """Receive forwarded writes without the effects that are `lost(place in the entry, effect)`."""
@@ -128,17 +130,17 @@ def writes_while_slots_are_handed_over(
     return waits
 
 
-@BUGS.replaces(Mover, "_look")
+@BUGS.replaces(Mover, "_poll_migrations")
 def unfinished_moves_committed(right: Right, hit: Hit, mover: Mover) -> None:
     """A new primary commits a slot migration that the previous primary had not finished copying."""
     for move, out in mover._node.shard.moves.outgoing.items():
         if move not in mover._work and not out.committed:
             hit()
-            mover._work.note(entries.Commit(move))
+            mover._work.append_and_apply(entries.Commit(move))
     right(mover)
 
 
-@BUGS.replaces(Mover, "_look")
+@BUGS.replaces(Mover, "_poll_migrations")
 def moves_not_aborted(right: Right, hit: Hit, mover: Mover) -> None:
     """A new primary does not abort the slot migrations that the previous primary started."""
     outgoing = mover._node.shard.moves.outgoing

@@ -100,7 +100,7 @@ def exec_of_reads_not_held(
 @BUGS.replaces(Node, "demoted")
 def failed_commits_are_errors(right: Right, hit: Hit, node: Node) -> None:
     """A demoted primary reports in-flight writes as failed, although they may still commit."""
-    node.recall()
+    node.reclaim_held_replies()
     for session in node.sessions.values():
         waiting = session.parked
         if waiting:

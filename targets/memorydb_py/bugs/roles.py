@@ -9,7 +9,7 @@ from harness.redis.resp import Command
 from targets.bugs import Bugs, Hit, Right
 from targets.engine.python import PythonEngine
 from targets.memorydb_py.node.appends import Appends
-from targets.memorydb_py.node.election import Election, Won
+from targets.memorydb_py.node.election import Election, ElectionWin
 from targets.memorydb_py.node.lease import MS
 from targets.memorydb_py.node.shard import Shard
 
@@ -42,7 +42,7 @@ def short_backoff(right: Right, hit: Hit, election: Election) -> bool:
 @BUGS.replaces(Election, "campaign")
 async def campaigns_on_received(
     right: Right, hit: Hit, election: Election, first_slots: str | None
-) -> Won | None:
+) -> ElectionWin | None:
     """A replica can be elected primary before it has applied all log entries."""
     progress = election._progress
     generation, applied = progress.generation, progress.id
@@ -56,18 +56,18 @@ async def campaigns_on_received(
         progress.epoch, progress.n = tail
     elif progress.id != applied:  # meanwhile it may have seen a renewal, which is no bug
         return None
-    won: Won | None = await right(election, first_slots)
+    won: ElectionWin | None = await right(election, first_slots)
     return won
 
 
 @BUGS.replaces(Election, "campaign")
 async def leadership_unconditional(
     right: Right, hit: Hit, election: Election, first_slots: str | None
-) -> Won | None:
+) -> ElectionWin | None:
     """A replica that lost an election still becomes primary, right after the winner."""
     progress = election._progress
     generation, observed = progress.generation, election._observed
-    won: Won | None = await right(election, first_slots)
+    won: ElectionWin | None = await right(election, first_slots)
     if won is None and progress.generation == generation and election._observed != observed:
         hit()
         progress.epoch, progress.n = await election._log.tail()

@@ -9,12 +9,12 @@ from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.node.follower import Follower
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.snapshots.snapshot import Snapshot, assemble, name_of
-from targets.memorydb_py.snapshots.snapshotter import Copy
+from targets.memorydb_py.snapshots.snapshotter import ShadowReplica
 
 BUGS = Bugs()
 
 
-@BUGS.replaces(Follower, "_begin_with")
+@BUGS.replaces(Follower, "_restore_snapshot")
 async def serves_before_it_caught_up(
     right: Right, hit: Hit, follower: Follower, found: Snapshot | None
 ) -> bool:
@@ -26,8 +26,8 @@ async def serves_before_it_caught_up(
     return begun
 
 
-@BUGS.replaces(Copy, "_apply")
-def snapshot_position_too_low(right: Right, hit: Hit, copy: Copy, batch: Batch) -> None:
+@BUGS.replaces(ShadowReplica, "_apply")
+def snapshot_position_too_low(right: Right, hit: Hit, copy: ShadowReplica, batch: Batch) -> None:
     """A snapshot records too low a log position, so its last entries are applied twice."""
     before = copy.id, copy.checksum
     right(copy, batch)
@@ -36,8 +36,8 @@ def snapshot_position_too_low(right: Right, hit: Hit, copy: Copy, batch: Batch) 
         copy.id, copy.checksum = before
 
 
-@BUGS.replaces(Copy, "_apply")
-def snapshot_position_too_high(right: Right, hit: Hit, copy: Copy, batch: Batch) -> None:
+@BUGS.replaces(ShadowReplica, "_apply")
+def snapshot_position_too_high(right: Right, hit: Hit, copy: ShadowReplica, batch: Batch) -> None:
     """A snapshot records too high a log position, so it is missing entries that it should
     contain."""
     if copy._upto is None or batch.last < copy._upto or copy._done.is_set():

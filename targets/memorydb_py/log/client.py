@@ -7,11 +7,11 @@ import itertools
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from harness.host import Host
-from targets.memorydb_py.log.interface import FIRST, Batch, Id, NodeInfo
+from targets.memorydb_py.log.interface import FIRST_SHARD, Batch, Id, NodeInfo
 from targets.memorydb_py.log.messages import Hello, ReportAt, Trim
 from targets.memorydb_py.log.session.azs import Az
 from targets.memorydb_py.log.session.connections import Connections
-from targets.memorydb_py.log.session.following import Following
+from targets.memorydb_py.log.session.entry_stream import EntryStream
 from targets.memorydb_py.log.session.peers import NodeDirectory, NodePositions
 from targets.memorydb_py.log.session.requests import Requests
 
@@ -24,7 +24,7 @@ class LogClient:
         host: Host,
         azs: Sequence[str],
         secret: bytes = b"",
-        log: str = FIRST,
+        log: str = FIRST_SHARD,
         name: str | None = None,
     ) -> None:
         """Connect to the AZs of a log.
@@ -39,7 +39,7 @@ class LogClient:
         self._azs = [Az(az) for az in azs]
         numbers = itertools.count(1)
         self._requests = Requests(self._azs, numbers)
-        self._following = Following(self._azs, numbers)
+        self._following = EntryStream(self._azs, numbers)
         self._positions = NodePositions(name, self._azs)
         self._directory = NodeDirectory(self._azs)
         self._connections = Connections(

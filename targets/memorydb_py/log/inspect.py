@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 import msgspec
 
 from harness.host import Address
-from targets.memorydb_py.log.interface import FIRST, Batch, Unreachable
+from targets.memorydb_py.log.interface import FIRST_SHARD, Batch, Unreachable
 from targets.memorydb_py.log.messages import (
     Challenge,
     Create,
@@ -22,14 +22,14 @@ from targets.memorydb_py.log.messages import (
     StatusRequest,
     Trimmed,
 )
-from targets.memorydb_py.log.wire import accepting, opening
+from targets.memorydb_py.log.wire import client_proof, server_proof
 
 TIMEOUT_S = 1.0
 READ_TIMEOUT_S = 20.0
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
-class _Talk:
+class _InspectionConnection:
     """An inspection connection. Methods raise OSError, TimeoutError or IncompleteReadError."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -49,17 +49,19 @@ class _Talk:
 
 
 @contextlib.asynccontextmanager
-async def _talking(name: str, address: Address, secret: bytes) -> AsyncIterator[_Talk]:
+async def _connect_to_az(
+    name: str, address: Address, secret: bytes
+) -> AsyncIterator[_InspectionConnection]:
     """Connect to an AZ and authenticate both ends with the log's shared secret."""
-    connection = _Talk(*await asyncio.open_connection(*address))
+    connection = _InspectionConnection(*await asyncio.open_connection(*address))
     try:
         challenge = await connection.receive()
         if not isinstance(challenge, Challenge):
             raise OSError(f"{address[0]}:{address[1]} is not a transaction log replica")
         # The nonce is derived, not random, so that simulated runs are reproducible byte for byte.
         nonces = challenge.nonce, hashlib.blake2b(challenge.nonce, digest_size=16).digest()
-        connection.send(opening(secret, name, *nonces))
-        if await connection.receive() != accepting(secret, name, *nonces):
+        connection.send(client_proof(secret, name, *nonces))
+        if await connection.receive() != server_proof(secret, name, *nonces):
             raise OSError(
                 f"{address[0]}:{address[1]} is not {name}, or uses a different shared secret"
             )
@@ -68,7 +70,7 @@ async def _talking(name: str, address: Address, secret: bytes) -> AsyncIterator[
         connection.close()
 
 
-async def _status(connection: _Talk, log: str) -> Status:
+async def _status(connection: _InspectionConnection, log: str) -> Status:
     connection.send(StatusRequest(log))
     while True:
         message = await connection.receive()
@@ -76,15 +78,17 @@ async def _status(connection: _Talk, log: str) -> Status:
             return message
 
 
-async def is_member(name: str, address: Address, secret: bytes = b"", log: str = FIRST) -> bool:
-    """Return whether an AZ is a voting member of a log. Raises as `_Talk` does."""
-    async with asyncio.timeout(TIMEOUT_S), _talking(name, address, secret) as connection:
+async def is_member(
+    name: str, address: Address, secret: bytes = b"", log: str = FIRST_SHARD
+) -> bool:
+    """Return whether an AZ is a voting member of a log. Raises as `_InspectionConnection` does."""
+    async with asyncio.timeout(TIMEOUT_S), _connect_to_az(name, address, secret) as connection:
         return (await _status(connection, log)).member
 
 
 async def create(name: str, address: Address, secret: bytes, log: str) -> None:
-    """Make an AZ an original member of a new log. Raises as `_Talk` does."""
-    async with asyncio.timeout(TIMEOUT_S), _talking(name, address, secret) as connection:
+    """Make an AZ an original member of a new log. Raises as `_InspectionConnection` does."""
+    async with asyncio.timeout(TIMEOUT_S), _connect_to_az(name, address, secret) as connection:
         connection.send(Create(log))
         while not isinstance(await connection.receive(), Status):
             pass
@@ -97,15 +101,15 @@ async def read_from(
     take: Callable[[int, Sequence[Batch]], None],
     timeout_s: float = READ_TIMEOUT_S,
     secret: bytes = b"",
-    log: str = FIRST,
+    log: str = FIRST_SHARD,
 ) -> int:
     """Read an AZ's committed entries after position `after`; return its trim position.
 
     Calls `take(n, batches after n)` as batches arrive. The first call has no batches and reports
     the start position, which is later than `after` if entries were trimmed. Batches delivered
-    before a failure are valid. Raises as `_Talk` does.
+    before a failure are valid. Raises as `_InspectionConnection` does.
     """
-    async with asyncio.timeout(timeout_s), _talking(name, address, secret) as connection:
+    async with asyncio.timeout(timeout_s), _connect_to_az(name, address, secret) as connection:
         status = await _status(connection, log)
         trimmed = status.trimmed
         at = max(after, trimmed)
@@ -131,7 +135,7 @@ class AzCopies:
         names: Sequence[str],
         address: Callable[[str], Address],
         secret: bytes = b"",
-        log: str = FIRST,
+        log: str = FIRST_SHARD,
     ) -> None:
         self.names = names
         self._address = address
@@ -139,7 +143,7 @@ class AzCopies:
         self._log = log
 
     async def is_voter(self, name: str) -> bool:
-        with _reached(name):
+        with _translate_connection_errors(name):
             return await is_member(name, self._address(name), self._secret, self._log)
 
     async def read(
@@ -149,12 +153,12 @@ class AzCopies:
         take: Callable[[int, Sequence[Batch]], None],
         timeout_s: float,
     ) -> int:
-        with _reached(name):
+        with _translate_connection_errors(name):
             address = self._address(name)
             return await read_from(name, address, after, take, timeout_s, self._secret, self._log)
 
 
-class NewLogs:
+class LogCreator:
     """Creates logs on the AZs.
 
     `complete` retries on AZs that did not respond. An AZ that has lost its disk must not be
@@ -167,31 +171,33 @@ class NewLogs:
         self._azs = azs
         self._address = address
         self._secret = secret
-        self._lacking: list[tuple[str, str]] = []  # (AZ, log)
+        self._pending_creations: list[tuple[str, str]] = []  # (AZ, log)
 
     async def create(self, log: str) -> None:
         """Create a log; raises `Unreachable` if fewer AZs than a majority answer."""
-        self._lacking += [(az, log) for az in self._azs]
+        self._pending_creations += [(az, log) for az in self._azs]
         await self.complete()
-        if 2 * sum(pending_log == log for _, pending_log in self._lacking) > len(self._azs):
-            self._lacking = [each for each in self._lacking if each[1] != log]
+        if 2 * sum(pending_log == log for _, pending_log in self._pending_creations) > len(
+            self._azs
+        ):
+            self._pending_creations = [each for each in self._pending_creations if each[1] != log]
             raise Unreachable(
                 f"could not create the transaction log of {log} on a majority of the log replicas"
             )
 
     async def complete(self) -> None:
         """Retry the creation of logs on the AZs that still lack them."""
-        for az, log in list(self._lacking):
+        for az, log in list(self._pending_creations):
             try:
                 await create(az, self._address(az), self._secret, log)
             except (OSError, TimeoutError, asyncio.IncompleteReadError):
                 continue
-            if (az, log) in self._lacking:  # a concurrent task may have removed it
-                self._lacking.remove((az, log))
+            if (az, log) in self._pending_creations:  # a concurrent task may have removed it
+                self._pending_creations.remove((az, log))
 
 
 @contextlib.contextmanager
-def _reached(name: str) -> Iterator[None]:
+def _translate_connection_errors(name: str) -> Iterator[None]:
     try:
         yield
     except (OSError, TimeoutError, asyncio.IncompleteReadError) as e:

@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
-FIRST = "s1"  # the name of the first (or only) shard and of its log
+FIRST_SHARD = "s1"  # the name of the first (or only) shard and of its log
 
 
 class Id(NamedTuple):

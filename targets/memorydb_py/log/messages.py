@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
-from targets.memorydb_py.log.interface import FIRST, NodeInfo
+from targets.memorydb_py.log.interface import FIRST_SHARD, NodeInfo
 
 NOOP, MEMBERS, ENTRIES = 0, 1, 2
-GONE = -1  # the position of a node that has disconnected
+DISCONNECTED_POSITION = -1  # the position of a node that has disconnected
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True):
@@ -66,7 +66,7 @@ class Peer(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The first message from another AZ after `Proof`; selects the log for this connection."""
 
     name: str
-    log: str = FIRST
+    log: str = FIRST_SHARD
 
 
 class Vote(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -94,7 +94,7 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Raft's AppendEntries; a heartbeat if it has no records.
 
     Attributes:
-        round: The heartbeat round; see `Leader.ask_round`.
+        round: The heartbeat round; see `Leader.start_heartbeat_round`.
         patience_ms: Extends the election timeout while large records keep the leader busy.
         answer: Whether the leader wants a reply even if the logs match.
     """
@@ -140,7 +140,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The first message from a node after `Proof`; selects the log for this connection."""
 
     node: str
-    log: str = FIRST
+    log: str = FIRST_SHARD
 
 
 class Leading(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -289,7 +289,7 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=32):
 class StatusRequest(msgspec.Struct, frozen=True, array_like=True, tag=19):
     """A request for `Status` of a log."""
 
-    log: str = FIRST
+    log: str = FIRST_SHARD
 
 
 class Status(msgspec.Struct, frozen=True, array_like=True, tag=20):

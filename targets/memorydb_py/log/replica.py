@@ -10,11 +10,11 @@ from collections.abc import Callable, Sequence
 
 from harness.host import Host
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Vote, VoteReply
-from targets.memorydb_py.log.raft.acceptor import PATIENCE_MS, Acceptor
+from targets.memorydb_py.log.raft.acceptor import MAX_TIMEOUT_EXTENSION_MS, Acceptor
 from targets.memorydb_py.log.raft.leader import Leader
 from targets.memorydb_py.log.raft.membership import CommitIndex, Membership, Peers, Reply
 from targets.memorydb_py.log.raft.replication import Replication
-from targets.memorydb_py.log.raft.terms import Terms
+from targets.memorydb_py.log.raft.terms import ElectionState
 from targets.memorydb_py.log.store import Store
 
 TICK_S = 0.015
@@ -36,7 +36,7 @@ class Replica:
         """`changed`: called when leader or commit index may have changed."""
         self.commit = CommitIndex(store)
         members = Membership(store, self.commit)
-        self.terms = Terms(host, store, azs, members, peers, changed)
+        self.terms = ElectionState(host, store, azs, members, peers, changed)
         others = [az for az in azs if az != host.name]
         self.replication = Replication(host.name, others, store, self.commit, self.terms, peers)
         self.leader = Leader(
@@ -74,12 +74,12 @@ class Replica:
         while True:
             await asyncio.sleep(TICK_S)
             if self.terms.leads:
-                self.leader.keep_contact()
+                self.leader.heartbeat_or_step_down()
             elif not self._is_handling:
-                self._bear_with_a_slow_link()
+                self._extend_timeout_while_receiving()
                 self.terms.campaign()
 
-    def _bear_with_a_slow_link(self) -> None:
+    def _extend_timeout_while_receiving(self) -> None:
         """Extend the election timeout while a long message from the leader is still arriving.
 
         Heartbeats are queued behind that message. A new leader would start to send the same records
@@ -87,18 +87,18 @@ class Replica:
         """
         terms = self.terms
         for_s = self._peers.arriving(self._acceptor.leader) - terms.heard
-        terms.patience_s = max(terms.patience_s, min(for_s, PATIENCE_MS / 1000))
+        terms.patience_s = max(terms.patience_s, min(for_s, MAX_TIMEOUT_EXTENSION_MS / 1000))
 
     def answered(self, name: str, answer: AppendReply | VoteReply) -> None:
         """Handle the answer of another AZ."""
         if isinstance(answer, AppendReply):
             self.leader.appended(name, answer)
-        elif self.terms.voted(name, answer):
+        elif self.terms.on_vote_reply(name, answer):
             self.leader.begin()
 
-    def synced(self) -> None:
+    def on_fsync(self) -> None:
         """Commit or acknowledge records that have become durable; called by the store."""
         if self.terms.leads:
-            self.leader.synced()
+            self.leader.on_fsync()
         else:
-            self._acceptor.synced()
+            self._acceptor.on_fsync()

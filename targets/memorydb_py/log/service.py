@@ -11,8 +11,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from harness.host import Host
-from targets.memorydb_py.log.earlier import take_over
-from targets.memorydb_py.log.interface import FIRST
+from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
+from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.log.messages import (
     Append,
     AppendReply,
@@ -39,16 +39,16 @@ from targets.memorydb_py.log.messages import (
     Watch,
 )
 from targets.memorydb_py.log.replica import Replica
+from targets.memorydb_py.log.scoped_host import LogScopedHost
 from targets.memorydb_py.log.serving.feeds import Feeds
-from targets.memorydb_py.log.serving.peers import Registry, Reports
-from targets.memorydb_py.log.serving.requests import Proposals, Tails
-from targets.memorydb_py.log.share import Share
+from targets.memorydb_py.log.serving.peers import AppliedPositions, Registry
+from targets.memorydb_py.log.serving.requests import Proposals, TailReads
 from targets.memorydb_py.log.storage.meta import Unreadable
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection, keep_connected, new_nonce
 
-BEAT_S = 0.05
-SILENCE_S = 0.4
+HEARTBEAT_INTERVAL_S = 0.05
+IDLE_TIMEOUT_S = 0.4
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,7 +64,7 @@ class AzSettings:
     """
 
     azs: Sequence[str]
-    logs: Sequence[str] = (FIRST,)
+    logs: Sequence[str] = (FIRST_SHARD,)
     create: bool = False
     secret: bytes = b""
     folder: str = "the disk"
@@ -74,8 +74,8 @@ async def serve_az(host: Host, settings: AzSettings) -> None:
     """Run an AZ until it ends."""
     async with asyncio.TaskGroup() as running:
         logs = _Logs(host, settings, running)
-        with _refused_in_a_line(settings.folder):
-            await take_over(host, settings.logs, create=settings.create)
+        with _exit_on_storage_error(settings.folder):
+            await upgrade_data_directory(host, settings.logs, create=settings.create)
             await asyncio.gather(*(logs.open(log, create=settings.create) for log in settings.logs))
 
         def accept() -> Connection:
@@ -88,7 +88,7 @@ async def serve_az(host: Host, settings: AzSettings) -> None:
 
 
 @contextlib.contextmanager
-def _refused_in_a_line(folder: str) -> Iterator[None]:
+def _exit_on_storage_error(folder: str) -> Iterator[None]:
     """Exit with a one-line message if the data directory cannot be opened."""
     try:
         yield
@@ -114,7 +114,7 @@ class _Logs:
         self._creating = asyncio.Lock()
 
     async def open(self, log: str, *, create: bool) -> None:
-        service = Service(Share(self._host, log), self._settings, log, self._registry)
+        service = Service(LogScopedHost(self._host, log), self._settings, log, self._registry)
         await service.open(create=create)
         self._services[log] = service
 
@@ -154,7 +154,7 @@ class _Logs:
         return None
 
 
-class _OtherEnd:
+class _PeerReplyReceiver:
     """Receives another AZ's responses on the outgoing connection to that AZ."""
 
     def __init__(self, replica: Replica, name: str) -> None:
@@ -183,13 +183,13 @@ class Service:
         self._registry = registry
         self._secret = settings.secret
         self._azs = list(settings.azs)
-        self._store = Store(host, self._azs, lambda: self._replica.synced())
+        self._store = Store(host, self._azs, lambda: self._replica.on_fsync())
         self._replica = Replica(host, self._store, self._azs, self, self._changed)
         self._proposals = Proposals(self._replica, self._store)
-        self._tails = Tails(self._replica)
+        self._tails = TailReads(self._replica)
         self._feeds = Feeds(self._store, self._replica.commit)
-        self._reports = Reports()
-        self._out: dict[str, Connection] = {}
+        self._reports = AppliedPositions()
+        self._outgoing: dict[str, Connection] = {}
         self._nodes: dict[Connection, bool] = {}  # whether each sends heartbeats
         self._peers: dict[Connection, str] = {}  # incoming connections, with the AZ's name
         self._announced: tuple[int, bool] = (0, False)
@@ -207,26 +207,26 @@ class Service:
     async def run(self) -> None:
         """Serve the log. Never returns."""
         dialing = [self._dial(az) for az in self._azs if az != self._host.name]
-        await asyncio.gather(self._replica.run(), self._beat(), self._trim(), *dialing)
+        await asyncio.gather(self._replica.run(), self._heartbeat_loop(), self._trim(), *dialing)
 
     # --- the other AZs
 
     async def _dial(self, az: str) -> None:
         def opened(connection: Connection) -> None:
-            self._out[az] = connection
+            self._outgoing[az] = connection
             connection.send(Peer(self._host.name, self._log))
             self._replica.replication.connected(az)
 
-        end = _OtherEnd(self._replica, az)
-        await keep_connected(self._host, az, end, opened, SILENCE_S, self._secret)
+        end = _PeerReplyReceiver(self._replica, az)
+        await keep_connected(self._host, az, end, opened, IDLE_TIMEOUT_S, self._secret)
 
     def send(self, name: str, message: Message) -> None:
-        connection = self._out.get(name)
+        connection = self._outgoing.get(name)
         if connection is not None and connection.open:
             connection.send(message)
 
     def heard(self, name: str) -> float:
-        connection = self._out.get(name)
+        connection = self._outgoing.get(name)
         return connection.heard if connection is not None and connection.open else 0.0
 
     def arriving(self, name: str) -> float:
@@ -239,7 +239,7 @@ class Service:
         if connection in self._nodes:
             self._serve(connection, message)
         elif connection in self._peers:
-            self._answer(connection, message)
+            self._handle_peer_request(connection, message)
         else:
             self._greet(connection, message)
 
@@ -259,7 +259,7 @@ class Service:
             case _:
                 connection.abort()
 
-    def _answer(self, connection: Connection, message: Message) -> None:
+    def _handle_peer_request(self, connection: Connection, message: Message) -> None:
         """Handle a request from another AZ, which must name that AZ as its sender."""
         match message:
             case Append() | InstallBase() | Vote() if message.name == self._peers[connection]:
@@ -280,7 +280,7 @@ class Service:
                 self._proposals.propose(connection, message)
             case Applied():
                 self._nodes[connection] = True
-                self._reports.note(connection, message.n)
+                self._reports.record_position(connection, message.n)
             case ReportAt():
                 for other in self._nodes:
                     if other is not connection and other in self._feeds:
@@ -312,16 +312,16 @@ class Service:
         self._tails.lost(connection)
         self._proposals.lost(connection)
 
-    async def _beat(self) -> None:
+    async def _heartbeat_loop(self) -> None:
         """Send heartbeats, and disconnect nodes that send none. Never returns."""
         loop = asyncio.get_running_loop()
         before, fresh = loop.time(), False
         while True:
-            await asyncio.sleep(BEAT_S)
+            await asyncio.sleep(HEARTBEAT_INTERVAL_S)
             now = loop.time()
-            if now - before < 2 * BEAT_S:  # else this process itself was stalled
+            if now - before < 2 * HEARTBEAT_INTERVAL_S:  # else this process itself was stalled
                 for connection, pings in list(self._nodes.items()):
-                    if pings and now - connection.heard > SILENCE_S:
+                    if pings and now - connection.heard > IDLE_TIMEOUT_S:
                         connection.abort()
             before = now
             was_fresh, fresh = fresh, self._replica.terms.is_fresh

@@ -20,13 +20,18 @@ from harness.points import sometimes
 from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import MEMBERS, Base, Record
+from targets.memorydb_py.log.storage.disk_writability import PROBE, DiskWritability
 from targets.memorydb_py.log.storage.index import Index
 from targets.memorydb_py.log.storage.meta import META, NEW_META, Meta, MetaFile
 from targets.memorydb_py.log.storage.migration import is_copy, migrate
 from targets.memorydb_py.log.storage.records import Damaged, decode, encode
-from targets.memorydb_py.log.storage.recovery import DAMAGED, recover
-from targets.memorydb_py.log.storage.room import PROBE, Room
-from targets.memorydb_py.log.storage.segments import SEGMENT, BrokenRecord, Segments, named
+from targets.memorydb_py.log.storage.recovery import DAMAGED_PREFIX, recover
+from targets.memorydb_py.log.storage.segments import (
+    SEGMENT,
+    BrokenRecord,
+    Segments,
+    parse_segment_name,
+)
 
 SEGMENT_BYTES = 16 << 20
 
@@ -43,7 +48,7 @@ class Store:
 
     def __init__(self, host: Host, azs: Sequence[str], synced: Callable[[], None]) -> None:
         """`synced`: called when `durable` has grown."""
-        self.room = Room(host.disk)
+        self.room = DiskWritability(host.disk)
         self.file = MetaFile(host, self.room)
         self.index = Index()
         self.durable = 0
@@ -89,24 +94,26 @@ class Store:
             whole = await self._load()
         except Damaged as e:
             for name in self._own_names():
-                self._disk.rename(name, DAMAGED + name)
+                self._disk.rename(name, DAMAGED_PREFIX + name)
             sometimes("an AZ found its store damaged")
             self._host.log(f"log: {e}; the store is set aside, this AZ counts as wiped")
             whole = False
         if not whole:
             # A crash may have happened after damaged files were set aside but before the new store
             # was created.
-            damaged = any(name.startswith(DAMAGED) for name in self._disk.names())
+            damaged = any(name.startswith(DAMAGED_PREFIX) for name in self._disk.names())
             await self._make(create and not damaged)
             if self.meta.incarnation:
-                instead = f"move {DAMAGED}* away first" if create and damaged else "see --create"
+                instead = (
+                    f"move {DAMAGED_PREFIX}* away first" if create and damaged else "see --create"
+                )
                 self._host.log(
                     "log: no complete store: this AZ counts as wiped, and waits until two others "
                     f"that have the data readmit it; if there are none, {instead}"
                 )
         self.durable = self.last
         if self._segments:
-            await self._segments.sync_found()
+            await self._segments.sync_at_startup()
 
     async def _load(self) -> bool:
         """Load the store; returns whether there is a complete one. Raises `Damaged`."""
@@ -119,10 +126,10 @@ class Store:
             return False
         self.file.load()
         base = self.meta.base
-        self.index.begin_anew(base)
+        self.index.reset_to_base(base)
         segments = []
         for name in found:
-            generation, first = named(name)
+            generation, first = parse_segment_name(name)
             if generation != base.generation or first <= base.index:
                 self._disk.remove(name)
                 self._host.log(f"log: {name} is obsolete: it is from before the base")
@@ -148,7 +155,7 @@ class Store:
             raise Damaged("all records are missing")  # an original member always has record 1
 
     def _own_names(self) -> list[str]:
-        return [name for name in self._disk.names() if is_of_a_store(name)]
+        return [name for name in self._disk.names() if is_store_file(name)]
 
     def _first_record(self) -> Record:
         members = msgspec.msgpack.encode(dict.fromkeys(self._azs, 0))
@@ -158,11 +165,11 @@ class Store:
         for name in self._own_names():
             self._disk.remove(name)
         self._segments.forget(len(self._segments))
-        self.index.begin_anew(Base())
+        self.index.reset_to_base(Base())
         incarnation = 0 if create else self._host.rng.getrandbits(62) + 1
         if create:
             self.append([self._first_record()])
-            await self._segments.sync_found()
+            await self._segments.sync_at_startup()
         self.file.now = Meta(incarnation, 0, None, agreed=int(create))
         await self.file.write()
 
@@ -170,10 +177,10 @@ class Store:
 
     def record(self, index: int) -> Record:
         """Return a record after the base. Corruption exits the process; the restart recovers."""
-        record = self.index.latest(index)
+        record = self.index.cached_record(index)
         if record is None:
             try:
-                record = self._segments.read(index, self.index.place_of(index))
+                record = self._segments.read(index, self.index.location_of(index))
             except (Damaged, OSError) as e:
                 self._host.log(f"log: record {index} can't be read: {e}; this AZ stops")
                 raise SystemExit(3) from e
@@ -191,7 +198,7 @@ class Store:
             offset = segments.size
             segments.append(records)
         except OSError as e:
-            self.room.note(e)
+            self.room.record_write_failure(e)
             raise
         self.room.refused = None
         self.index.add(records, len(segments) - 1, offset)
@@ -203,14 +210,14 @@ class Store:
         Raises OSError if the disk refuses; some records at the end may have been removed by then.
         """
         async with self._changing:
-            segments, place = self._segments, self.index.place_of(last + 1)
+            segments, place = self._segments, self.index.location_of(last + 1)
             try:
                 while len(segments) > place.segment + 1:
                     self._cut(segments.drop())
-                    await segments.sync_names()
+                    await segments.sync_directory()
                 segments.cut(last, place.offset)
             except OSError as e:
-                self.room.note(e)
+                self.room.record_write_failure(e)
                 raise
             self._cut(last)
             await segments.sync()
@@ -251,7 +258,7 @@ class Store:
         """
         async with self._changing:
             before = self.base
-            names = self._begin_later(n, commit)
+            names = self._advance_base(n, commit)
             base = self.base
         if base is not before:
             await self.file.save(base=base)
@@ -259,14 +266,14 @@ class Store:
             sometimes("the log was trimmed")
             self._host.log(f"log: begins after {Id(base.epoch, base.last)}")
 
-    def _begin_later(self, n: int, commit: int) -> list[str]:
+    def _advance_base(self, n: int, commit: int) -> list[str]:
         """Advance the base in memory; return the segments that are now obsolete."""
         index, segments = self.index, self._segments
         upto = min(index.index_of(n + 1) - 1, self.durable, commit)
         if upto <= self.base.index:
             return []
         last = len(segments) - 1
-        first = index.place_of(upto + 1).segment if upto < self.last else last
+        first = index.location_of(upto + 1).segment if upto < self.last else last
         segments.ended = segments.ended or first == last
         if not first:
             return []
@@ -276,7 +283,7 @@ class Store:
                 f"uncommitted record {base.index} was trimmed from the log; the last committed "
                 f"record is {commit}"
             )
-        index.begin_after(base, first)
+        index.trim_to_base(base, first)
         return segments.forget(first)
 
     async def install(self, base: Base) -> None:
@@ -284,7 +291,7 @@ class Store:
         async with self._changing:
             base = msgspec.structs.replace(base, generation=self.base.generation + 1)
             names = self._segments.forget(len(self._segments))
-            self.index.begin_anew(base)
+            self.index.reset_to_base(base)
             self.durable = 0
             await self.file.save(base=base)
             self.durable = base.index
@@ -292,9 +299,9 @@ class Store:
         self._host.log(f"log: begins after {Id(base.epoch, base.last)}, the leader's base")
 
 
-def is_of_a_store(name: str) -> bool:
+def is_store_file(name: str) -> bool:
     """Return whether a file name belongs to a store. Files that were set aside do not."""
     return name in (META, NEW_META, PROBE) or bool(SEGMENT.fullmatch(name)) or is_copy(name)
 
 
-__all__ = ["META", "Damaged", "Meta", "Store", "decode", "encode", "is_of_a_store"]
+__all__ = ["META", "Damaged", "Meta", "Store", "decode", "encode", "is_store_file"]

@@ -19,9 +19,9 @@ from targets.memorydb_py.log.messages import Challenge, Message, Proof
 
 JOINED_BYTES_MAX = 1 << 16  # longer messages are sent without copying them behind the prefix
 FRAME_BYTES_MAX = 1 << 30
-UNPROVEN_BYTES_MAX = 1 << 10  # frame limit before authentication
-UNPROVEN_S = 1.0
-REDIAL_S = 0.03
+MAX_UNAUTHENTICATED_BYTES = 1 << 10  # frame limit before authentication
+AUTH_TIMEOUT_S = 1.0
+RECONNECT_DELAY_S = 0.03
 CONNECT_TIMEOUT_S = 0.3
 
 _encoder = msgspec.msgpack.Encoder()
@@ -36,12 +36,12 @@ class Receiver(Protocol):
     def lost(self, connection: Connection) -> None: ...
 
 
-def opening(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
+def client_proof(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
     """Return the connecting side's proof, which is valid only for the process `name`."""
     return Proof(_shared_digest(secret, "opens", name, challenge, nonce), nonce)
 
 
-def accepting(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
+def server_proof(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
     """Return the proof of the process `name`, which accepted the connection."""
     return Proof(_shared_digest(secret, "accepts", name, challenge, nonce))
 
@@ -84,7 +84,7 @@ class Connection(asyncio.Protocol):
         self._accepts = accepts
         self._nonce = nonce
         self._challenge: bytes | None = nonce if accepts else None
-        self._proven = False
+        self._authenticated = False
         self._buffer = bytearray()
         self._ending: asyncio.Task[None] | None = None
         self._transport: asyncio.Transport
@@ -98,10 +98,10 @@ class Connection(asyncio.Protocol):
         self.heard = self._time()
         if self._accepts:
             self.send(Challenge(self._nonce))
-        loop.call_later(UNPROVEN_S, self._end_unproven)
+        loop.call_later(AUTH_TIMEOUT_S, self._abort_if_unauthenticated)
 
-    def _end_unproven(self) -> None:
-        if not self._proven:
+    def _abort_if_unauthenticated(self) -> None:
+        if not self._authenticated:
             self.abort()
 
     def _prove(self, message: Message) -> None:
@@ -110,21 +110,23 @@ class Connection(asyncio.Protocol):
             if not isinstance(message, Challenge):
                 raise msgspec.DecodeError("no challenge came")
             self._challenge = message.nonce
-            self.send(opening(self._secret, self._name, message.nonce, self._nonce))
+            self.send(client_proof(self._secret, self._name, message.nonce, self._nonce))
             return
         if not isinstance(message, Proof):
             raise msgspec.DecodeError(
                 "authentication failed: the peer sent no proof of the shared secret"
             )
         nonces = (self._challenge, message.nonce if self._accepts else self._nonce)
-        expected = (opening if self._accepts else accepting)(self._secret, self._name, *nonces)
+        expected = (client_proof if self._accepts else server_proof)(
+            self._secret, self._name, *nonces
+        )
         if not hmac.compare_digest(message.digest, expected.digest):
             raise msgspec.DecodeError(
                 "authentication failed: the peer does not have the same shared secret"
             )
         if self._accepts:
-            self.send(accepting(self._secret, self._name, *nonces))
-        self._proven = True
+            self.send(server_proof(self._secret, self._name, *nonces))
+        self._authenticated = True
         self._opened(self)
 
     def data_received(self, data: bytes) -> None:
@@ -134,7 +136,7 @@ class Connection(asyncio.Protocol):
         try:
             if (
                 self.open
-                and self._proven
+                and self._authenticated
                 and not buffer
                 and len(data) == 4 + int.from_bytes(data[:4], "big")
             ):
@@ -144,14 +146,14 @@ class Connection(asyncio.Protocol):
             size = len(buffer)
             while size - position >= 4 and self.open:
                 length = int.from_bytes(buffer[position : position + 4], "big")
-                if length > (FRAME_BYTES_MAX if self._proven else UNPROVEN_BYTES_MAX):
+                if length > (FRAME_BYTES_MAX if self._authenticated else MAX_UNAUTHENTICATED_BYTES):
                     raise msgspec.DecodeError("frame too long")
                 end = position + 4 + length
                 if end > size:
                     break
                 message = _decoder.decode(memoryview(buffer)[position + 4 : end].toreadonly())
                 position = end
-                if self._proven:
+                if self._authenticated:
                     self.receiver.received(self, message)
                 else:
                     self._prove(message)
@@ -242,4 +244,4 @@ async def keep_connected(
             if now - connection.heard > silence_s and not stalled:
                 connection.abort()
             before = now
-        await asyncio.sleep(REDIAL_S)
+        await asyncio.sleep(RECONNECT_DELAY_S)

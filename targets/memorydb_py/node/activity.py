@@ -27,7 +27,7 @@ _ESCAPES = {
 }
 
 
-class Slow(NamedTuple):
+class SlowLogEntry(NamedTuple):
     """An entry of SLOWLOG GET."""
 
     number: int
@@ -38,7 +38,7 @@ class Slow(NamedTuple):
     name: bytes
 
 
-class Spikes:
+class LatencyHistory:
     """The LATENCY history of one event: (time in s, worst latency in ms) per second."""
 
     def __init__(self) -> None:
@@ -62,17 +62,17 @@ class Activity:
     """
 
     def __init__(self, host: Host, statistics: Statistics) -> None:
-        self.slow: deque[Slow] = deque()
-        self.spikes: dict[bytes, Spikes] = {}
+        self.slow: deque[SlowLogEntry] = deque()
+        self.spikes: dict[bytes, LatencyHistory] = {}
         self.monitors: dict[int, Connection] = {}
         self.script_monitors: set[int] = set()  # monitors that receive only scripts and PING
         self.long_ns = self._slow_ns = self._spike_ns = NEVER_NS
         self._host = host
         self._spent_ns = host.spent_ns
         self._by_name = statistics.by_name
-        self._slow_so_far = 0
+        self._next_slowlog_id = 0
 
-    def follow(self, settings: Settings) -> None:
+    def apply_settings(self, settings: Settings) -> None:
         slow_us, spike_ms = settings.slowlog_log_slower_than, settings.latency_monitor_threshold
         self._slow_ns = NEVER_NS if slow_us < 0 else slow_us * 1000
         self._spike_ns = spike_ms * 1_000_000 or NEVER_NS
@@ -80,7 +80,7 @@ class Activity:
         max_len = settings.slowlog_max_len
         self.slow = deque(list(self.slow)[:max_len], maxlen=max_len)
 
-    def ran(
+    def record_command(
         self, session: Connection, spec: CommandSpec[Any], command: Command, began: int, reply: Any
     ) -> None:
         """Record a finished command. `began` is a reading of `Host.spent_ns`."""
@@ -91,28 +91,30 @@ class Activity:
         if isinstance(reply, Error):
             calls.failed += 1
         if ns >= self.long_ns and "skip_slowlog" not in spec.flags:
-            self._took_long(session, spec, command, ns)
+            self._record_slow_command(session, spec, command, ns)
 
-    def took(self, event: bytes, ns: int) -> None:
+    def record_latency(self, event: bytes, ns: int) -> None:
         """Record an event for LATENCY if it reached the threshold."""
         if ns >= self._spike_ns:
             time_s = self._host.wall_ns() // 10**9
-            self.spikes.setdefault(event, Spikes()).add(time_s, ns // 1_000_000)
+            self.spikes.setdefault(event, LatencyHistory()).add(time_s, ns // 1_000_000)
 
-    def _took_long(
+    def _record_slow_command(
         self, session: Connection, spec: CommandSpec[Any], command: Command, ns: int
     ) -> None:
         time_s = self._host.wall_ns() // 10**9
-        self.took(b"fast-command" if "fast" in spec.flags else b"command", ns)
+        self.record_latency(b"fast-command" if "fast" in spec.flags else b"command", ns)
         if ns >= self._slow_ns:
-            words = _shortened(_redacted(spec.name, command))
+            words = _truncate_args(_redacted(spec.name, command))
             address = session.address().encode()
             self.slow.appendleft(
-                Slow(self._slow_so_far, time_s, ns // 1000, words, address, session.name)
+                SlowLogEntry(
+                    self._next_slowlog_id, time_s, ns // 1000, words, address, session.name
+                )
             )
-            self._slow_so_far += 1
+            self._next_slowlog_id += 1
 
-    def show(self, origin: str, spec: CommandSpec[Any], command: Command) -> None:
+    def feed_monitors(self, origin: str, spec: CommandSpec[Any], command: Command) -> None:
         """Send a command to the monitors. `origin`: an address, or `lua`."""
         of_script = origin == "lua" or spec.nested or spec.name == "PING"
         if "admin" in spec.flags or not (of_script or self.monitors_all):
@@ -146,7 +148,7 @@ def _redacted(name: str, command: Command) -> Sequence[bytes]:
     return [REDACTED if i in secret else word for i, word in enumerate(command)]
 
 
-def _shortened(command: Sequence[bytes]) -> list[bytes]:
+def _truncate_args(command: Sequence[bytes]) -> list[bytes]:
     logged_args = command if len(command) <= WORDS_MAX else command[: WORDS_MAX - 1]
     words = [
         word[:WORD_BYTES_MAX] + b"... (%d more bytes)" % (len(word) - WORD_BYTES_MAX)

@@ -20,7 +20,7 @@ from harness.redis.resp import Command, Error
 from targets.engine.protocol import Engine, Estimating, Scripted
 from targets.engine.table import FUNCTIONS, ONE, CommandSpec, find, unknown, wrong_number
 from targets.memorydb_py.node.access.guard import Guard
-from targets.memorydb_py.node.channels import refused_to_listener
+from targets.memorydb_py.node.channels import subscriber_mode_error
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
@@ -62,7 +62,11 @@ def without_restricted(
 
 # CLIENT PAUSE delays all commands of clients, or those that may write. The lease is still renewed.
 
-_WITH_EFFECTS = ("PUBLISH", "SPUBLISH", "PFCOUNT")  # although Redis does not call them writes
+_WRITE_LIKE_COMMANDS = (
+    "PUBLISH",
+    "SPUBLISH",
+    "PFCOUNT",
+)  # although Redis does not call them writes
 
 
 class Pauses:
@@ -96,7 +100,9 @@ class Pauses:
     def forget(self, session: Connection) -> None:
         self._held.pop(session.number, None)
 
-    def holds(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> bool:
+    def postpone_if_paused(
+        self, session: Connection, command: Command, spec: CommandSpec[Any]
+    ) -> bool:
         """Postpone a command if the pause applies to it; return whether it was postponed."""
         commands = session.queued if spec.name == "EXEC" and session.queued else [command]
         if self.timer is None or not (self._all or any(map(self._may_write, commands))):
@@ -110,7 +116,7 @@ class Pauses:
         assert spec is not None, "only known commands get here"
         if spec.nested:
             return not isinstance(self._engine, Scripted) or self._engine.may_write(command)
-        return spec.write or spec.name in _WITH_EFFECTS
+        return spec.write or spec.name in _WRITE_LIKE_COMMANDS
 
 
 CLUSTERDOWN = Error("CLUSTERDOWN The cluster is down")
@@ -120,14 +126,16 @@ READONLY = Error("READONLY You can't write against a read only replica.")
 TRYAGAIN = Error("TRYAGAIN Too much is waiting for the transaction log")
 OOM = Error("OOM command not allowed when used memory > 'maxmemory'.")
 NOAUTH = Error("NOAUTH Authentication required.")
-KNOWS_FUNCTIONS = 4  # the first engine version that supports functions
-TOO_OLD = Error(f"ERR functions need engine-version {KNOWS_FUNCTIONS}: upgrade this node")
+FUNCTIONS_MIN_VERSION = 4  # the first engine version that supports functions
+ENGINE_TOO_OLD = Error(
+    f"ERR functions need engine-version {FUNCTIONS_MIN_VERSION}: upgrade this node"
+)
 _WITHOUT_AUTH = ("AUTH", "HELLO", "QUIT", "RESET")
-BIG_BYTES = 1 << 20  # requests above this size take the log noticeably longer
-BYTES_AN_ELEMENT = 100  # bytes of such a request that count as one element of work
+LARGE_REQUEST_BYTES = 1 << 20  # requests above this size take the log noticeably longer
+BYTES_PER_ELEMENT = 100  # bytes of such a request that count as one element of work
 
 
-class Admitting(Protocol):
+class AdmissionNode(Protocol):
     """The part of a node that `Admission` uses. `own` is the non-engine subset of `table`."""
 
     context: NodeContext
@@ -154,7 +162,7 @@ class Admission:
         plain: Single-key `brief` commands, which need no slot check while `whole` is true.
     """
 
-    def __init__(self, node: Admitting) -> None:
+    def __init__(self, node: AdmissionNode) -> None:
         self.serving = self.whole = False
         self._node = node
         self._shard = node.shard
@@ -182,7 +190,7 @@ class Admission:
             self.serving
             and self.whole
             and spec.name in self.plain
-            and size <= BIG_BYTES
+            and size <= LARGE_REQUEST_BYTES
             and size <= self._node.settings.max_record_bytes
             and self.overloaded() is None
             and not (spec.write and self._appends.is_full)
@@ -196,13 +204,13 @@ class Admission:
             self.refuse(session, command, error)
             self._node.statistics.by_name[spec.name].rejected += not session.postponed
             return False
-        if self._routing.unsettled and self._routing.holds(session, command, spec):
+        if self._routing.unsettled and self._routing.postpone_if_migrating(session, command, spec):
             return False
         if writes and self._appends.is_full and self._waits_for_log(session, command):
             return False
-        if spec.name in self.brief and size <= BIG_BYTES:
+        if spec.name in self.brief and size <= LARGE_REQUEST_BYTES:
             return True
-        work = self._work(session, command, spec)
+        work = self._estimate_elements(session, command, spec)
         return work < LONG_WORK or not self._waits_for_lease(session, command, work)
 
     def admits_plain(self, count: int, size: int) -> bool:
@@ -222,7 +230,7 @@ class Admission:
             writes = any(spec.write or spec.nested for _, spec in known)
             if writes and self._appends.is_full and self._waits_for_log(session, (b"EXEC",)):
                 return False
-            work = sum(self._work(session, c, spec) for c, spec in known)
+            work = sum(self._estimate_elements(session, c, spec) for c, spec in known)
             if work >= LONG_WORK and self._waits_for_lease(session, (b"EXEC",), work):
                 return False
         return not (self._routing.unsettled and self._routing.holds_transaction(session))
@@ -243,9 +251,13 @@ class Admission:
             None if session.user.allows_all else self._node.guard.refusal(session, spec, command)
         )
         if error is None and spec.write and spec.name.startswith("FUNCTION|"):
-            error = TOO_OLD if self._node.settings.engine_version < KNOWS_FUNCTIONS else None
+            error = (
+                ENGINE_TOO_OLD
+                if self._node.settings.engine_version < FUNCTIONS_MIN_VERSION
+                else None
+            )
         error = error or self.out_of_memory(spec)
-        return error or (refused_to_listener(spec.name) if session.listens_only else None)
+        return error or (subscriber_mode_error(spec.name) if session.in_subscriber_mode else None)
 
     def out_of_memory(self, spec: CommandSpec[Any]) -> Error | None:
         """Return OOM for a `denyoom` command while the primary exceeds `maxmemory`."""
@@ -278,7 +290,7 @@ class Admission:
         slot = slot_of(keys[0]) if keys else 0
         if len(keys) > 1 and crosses_slots(keys):
             return CROSSSLOT
-        error = self._routing.elsewhere(slot) if keys else None
+        error = self._routing.moved_error(slot) if keys else None
         if error is not None:
             return error
         if self.serving:
@@ -323,7 +335,7 @@ class Admission:
         sometimes("a command was refused, as its entry would be too big")
         return Error(f"ERR a record of {size} bytes is more than max-record-bytes {limit}")
 
-    def refusal_of_all(
+    def transaction_error(
         self, session: Connection, commands: Sequence[Command], watched: Sequence[bytes]
     ) -> Error | None:
         """Return the error for a transaction that can't be executed, or None."""
@@ -362,7 +374,7 @@ class Admission:
             return False
         session.has_waited = True
         session.postpone(command)
-        self._appends.when_room(session.unblock)
+        self._appends.call_when_window_opens(session.unblock)
         return True
 
     def _waits_for_lease(self, session: Connection, command: Command, work: int) -> bool:
@@ -375,13 +387,15 @@ class Admission:
         session.postpone(command)
         return True
 
-    def _work(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> int:
+    def _estimate_elements(
+        self, session: Connection, command: Command, spec: CommandSpec[Any]
+    ) -> int:
         """Estimate how many elements a command processes."""
         if self._estimating is None or spec.name.encode() in self._node.own:
             return 0
         work = self._estimating.work(command, spec)
         if spec.name in FUNCTIONS and self._shard.moves.under_way:
             work += LONG_WORK  # a script cannot yield during a slot migration
-        if session.largest > BIG_BYTES:
-            work += sum(map(len, command)) // BYTES_AN_ELEMENT
+        if session.largest > LARGE_REQUEST_BYTES:
+            work += sum(map(len, command)) // BYTES_PER_ELEMENT
         return work

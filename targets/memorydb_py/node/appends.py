@@ -29,13 +29,13 @@ from targets.memorydb_py.log.interface import Batch, Id, Refused, TransactionLog
 from targets.memorydb_py.node.tracker import Progress, Tracker
 
 BATCH_BYTES_MAX = 4 << 20
-GATHER_S = 0.001  # with a batch in flight, how long later entries are gathered
-CROWD = 64  # number of waiting clients from which the commit delay applies
-CROWD_NS = 10_000_000  # maximum commit delay
+BATCH_DELAY_S = 0.001  # with a batch in flight, how long later entries are gathered
+COMMIT_DELAY_MIN_CLIENTS = 64  # number of waiting clients from which the commit delay applies
+MAX_COMMIT_DELAY_NS = 10_000_000  # maximum commit delay
 UNACKNOWLEDGED_BATCHES = 4  # with this many in flight, later entries accumulate into one batch
 ENTRY_BYTES = 100  # the log's overhead per entry
-FIRST_WINDOW = 128 << 10  # bytes, until the log's speed has been measured
-LEAST_WINDOW = 32 << 10
+INITIAL_WINDOW_BYTES = 128 << 10  # bytes, until the log's speed has been measured
+MIN_WINDOW_BYTES = 32 << 10
 
 
 class Window:
@@ -45,20 +45,24 @@ class Window:
     """
 
     def __init__(self, within_ns: int) -> None:
-        self.size = FIRST_WINDOW
+        self.size = INITIAL_WINDOW_BYTES
         self._within_ns = within_ns
-        self._way_ns: int | None = None
+        self._base_round_trip_ns: int | None = None
 
-    def took(self, batch: int, under_way: int, ns: int) -> None:
+    def record_commit_latency(self, batch: int, under_way: int, ns: int) -> None:
         """Adapt to a batch of `batch` bytes that took `ns` with `under_way` bytes in flight."""
         # The base round trip is the minimum seen. It may rise by 1% per batch, so that it follows a
         # network that has become slower.
-        known = ns if self._way_ns is None else self._way_ns + self._way_ns // 100
-        self._way_ns = min(ns, known)
-        queued_ns = ns - self._way_ns
+        known = (
+            ns
+            if self._base_round_trip_ns is None
+            else self._base_round_trip_ns + self._base_round_trip_ns // 100
+        )
+        self._base_round_trip_ns = min(ns, known)
+        queued_ns = ns - self._base_round_trip_ns
         if queued_ns > self._within_ns:
             fits = under_way * self._within_ns // queued_ns
-            self.size = max(LEAST_WINDOW, min(fits, self.size))
+            self.size = max(MIN_WINDOW_BYTES, min(fits, self.size))
         elif 2 * under_way > self.size and 2 * queued_ns < self._within_ns:
             self.size += batch
 
@@ -94,7 +98,7 @@ class Appends:
         self._loop = asyncio.get_running_loop()
         self._unsent: list[Sequence[Any]] = []
         self._unsent_first = 0
-        self._crowd = 0  # recent peak of concurrently waiting clients
+        self._peak_waiters = 0  # recent peak of concurrently waiting clients
         self._joined = self._joined_ns = 0  # clients in the unsent batch; when the first joined
         self._sent = 0  # the part of `under_way` that has been sent
         self._batches = 0  # batches in flight
@@ -104,7 +108,7 @@ class Appends:
     def begin(self) -> None:
         """Reset the pipeline when this node gains or loses the primary role."""
         self._unsent.clear()
-        self._batches = self.under_way = self._sent = self._crowd = self._joined = 0
+        self._batches = self.under_way = self._sent = self._peak_waiters = self._joined = 0
         self._wake()
 
     # --- entries
@@ -125,10 +129,10 @@ class Appends:
         self._tracker.wrote(n, keys)
         if not self._flushing:
             self._flushing = True
-            self._loop.call_later(GATHER_S if self._batches else 0.0, self._flush)
+            self._loop.call_later(BATCH_DELAY_S if self._batches else 0.0, self._flush)
         return n
 
-    def note(self, entry: entries.Moving) -> int:
+    def append_migration_entry(self, entry: entries.Moving) -> int:
         """Append a slot migration entry; return its position."""
         return self.write(entries.fields(entry), (), len(entries.encode_control(entry)))
 
@@ -155,7 +159,7 @@ class Appends:
         """Whether the window is full, so that new writes should wait."""
         return self.under_way >= self._window.size
 
-    def when_room(self, then: Callable[[], None]) -> None:
+    def call_when_window_opens(self, then: Callable[[], None]) -> None:
         """Call `then` when the window is half empty or this node is no longer the primary."""
         sometimes("a command waited until the log had taken more")
         self._waiting.append(then)
@@ -172,21 +176,25 @@ class Appends:
         if self._unsent:
             self._joined_ns = self._joined_ns if self._joined else self._host.lease_ns()
             self._joined += clients
-            self._crowd = max(self._crowd, waiting)
-            if self.is_crowded:
+            self._peak_waiters = max(self._peak_waiters, waiting)
+            if self.has_many_waiters:
                 self.send()
 
     @property
-    def is_crowded(self) -> bool:
+    def has_many_waiters(self) -> bool:
         """Whether enough clients are waiting for the commit delay to apply."""
-        return self._crowd >= CROWD
+        return self._peak_waiters >= COMMIT_DELAY_MIN_CLIENTS
 
     def _expects_more(self) -> bool:
-        if not self.is_crowded or not 0 < 4 * self._joined < 3 * self._crowd or self.is_full:
+        if (
+            not self.has_many_waiters
+            or not 0 < 4 * self._joined < 3 * self._peak_waiters
+            or self.is_full
+        ):
             return False
-        if self._host.lease_ns() - self._joined_ns >= CROWD_NS:
-            self._crowd = 0  # the other clients have stopped writing
-        return self._crowd > 0
+        if self._host.lease_ns() - self._joined_ns >= MAX_COMMIT_DELAY_NS:
+            self._peak_waiters = 0  # the other clients have stopped writing
+        return self._peak_waiters > 0
 
     def _flush(self) -> None:
         self._flushing = False
@@ -202,9 +210,9 @@ class Appends:
         if not everything and self._expects_more():
             if not self._flushing:
                 self._flushing = True
-                self._loop.call_later(GATHER_S, self._flush)
+                self._loop.call_later(BATCH_DELAY_S, self._flush)
             return
-        self._crowd, self._joined = self._crowd - self._crowd // 16, 0
+        self._peak_waiters, self._joined = self._peak_waiters - self._peak_waiters // 16, 0
         unsent, self._unsent = self._unsent, []
         size, self._sent = self.under_way - self._sent, self.under_way
         self._append_all(unsent, self._unsent_first, size)
@@ -222,7 +230,7 @@ class Appends:
 
     def _append(self, batch: Batch, size: int = 0) -> Awaitable[None]:
         """Append a batch that accounts for `size` bytes of `under_way`."""
-        self._progress.cover(batch)
+        self._progress.extend_checksum(batch)
         self._batches += 1
         under_way, sent = self.under_way, self._host.lease_ns()
         generation = self._progress.generation
@@ -233,7 +241,7 @@ class Appends:
             if self._progress.generation == generation:
                 self.under_way -= size
                 self._sent -= size
-                self._window.took(size, under_way, self._host.lease_ns() - sent)
+                self._window.record_commit_latency(size, under_way, self._host.lease_ns() - sent)
                 self._acknowledged(batch, error)
 
         future.add_done_callback(done)

@@ -17,12 +17,12 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.servers.later import Lane, Steps
-from targets.servers.transactions import ABORTED, Transactions, discarded
+from targets.servers.engine_queue import EngineWorkQueue, Steps
+from targets.servers.transactions import ABORTED, Transactions, exec_abort_error
 
 
-class Transacting(Protocol):
-    """The part of a node that `Atomic` uses."""
+class TransactionNode(Protocol):
+    """The part of a node that `TransactionExecutor` uses."""
 
     host: Host
     engine: Engine
@@ -44,10 +44,10 @@ class Transacting(Protocol):
     def run_own(self, session: Connection, command: Command) -> None: ...
 
 
-class Atomic:
+class TransactionExecutor:
     """Executes transactions."""
 
-    def __init__(self, node: Transacting, lane: Lane) -> None:
+    def __init__(self, node: TransactionNode, lane: EngineWorkQueue) -> None:
         self._node = node
         self._tracker = node.shard.tracker
         self._lane = lane
@@ -75,10 +75,10 @@ class Atomic:
             sometimes("EXEC refused a transaction with a command that could not be queued")
             session.reply(ABORTED)
             return
-        error = node.admission.refusal_of_all(session, commands, watched)
+        error = node.admission.transaction_error(session, commands, watched)
         if error is not None:
             sometimes("EXEC refused a transaction as a whole")
-            exec_error = error if error.code == "MOVED" else discarded(error)
+            exec_error = error if error.code == "MOVED" else exec_abort_error(error)
             node.admission.refuse(session, (b"EXEC",), error, exec_error)
         elif touched:
             sometimes("WATCH ended a transaction")
@@ -106,14 +106,14 @@ class Atomic:
                 replies.append(refusal)
                 continue
             if spec.name.encode() in node.own:
-                replies.append(session.divert(type(node).run_own, node, command))
+                replies.append(session.capture_reply(type(node).run_own, node, command))
                 continue
             began = node.host.spent_ns()
             outcome = yield node.execution.start(session, command, spec, context)
             if progress.generation != generation:
                 session.abort()  # the data is being rebuilt, so its effects are lost
                 return
-            node.execution.note(session, command, spec, began, outcome)
+            node.execution.record_command(session, command, spec, began, outcome)
             replies.append(outcome.reply)
             whole.add(outcome)
         whole.reads.update(dict.fromkeys(watched))

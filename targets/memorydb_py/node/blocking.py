@@ -13,14 +13,14 @@ from typing import Any, Protocol
 from harness.points import sometimes
 from harness.redis.resp import Error
 from targets.engine.protocol import Blocked, Context, Engine, Outcome
-from targets.memorydb_py.node.caches import Caches
+from targets.memorydb_py.node.caches import TrackingTable
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.shard import Shard
-from targets.servers.later import Lane, Steps
+from targets.servers.engine_queue import EngineWorkQueue, Steps
 from targets.servers.statistics import Statistics
 
 
-class Waiting:
+class BlockedClient:
     """A client in a blocking command, and its timeout timer."""
 
     __slots__ = ("blocked", "timer")
@@ -30,7 +30,7 @@ class Waiting:
         self.timer: asyncio.TimerHandle | None = None
 
 
-class Executes(Protocol):
+class CommandExecutor(Protocol):
     """The part of `Execution` that `Blocking` uses."""
 
     def now(self, *, may_block: bool = False, resumed: bool = False) -> Context: ...
@@ -45,11 +45,11 @@ class BlockingNode(Protocol):
 
     engine: Engine
     shard: Shard
-    caches: Caches
+    caches: TrackingTable
     statistics: Statistics
 
     @property
-    def execution(self) -> Executes: ...
+    def execution(self) -> CommandExecutor: ...
 
 
 class Blocking:
@@ -60,19 +60,19 @@ class Blocking:
         by_key: The clients blocked on each key.
     """
 
-    def __init__(self, node: BlockingNode, lane: Lane) -> None:
+    def __init__(self, node: BlockingNode, lane: EngineWorkQueue) -> None:
         self.ready: dict[bytes, None] = {}
         self.by_key: dict[bytes, dict[int, Connection]] = {}  # in order of arrival
         self._node = node
         self._lane = lane
-        self._waiting: dict[int, Waiting] = {}  # by session
+        self._waiting: dict[int, BlockedClient] = {}  # by session
         self._serving: Connection | None = None  # the client whose command is being retried
         # That client and its error reply, if it timed out during the retry.
         self._late: tuple[Connection, Error | None] | None = None
 
     def add(self, session: Connection, blocked: Blocked) -> None:
         """Block a session until it times out or one of its keys is written."""
-        waiting = self._waiting[session.number] = Waiting(blocked)
+        waiting = self._waiting[session.number] = BlockedClient(blocked)
         session.block()
         for key in blocked.keys:
             self.by_key.setdefault(key, {})[session.number] = session
@@ -95,12 +95,12 @@ class Blocking:
                 self.by_key.pop(key, None)
         return waiting.blocked
 
-    def on(self, session: Connection) -> Blocked | None:
+    def blocked_on(self, session: Connection) -> Blocked | None:
         """Return what a session is blocked on, or None."""
         waiting = self._waiting.get(session.number)
         return None if waiting is None else waiting.blocked
 
-    def waits(self, session: Connection) -> bool:
+    def is_blocked(self, session: Connection) -> bool:
         """Return whether a session is in a blocking command."""
         return session.number in self._waiting
 
@@ -144,7 +144,7 @@ class Blocking:
             key = next(iter(ready))
             del ready[key]
             for session, blocked in self.of(key):
-                if self.on(session) is not blocked:
+                if self.blocked_on(session) is not blocked:
                     continue  # it disconnected or timed out while others were served
                 self._serving = session
                 context = execution.now(may_block=True, resumed=True)
@@ -158,7 +158,7 @@ class Blocking:
                     sometimes("a blocked client was woken in vain")
                     if outcome.effects:
                         execution.settle(session, outcome)
-                        node.caches.answered(session)
+                        node.caches.send_deferred_invalidations(session)
                     if late is not None:
                         self.time_out(*late)
                     continue
@@ -216,7 +216,7 @@ class Waits:
     def __contains__(self, session: Connection) -> bool:
         return session.number in self._waits
 
-    def reached(self, position: int) -> int:
+    def count_replicas_at(self, position: int) -> int:
         """Return how many replicas have applied the entry at a position."""
         return sum(applied >= position for applied in self.positions.values())
 
@@ -224,7 +224,7 @@ class Waits:
         """Block a session until enough replicas have applied its last write, or its time-out."""
         wait = self._waits[session.number] = Wait(session, session.written, wanted, reply)
         session.block()
-        if self.reached(wait.position) < wanted:
+        if self.count_replicas_at(wait.position) < wanted:
             sometimes("WAIT had to wait for replicas")
             self._report_at(wait.position)
 
@@ -234,7 +234,7 @@ class Waits:
             if timeout_ms:
                 loop = asyncio.get_running_loop()
                 wait.timer = loop.call_later(timeout_ms / 1000, self._end, wait)
-            if self.reached(wait.position) >= wanted:
+            if self.count_replicas_at(wait.position) >= wanted:
                 self._end(wait)
 
         if wait.position <= self._log.committed:
@@ -244,9 +244,9 @@ class Waits:
 
     def _end(self, wait: Wait) -> None:
         self.forget(wait.session)
-        if self.reached(wait.position) < wait.wanted:
+        if self.count_replicas_at(wait.position) < wait.wanted:
             sometimes("WAIT ended with fewer replicas than it wanted")
-        wait.session.reply(wait.reply(self.reached(wait.position)))
+        wait.session.reply(wait.reply(self.count_replicas_at(wait.position)))
         wait.session.unblock()
 
     def forget(self, session: Connection) -> None:
@@ -259,5 +259,8 @@ class Waits:
         """Set the positions that replicas have applied; end each WAIT that is satisfied now."""
         self.positions = positions
         for wait in list(self._waits.values()):
-            if wait.position <= self._log.committed and self.reached(wait.position) >= wait.wanted:
+            if (
+                wait.position <= self._log.committed
+                and self.count_replicas_at(wait.position) >= wait.wanted
+            ):
                 self._end(wait)

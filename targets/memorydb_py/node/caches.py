@@ -24,11 +24,11 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.slots.moves import FLUSHES
 
 CHANNEL = b"__redis__:invalidate"
-FORGOTTEN_AT_ONCE = 100  # keys evicted per check from an oversized tracking table
+EVICTIONS_PER_CHECK = 100  # keys evicted per check from an oversized tracking table
 
 
-class Caching(Protocol):
-    """The part of a node that `Caches` uses."""
+class TrackingNode(Protocol):
+    """The part of a node that `TrackingTable` uses."""
 
     settings: Settings
 
@@ -36,7 +36,7 @@ class Caching(Protocol):
     def sessions(self) -> Mapping[int, Connection]: ...
 
 
-class Caches:
+class TrackingTable:
     """The tracking table.
 
     Attributes:
@@ -44,7 +44,7 @@ class Caches:
         readers: The clients that may have cached each key, oldest key first.
     """
 
-    def __init__(self, node: Caching, authority: Callable[[], Hashable]) -> None:
+    def __init__(self, node: TrackingNode, authority: Callable[[], Hashable]) -> None:
         """`authority`: returns a value that changes whenever the node may start to miss writes."""
         self.clients: dict[int, Connection] = {}
         self.readers: dict[bytes, dict[int, None]] = {}
@@ -79,12 +79,12 @@ class Caches:
         if session is not None and session.tracking is not None and session.tracking.owed is None:
             session.tracking.owed = []
 
-    def answered(self, session: Connection) -> None:
+    def send_deferred_invalidations(self, session: Connection) -> None:
         """Send the invalidations that were deferred until a command replied or blocked."""
         if session.tracking is not None:
             owed, session.tracking.owed = session.tracking.owed, None
             for keys in owed or ():
-                self._tell(session, keys)
+                self._send_invalidation(session, keys)
 
     def check(self) -> None:
         """Invalidate everything if the node may miss writes; evict keys if the table is full."""
@@ -95,7 +95,7 @@ class Caches:
             self._held = self._authority()
             self._forget_all()
         max_keys = self._node.settings.tracking_table_max_keys
-        for _ in range(min(len(self.readers) - max_keys, FORGOTTEN_AT_ONCE) if max_keys else 0):
+        for _ in range(min(len(self.readers) - max_keys, EVICTIONS_PER_CHECK) if max_keys else 0):
             self._invalidate(next(iter(self.readers)), None)
 
     def wrote(self, writer: Connection | None, outcome: Outcome) -> None:
@@ -112,7 +112,7 @@ class Caches:
                 continue
             for prefix in tracking.prefixes:
                 if keys := [key for key in outcome.writes if key.startswith(prefix)]:
-                    self._tell(session, keys)
+                    self._send_invalidation(session, keys)
 
     def _invalidate(self, key: bytes, writer: Connection | None) -> None:
         for number in self.readers.pop(key, ()):
@@ -122,14 +122,14 @@ class Caches:
             if session is writer and session.tracking.noloop:
                 self.readers[key] = {number: None}  # the same transaction may have read it again
             else:
-                self._tell(session, [key])
+                self._send_invalidation(session, [key])
 
     def _forget_all(self) -> None:
         self.readers.clear()
         for session in list(self.clients.values()):
-            self._tell(session, None)
+            self._send_invalidation(session, None)
 
-    def _tell(self, session: Connection, keys: list[bytes] | None) -> None:
+    def _send_invalidation(self, session: Connection, keys: list[bytes] | None) -> None:
         tracking = session.tracking
         if tracking is None:
             return

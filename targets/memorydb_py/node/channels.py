@@ -14,16 +14,16 @@ from targets.engine.protocol import Event, Message
 from targets.memorydb_py.log.interface import Directory
 from targets.memorydb_py.node.connection import Connection
 
-OF_LISTENERS = (
+SUBSCRIBER_COMMANDS = (
     "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "PING",
     "QUIT", "RESET",
 )  # fmt: skip
 Listeners = dict[bytes, dict[int, Connection]]
 
 
-def refused_to_listener(name: str) -> Error | None:
+def subscriber_mode_error(name: str) -> Error | None:
     """Return the error for a command that a subscribed RESP2 client can't send, or None."""
-    if name in OF_LISTENERS:
+    if name in SUBSCRIBER_COMMANDS:
         return None
     return Error(
         f"ERR Can't execute '{name.lower()}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT "
@@ -66,7 +66,7 @@ class Channels:
         for kind, name in list(session.subscriptions):
             self.remove(session, kind, name)
 
-    def audience(self, sharded: bool, channel: bytes) -> int:
+    def count_subscribers(self, sharded: bool, channel: bytes) -> int:
         """Return how many subscriptions match a channel, or a shard channel."""
         if sharded:
             return len(self.listeners[b"s"].get(channel, ()))
@@ -101,20 +101,22 @@ class Channels:
 # them for its own subscribers: a primary when a write is committed, a replica when it applies the
 # write. A write that a failover loses is therefore never announced.
 
-ALL = "g$lshzxetd"  # what `A` stands for
-LETTERS = ALL + "nKEm"
+ALL_EVENT_CLASSES = "g$lshzxetd"  # what `A` stands for
+NOTIFICATION_FLAGS = ALL_EVENT_CLASSES + "nKEm"
 
 
-def normalized(letters: str) -> str:
+def normalize_event_flags(letters: str) -> str:
     """Return the flags in Redis's canonical form. Raises ValueError for an unknown flag."""
-    given = letters.replace("A", ALL)
-    if not set(given) <= set(LETTERS):
+    given = letters.replace("A", ALL_EVENT_CLASSES)
+    if not set(given) <= set(NOTIFICATION_FLAGS):
         raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
-    return "".join(letter for letter in LETTERS if letter in given).replace(ALL, "A")
+    return "".join(letter for letter in NOTIFICATION_FLAGS if letter in given).replace(
+        ALL_EVENT_CLASSES, "A"
+    )
 
 
 def messages_of(events: Iterable[Event], letters: str) -> list[Message]:
-    wanted, found = letters.replace("A", ALL), []
+    wanted, found = letters.replace("A", ALL_EVENT_CLASSES), []
     for kind, name, key in events:
         if kind in wanted and "K" in wanted:
             found.append(Message(False, b"__keyspace@0__:" + key, name))

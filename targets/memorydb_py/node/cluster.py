@@ -23,7 +23,7 @@ from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.slots.ownership import NEVER, SLOTS, Range, runs
 
-HANDED_OVER_S = 2.0  # how long clients wait for the new owner of a slot
+NEW_OWNER_TIMEOUT_S = 2.0  # how long clients wait for the new owner of a slot
 NOT_SERVED = Error("CLUSTERDOWN Hash slot not served")
 
 
@@ -41,7 +41,7 @@ class _Span(NamedTuple):
     unowned_since: float | None
 
     def is_given_up(self, now: float) -> bool:
-        return self.unowned_since is not None and self.unowned_since < now - HANDED_OVER_S
+        return self.unowned_since is not None and self.unowned_since < now - NEW_OWNER_TIMEOUT_S
 
 
 class Cluster:
@@ -85,7 +85,7 @@ class Cluster:
         """Return whether a node is connected to the log, as far as is known."""
         return name == self._own or self._connected is None or name in self._connected
 
-    def needs(self, name: str) -> bool:
+    def is_last_node_of_shard(self, name: str) -> bool:
         """Return whether a node is the last one of a shard that owns slots."""
         shard = self._shard_of[name]
         return self.nodes_of(shard) == [name] and shard in self._owners
@@ -128,8 +128,8 @@ class Cluster:
             self._spans.append(span)
         self.unowned = any(span.unowned_since is not None for span in self._spans)
 
-    def given_up(self) -> list[int]:
-        """Return the slots that have had no owner for longer than `HANDED_OVER_S`."""
+    def orphaned_slots(self) -> list[int]:
+        """Return the slots that have had no owner for longer than `NEW_OWNER_TIMEOUT_S`."""
         now = asyncio.get_running_loop().time()
         spans = [span for span in self._spans if span.is_given_up(now)]
         return [slot for span in spans for slot in range(span.first, span.last + 1)]

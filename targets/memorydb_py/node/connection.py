@@ -79,7 +79,7 @@ class Connection(Session):
         self._requests.trusted = trusted
 
     @property
-    def usual(self) -> bool:
+    def can_use_fast_path(self) -> bool:
         """Whether the connection is in no special mode, so that it can use the fast paths."""
         return (
             self.queued is None
@@ -100,7 +100,7 @@ class Connection(Session):
         get_ns = 0 if self.front is None else self.front.last_get_ns()
         return max((self.active_ns, self.last_command), (get_ns, "GET"))
 
-    def described(self, now_ns: int, flags: str = "", executing: int = 0) -> str:
+    def client_list_line(self, now_ns: int, flags: str = "", executing: int = 0) -> str:
         """Return this connection's line in CLIENT LIST.
 
         `flags` adds flags that the connection cannot derive itself, and `executing` adds the bytes
@@ -133,7 +133,7 @@ class Connection(Session):
         )
 
     @property
-    def listens_only(self) -> bool:
+    def in_subscriber_mode(self) -> bool:
         """Whether only subscribers' commands are allowed: RESP2 replies look like messages."""
         return bool(self.subscriptions) and self.protocol == 2
 

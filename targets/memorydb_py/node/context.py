@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from harness.host import Address
-from targets.memorydb_py.log.interface import FIRST
+from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, Range
 from targets.memorydb_py.snapshots.objects import ObjectStore
 
@@ -32,7 +32,7 @@ class NodeContext:
         slots: The slots that the shard owns when its log is empty.
         objects: The snapshot store, or None.
         usage: Returns the process's resource usage; zeros by default.
-        checks_replies: Whether to run the slow invariant check `execution.check_shown`.
+        checks_replies: Whether to run the slow invariant check `execution.check_no_dirty_read`.
         users: The text of the ACL file; see `access`.
         has_sockets: Whether clients use plain OS sockets, which the native fast path requires.
         read_users: Rereads the ACL file for ACL LOAD, or raises OSError.
@@ -41,7 +41,7 @@ class NodeContext:
     """
 
     nodes: Mapping[str, Address]
-    shard: str = FIRST
+    shard: str = FIRST_SHARD
     slots: Sequence[Range] = EVERY_SLOT
     objects: ObjectStore | None = None
     usage: Callable[[], Usage] = Usage

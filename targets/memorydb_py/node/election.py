@@ -20,15 +20,15 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch, Refused, TransactionLog
-from targets.memorydb_py.node.lease import MS, SPARE_MS, WORK_MS_MAX
+from targets.memorydb_py.node.lease import LONG_LEASE_MARGIN_MS, MS, WORK_MS_MAX
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.tracker import Progress
 
 JITTER_MS = 60
-TAIL_S = 1.0  # how long a campaign waits for the log
+TAIL_READ_TIMEOUT_S = 1.0  # how long a campaign waits for the log
 
 
-class Won(NamedTuple):
+class ElectionWin(NamedTuple):
     """A won election.
 
     Attributes:
@@ -52,11 +52,11 @@ class Election:
         self._progress = progress
         self._settings = settings
         self._observed = host.lease_ns()
-        self._jitter = self._draw_jitter()
+        self._jitter = self._random_jitter()
         self._waived = False  # whether the backoff may be skipped
         self._promised_ms = settings.lease_ms  # duration of the last observed lease
 
-    def _draw_jitter(self) -> int:
+    def _random_jitter(self) -> int:
         return self._host.rng.randrange(JITTER_MS) * MS
 
     # --- what was observed
@@ -65,14 +65,14 @@ class Election:
         """Restart the backoff after a rebuild, because another node may have just got a lease."""
         self._observed, self._waived = self._host.lease_ns(), False
 
-    def expect_the_longest(self) -> None:
+    def assume_longest_lease(self) -> None:
         """Assume the longest lease, because the last renewal may precede the restored snapshot."""
-        self._promised_ms = WORK_MS_MAX + SPARE_MS
+        self._promised_ms = WORK_MS_MAX + LONG_LEASE_MARGIN_MS
 
     def observe(self, entry: entries.Leadership) -> None:
         """Restart the backoff on observing a leadership entry."""
         self._observed, self._waived = self._host.lease_ns(), False
-        self._jitter = self._draw_jitter()
+        self._jitter = self._random_jitter()
         self._promised_ms = self._settings.lease_ms
         match entry:
             case entries.Leader(node, _, _, lease_ms, _):
@@ -104,7 +104,7 @@ class Election:
         waited = self._host.lease_ns() - self._observed
         return waited > self._settings.backoff_of(self._promised_ms) * MS + self._jitter
 
-    async def campaign(self, first_slots: str | None) -> Won | None:
+    async def campaign(self, first_slots: str | None) -> ElectionWin | None:
         """Try to append a leadership entry at the tail, if this node has applied the whole log.
 
         Return None unless the entry committed and no other node has taken over since. `first_slots`
@@ -114,7 +114,7 @@ class Election:
         generation, applied = progress.generation, progress.id
         self._waived = False
         try:
-            async with asyncio.timeout(TAIL_S):
+            async with asyncio.timeout(TAIL_READ_TIMEOUT_S):
                 tail = await self._log.tail()
         except TimeoutError:
             sometimes("a replica campaigned while nobody led the log")
@@ -138,4 +138,4 @@ class Election:
         if progress.generation != generation or progress.n > batch.last:
             sometimes("an election was won, and lost at once")
             return None  # another node is the primary already
-        return Won(batch, requested_ns)
+        return ElectionWin(batch, requested_ns)

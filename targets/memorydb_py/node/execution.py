@@ -19,7 +19,7 @@ from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import READONLY, Admission
 from targets.memorydb_py.node.blocking import Blocking
-from targets.memorydb_py.node.caches import Caches
+from targets.memorydb_py.node.caches import TrackingTable
 from targets.memorydb_py.node.channels import Channels, messages_of
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
@@ -29,7 +29,7 @@ from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.tracker import Tracker
-from targets.servers.later import Lane, Steps
+from targets.servers.engine_queue import EngineWorkQueue, Steps
 from targets.servers.statistics import Statistics
 from targets.servers.transactions import Transactions
 
@@ -38,7 +38,7 @@ from targets.servers.transactions import Transactions
 # entries instead, which is slow, so only simulated nodes run it.
 
 
-def check_shown(outcome: Outcome, position: int, tracker: Tracker) -> None:
+def check_no_dirty_read(outcome: Outcome, position: int, tracker: Tracker) -> None:
     """Raise `Broken` if a reply released at `position` would reveal an uncommitted write."""
     keys = {**outcome.reads, **outcome.writes}
     for n, changed in tracker._pending:
@@ -53,7 +53,7 @@ def check_shown(outcome: Outcome, position: int, tracker: Tracker) -> None:
             )
 
 
-class Executing(Protocol):
+class ExecutionNode(Protocol):
     """The part of a node that `Execution` uses."""
 
     host: Host
@@ -69,7 +69,7 @@ class Executing(Protocol):
     blocking: Blocking
     statistics: Statistics
     activity: Activity
-    caches: Caches
+    caches: TrackingTable
     scripts: Scripts
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None: ...
@@ -78,7 +78,7 @@ class Executing(Protocol):
 class Execution:
     """Executes commands that were admitted."""
 
-    def __init__(self, node: Executing, lane: Lane) -> None:
+    def __init__(self, node: ExecutionNode, lane: EngineWorkQueue) -> None:
         self._node = node
         self._lane = lane
         self._host = node.host
@@ -91,11 +91,11 @@ class Execution:
         self._watchers = node.transactions.watchers
         self._blockers, self._ready = node.blocking.by_key, node.blocking.ready
         self._cached, self._monitors = node.caches.clients, node.activity.monitors
-        self._spent_ns, self._ran = node.host.spent_ns, node.activity.ran
+        self._spent_ns, self._record_command = node.host.spent_ns, node.activity.record_command
         self._statistics = node.statistics
         # A replica refuses writes, and shows expired keys until the primary's DEL arrives.
         self._circumstances = Context(
-            0, node.host.rng, READONLY, mask=False, audience=node.channels.audience
+            0, node.host.rng, READONLY, mask=False, audience=node.channels.count_subscribers
         )
         self._circumstances.expired = node.statistics.count_expired
 
@@ -106,9 +106,9 @@ class Execution:
 
         `room` limits the bytes that a transaction or a script may write.
         """
-        return self._at(may_block, resumed, room)
+        return self._context_at(may_block, resumed, room)
 
-    def _at(self, may_block: bool, resumed: bool, room: int | None) -> Context:
+    def _context_at(self, may_block: bool, resumed: bool, room: int | None) -> Context:
         context, admission = self._circumstances, self._admission
         context.time_ms = self._host.wall_ns() // 1_000_000
         context.deny = None if admission.serving else READONLY
@@ -124,7 +124,7 @@ class Execution:
             return
         serving = self._admission.serving
         room = self._node.settings.max_record_bytes if spec.nested else None
-        context = self._at(serving or not spec.write, False, room)
+        context = self._context_at(serving or not spec.write, False, room)
         began = self._spent_ns()
         if spec.nested or self._monitors:
             outcome = self.start(session, command, spec, context)
@@ -132,9 +132,9 @@ class Execution:
             outcome = self._engine.execute(command, context)
         if isinstance(outcome, Outcome):
             if session.tracking is None:
-                self._ran(session, spec, command, began, outcome.reply)
+                self._record_command(session, spec, command, began, outcome.reply)
             else:
-                self.note(session, command, spec, began, outcome)
+                self.record_command(session, command, spec, began, outcome)
             self._answer(session, spec, outcome)
         else:
             self._lane.do(self._answer_later(session, command, spec, began, outcome))
@@ -146,12 +146,12 @@ class Execution:
     ) -> Outcome | Awaitable[Outcome]:
         """Pass a client's command to the engine."""
         if self._monitors:
-            self._node.activity.show(session.address(), spec, command)
+            self._node.activity.feed_monitors(session.address(), spec, command)
         if spec.nested:
             return self._node.scripts.execute(session, command, spec, context)
         return self._engine.execute(command, context)
 
-    def note(
+    def record_command(
         self,
         session: Connection,
         command: Command,
@@ -160,7 +160,7 @@ class Execution:
         outcome: Outcome,
     ) -> None:
         """Record a command's duration since `began`, and its reads for client-side caching."""
-        self._ran(session, spec, command, began, outcome.reply)
+        self._record_command(session, spec, command, began, outcome.reply)
         if session.tracking is not None and "readonly" in spec.flags and not spec.nested:
             self._node.caches.read(session, (*spec.keys_of(command), *outcome.reads))
 
@@ -169,7 +169,7 @@ class Execution:
         if type(reply) is Blocked:
             self.settle(session, outcome)  # deletions of keys that had expired
             self._node.blocking.add(session, reply)
-            self._node.caches.answered(session)
+            self._node.caches.send_deferred_invalidations(session)
             return
         self.answer(session, reply, outcome)
         if not spec.write:
@@ -196,9 +196,9 @@ class Execution:
         if progress.generation != generation:
             session.abort()  # the data is being rebuilt, so its effects are lost
             return
-        self.note(session, command, spec, began, outcome)
+        self.record_command(session, command, spec, began, outcome)
         self._answer(session, spec, outcome)
-        if not self._node.blocking.waits(session):
+        if not self._node.blocking.is_blocked(session):
             session.unblock()
         yield from self._node.blocking.serve_all()
 
@@ -208,10 +208,10 @@ class Execution:
         if outcome.functions:
             position = max(position, self._tracker.functions)
         if self._checks_replies:
-            check_shown(outcome, position, self._tracker)
+            check_no_dirty_read(outcome, position, self._tracker)
         session.reply(reply, position)
         if session.tracking is not None:
-            self._node.caches.answered(session)
+            self._node.caches.send_deferred_invalidations(session)
 
     def settle(self, session: Connection | None, outcome: Outcome) -> int:
         """Append a command's effects to the log; return the position its reply waits for."""

@@ -18,28 +18,28 @@ from targets.engine.protocol import Engine
 from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import Admission, Pauses
 from targets.memorydb_py.node.blocking import Blocking
-from targets.memorydb_py.node.caches import Caches
+from targets.memorydb_py.node.caches import TrackingTable
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.sizes import elements
-from targets.servers.later import Lane, Steps
+from targets.servers.engine_queue import EngineWorkQueue, Steps
 from targets.servers.statistics import Statistics
 
-EVERY_S = 0.02
+EXPIRY_INTERVAL_S = 0.02
 CHECK_EVERY = 5  # expiry cycles between checks of the clients
-EXPIRED_IN_AN_ENTRY = 64
+MAX_EXPIRED_KEYS_PER_ENTRY = 64
 EXPIRED_BYTES = 1 << 20  # maximum bytes of key names per entry
 EXPIRED_ELEMENTS = 10_000  # maximum elements per entry, because freeing them takes time
-EXPIRE_NS = 3_500_000  # time budget per cycle
+CYCLE_BUDGET_NS = 3_500_000  # time budget per cycle
 
 
 def _retry_later() -> None:
     """Do nothing: the next expiry cycle finds the renewed lease."""
 
 
-class Expiring(Protocol):
+class ExpiryNode(Protocol):
     """The part of a node that `Expiry` uses."""
 
     host: Host
@@ -50,7 +50,7 @@ class Expiring(Protocol):
     execution: Execution
     blocking: Blocking
     activity: Activity
-    caches: Caches
+    caches: TrackingTable
     pauses: Pauses
     statistics: Statistics
 
@@ -67,7 +67,7 @@ class Expiry:
     or over their soft output limit for too long.
     """
 
-    def __init__(self, node: Expiring, lane: Lane) -> None:
+    def __init__(self, node: ExpiryNode, lane: EngineWorkQueue) -> None:
         self._node = node
         self._lane = lane
 
@@ -76,7 +76,7 @@ class Expiry:
         node = self._node
         while True:
             for _ in range(CHECK_EVERY):
-                await asyncio.sleep(EVERY_S)
+                await asyncio.sleep(EXPIRY_INTERVAL_S)
                 node.caches.check()
                 await self._delete_all()
             node.statistics.tick(asyncio.get_running_loop().time())
@@ -97,25 +97,26 @@ class Expiry:
                 session.abort()
 
     async def _delete_all(self) -> None:
-        """Delete expired keys for at most `EXPIRE_NS`, yielding to clients between entries."""
+        """Delete expired keys for at most `CYCLE_BUDGET_NS`, yielding to clients between
+        entries."""
         node, spent, more = self._node, 0, True
-        while more and spent < EXPIRE_NS and not self._lane.busy:
+        while more and spent < CYCLE_BUDGET_NS and not self._lane.busy:
             if node.pauses.timer or not node.admission.check_lease() or node.admission.overloaded():
                 return
             began, before = node.host.spent_ns(), node.statistics.expired
             self._lane.do(self._delete())
             more = node.statistics.expired > before
             ns = node.host.spent_ns() - began
-            node.activity.took(b"expire-cycle", ns)
+            node.activity.record_latency(b"expire-cycle", ns)
             spent += ns
             await asyncio.sleep(0)
 
-    def _due(self) -> list[bytes]:
+    def _next_expired_keys(self) -> list[bytes]:
         """Return the keys for the next entry, or none if a big key needs a longer lease first."""
         node = self._node
         keys: list[bytes] = []
         size = work = 0
-        for key in node.engine.keys.due(node.time_ms(), EXPIRED_IN_AN_ENTRY):
+        for key in node.engine.keys.due(node.time_ms(), MAX_EXPIRED_KEYS_PER_ENTRY):
             size += len(key)
             work += elements(node.engine, key)
             if keys and (size > EXPIRED_BYTES or work > EXPIRED_ELEMENTS):
@@ -129,7 +130,7 @@ class Expiry:
         """Trigger lazy expiry with one EXISTS on the due keys, which produces one log entry."""
         node = self._node
         generation = node.shard.progress.generation
-        keys = self._due()
+        keys = self._next_expired_keys()
         if not keys:
             return
         node.host.charge(len(keys))
@@ -137,7 +138,7 @@ class Expiry:
         outcome = yield node.engine.execute((b"EXISTS", *keys), node.execution.now())
         if node.shard.progress.generation != generation:
             return
-        if len(keys) == EXPIRED_IN_AN_ENTRY:
+        if len(keys) == MAX_EXPIRED_KEYS_PER_ENTRY:
             sometimes("more keys expired at once than an entry takes")
         if any(key in node.blocking.by_key for key in keys):
             sometimes("a key expired on which a client was blocked")

@@ -15,7 +15,7 @@ from harness.points import sometimes
 from targets.engine.protocol import Engine, Outcome, Restorable
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
-from targets.memorydb_py.entries import Inapplicable, check
+from targets.memorydb_py.entries import InapplicableEntry, check
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
 from targets.memorydb_py.node.election import Election
 from targets.memorydb_py.node.settings import Settings
@@ -23,12 +23,12 @@ from targets.memorydb_py.node.tracker import Progress, Tracker
 from targets.memorydb_py.slots.moves import Moves
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text
 from targets.memorydb_py.snapshots.objects import ObjectStore
-from targets.memorydb_py.snapshots.recovery import RETRY_S, Once, recover
+from targets.memorydb_py.snapshots.recovery import RETRY_S, DeduplicatingLogger, recover
 from targets.memorydb_py.snapshots.snapshot import Snapshot, name_of, restore
-from targets.servers.later import Lane, Steps
+from targets.servers.engine_queue import EngineWorkQueue, Steps
 
 
-class Follows(Protocol):
+class FollowerListener(Protocol):
     """What a node implements to be notified by its `Follower`."""
 
     def applied(self, outcome: Outcome) -> None:
@@ -43,7 +43,7 @@ class Follows(Protocol):
         """Handle a jump past entries whose messages subscribers will never receive."""
         ...
 
-    def learned(self) -> None:
+    def on_topology_change(self) -> None:
         """Handle a possible change of the shard's primary or slots."""
         ...
 
@@ -65,8 +65,8 @@ class Follower:
         moves: Moves,
         election: Election,
         settings: Settings,
-        lane: Lane,
-        owner: Follows,
+        lane: EngineWorkQueue,
+        owner: FollowerListener,
         objects: ObjectStore | None,
     ) -> None:
         self.ready = False
@@ -81,7 +81,7 @@ class Follower:
         self._lane = lane
         self._owner = owner
         self._objects = objects
-        self._once = Once(host)
+        self._once = DeduplicatingLogger(host)
         self._restored: str | None = None  # a snapshot's name, until the log's checksum confirms it
         self._distrusted: dict[str, None] = {}
         self._catch_up = 0  # the position at which it becomes ready; 0: not known yet
@@ -114,7 +114,7 @@ class Follower:
         self._moves.reset()
         self._election.begin()
         self._log.unfollow()
-        async with self._lane.alone():
+        async with self._lane.exclusive():
             cleared = self._engine.clear()
             if cleared is not None:
                 await cleared
@@ -122,7 +122,7 @@ class Follower:
         if self._objects is not None:
             version = self._settings.engine_version
             found = await recover(self._once, self._objects, version, self._distrusted)
-        if progress.generation != generation or not await self._begin_with(found):
+        if progress.generation != generation or not await self._restore_snapshot(found):
             return
         self._log.follow(progress.n, self._apply, self._on_trimmed)
         tail = await self._log.tail()
@@ -151,14 +151,14 @@ class Follower:
         sometimes("a replica lacked entries that were trimmed")
         self._once.log(f"{lacks}, and waits until there is a snapshot to start from")
         self._owner.demoted()
-        self._begin_anew(RETRY_S)
+        self._restart_rebuild(RETRY_S)
 
-    def _begin_anew(self, after_s: float = 0.0) -> None:
+    def _restart_rebuild(self, after_s: float = 0.0) -> None:
         self._progress.generation += 1
         self._log.unfollow()
         self.begin(after_s)
 
-    async def _begin_with(self, found: Snapshot | None) -> bool:
+    async def _restore_snapshot(self, found: Snapshot | None) -> bool:
         """Restore a snapshot, if there is one; return whether to continue from there."""
         self._restored = None
         if found is None:
@@ -171,7 +171,7 @@ class Follower:
         if self._delivered is not None and self._delivered < found.id.n:
             self._delivered = found.id.n
             self._owner.skipped()
-        self._election.expect_the_longest()
+        self._election.assume_longest_lease()
         try:
             await restore(self._engine, found, lambda: progress.generation == generation)
             self._moves.restore(found.moves)
@@ -199,7 +199,7 @@ class Follower:
             if progress.id == ZERO:
                 self._election.waive_backoff()
             self._host.log(f"role: replica, has applied the log up to {progress.id}")
-            self._owner.learned()
+            self._owner.on_topology_change()
 
     # --- the log
 
@@ -216,11 +216,11 @@ class Follower:
         if batch.last <= progress.n:
             return
         learned = False
-        for n, entry in enumerate(self._decoded(batch), batch.first):
+        for n, entry in enumerate(self._decode_batch(batch), batch.first):
             if isinstance(entry, entries.Moving):
                 try:
                     learned = self._moves.apply(n, entry) or learned
-                except Inapplicable as e:
+                except InapplicableEntry as e:
                     self._refuse(batch, e)
                     return
                 continue
@@ -235,7 +235,7 @@ class Follower:
                 return
             try:
                 check(outcome)
-            except Inapplicable as e:
+            except InapplicableEntry as e:
                 self._refuse(batch, e)
                 return
             news = outcome.messages or outcome.events
@@ -247,20 +247,20 @@ class Follower:
         self._log.applied(batch.last)
         self._check_ready()
         if learned and self.ready:
-            self._owner.learned()
+            self._owner.on_topology_change()
 
-    def _refuse(self, batch: Batch, error: Inapplicable) -> None:
+    def _refuse(self, batch: Batch, error: InapplicableEntry) -> None:
         """Handle an inapplicable entry: reject the unconfirmed snapshot, or else exit."""
         if self._restored is None:
             raise SystemExit(f"log: at {batch.id} {error}") from error
         self._reject_snapshot(f"at {batch.id} {error}")
 
     @staticmethod
-    def _decoded(batch: Batch) -> list[entries.Entry]:
+    def _decode_batch(batch: Batch) -> list[entries.Entry]:
         """Decode a batch. Exit if that fails, because skipping entries would lose writes."""
         try:
             return entries.decode(batch.payload)
-        except entries.Undecodable as e:
+        except entries.UndecodableBatch as e:
             raise SystemExit(f"log: at {batch.id} {e}") from e
 
     def _observe(self, batch: Batch, entry: entries.Leadership) -> bool:
@@ -269,16 +269,16 @@ class Follower:
         match entry:
             case entries.Leader(version=version, slots=slots):
                 if version > self._settings.engine_version:
-                    self._stop_before(batch, version)
+                    self._halt_at_newer_version(batch, version)
                     return False
                 owned = self._moves.slots
                 if slots is not None or not owned.known:  # release 0.1 had a single shard
                     owned.set(EVERY_SLOT if slots is None else from_text(slots))
             case entries.Renew(wanted):
-                return self._confirm(batch, wanted)
+                return self._verify_checksum(batch, wanted)
         return True
 
-    def _stop_before(self, batch: Batch, version: int) -> None:
+    def _halt_at_newer_version(self, batch: Batch, version: int) -> None:
         """Stop applying: later entries are of a newer engine version, and must not be skipped."""
         sometimes("a replica stopped before entries of a newer version")
         self._host.log(
@@ -289,7 +289,7 @@ class Follower:
         self.ready = False
         self._catch_up = 0
 
-    def _confirm(self, batch: Batch, wanted: int) -> bool:
+    def _verify_checksum(self, batch: Batch, wanted: int) -> bool:
         """Return whether this node's running checksum equals the primary's, `wanted`.
 
         On a mismatch, reject the snapshot if it is still unconfirmed; otherwise exit.
@@ -314,4 +314,4 @@ class Follower:
         sometimes("a replica rejected the snapshot that it had begun with")
         self._host.log(f"snapshots: {self._restored} is wrong: {why}")
         self._distrusted[self._restored] = None
-        self._begin_anew()
+        self._restart_rebuild()

@@ -23,11 +23,11 @@ from targets.memorydb_py.node.settings import Settings
 MS = 1_000_000
 LONG_WORK = 10_000  # work on at least this many elements needs a long lease
 WORK_MS = 5000  # minimum time allowed for such work
-ELEMENTS_A_MS = 100  # assumed worst-case speed on a busy machine
+ELEMENTS_PER_MS = 100  # assumed worst-case speed on a busy machine
 WORK_MS_MAX = 30_000  # maximum time allowed; also bounds the outage if the primary hangs
-SPARE_MS = 1000  # margin by which a long lease exceeds the work
-KNOWS_LONG_LEASES = 2  # the first engine version that supports long leases
-LONG_FOR_MS = 300  # how long renewals stay long after slow work is expected
+LONG_LEASE_MARGIN_MS = 1000  # margin by which a long lease exceeds the work
+LONG_LEASES_MIN_VERSION = 2  # the first engine version that supports long leases
+LONG_RENEWAL_PERIOD_MS = 300  # how long renewals stay long after slow work is expected
 
 
 class Lease:
@@ -48,9 +48,11 @@ class Lease:
         self._settings = settings
         self._renew = renew
         self._loop = asyncio.get_running_loop()
-        self._asked = 0  # when the last renewal was requested
+        self._requested_ns = 0  # when the last renewal was requested
         self._latest = 0  # the latest end that any renewal has requested
-        self._ends: deque[int] = deque()  # the ends requested by unacknowledged renewals
+        self._pending_expiries: deque[int] = (
+            deque()
+        )  # the ends requested by unacknowledged renewals
         self._term = 0  # incremented by `begin` and `end`, to detect stale renewals
         self._work_ms = 0  # the work that a long lease must outlast
         self._work_until = 0  # until then, shorter work does not lower `_work_ms`
@@ -61,7 +63,7 @@ class Lease:
     def begin(self, asked: int) -> None:
         """Start the lease of a new primary, counted from when it sent its leadership entry."""
         self._term += 1
-        self._asked = asked
+        self._requested_ns = asked
         self._work_ms = self._work_until = self.long_until = 0
         self.until = self._latest = asked + self._settings.lease_ms * MS
 
@@ -69,7 +71,7 @@ class Lease:
         """Stop serving at once."""
         self._term += 1
         self.until = 0
-        self._ends.clear()
+        self._pending_expiries.clear()
         self._wake()
         self._decide()
 
@@ -95,14 +97,14 @@ class Lease:
         for then in undecided:
             then()
 
-    def keep(self, *, long: bool) -> None:
+    def renew_if_due(self, *, long: bool) -> None:
         """Renew the lease if that is due. Set `long` when renewals are slow to commit."""
         now = self._host.lease_ns()
         if self._undecided and not self.is_in_doubt:
             self._decide()
         if long:
-            self._expect(now, WORK_MS)
-        if now - self._asked >= self._settings.renew_ms * MS:
+            self._request_long_leases(now, WORK_MS)
+        if now - self._requested_ns >= self._settings.renew_ms * MS:
             self._start(now)
 
     def outlasts(self, work: int, then: Callable[[], None]) -> bool:
@@ -110,11 +112,11 @@ class Lease:
 
         If not, request a long lease, and call `then` when it is committed or the lease has ended.
         """
-        if self._settings.engine_version < KNOWS_LONG_LEASES:
+        if self._settings.engine_version < LONG_LEASES_MIN_VERSION:
             return True  # replicas of that version would not wait for the end of a long lease
         now = self._host.lease_ns()
-        work_ms = min(max(WORK_MS, work // ELEMENTS_A_MS), WORK_MS_MAX)
-        self._expect(now, work_ms)
+        work_ms = min(max(WORK_MS, work // ELEMENTS_PER_MS), WORK_MS_MAX)
+        self._request_long_leases(now, work_ms)
         if self.until - now >= work_ms * MS:
             return True
         sometimes("long work waited for a longer lease")
@@ -123,14 +125,14 @@ class Lease:
             self._start(now)
         return False
 
-    def _expect(self, now: int, work_ms: int) -> None:
-        """Make renewals request a long lease for the next `LONG_FOR_MS`."""
-        self.long_until = now + LONG_FOR_MS * MS
+    def _request_long_leases(self, now: int, work_ms: int) -> None:
+        """Make renewals request a long lease for the next `LONG_RENEWAL_PERIOD_MS`."""
+        self.long_until = now + LONG_RENEWAL_PERIOD_MS * MS
         if work_ms >= self._work_ms or (now >= self._work_until and not self._waiting):
             self._work_ms, self._work_until = work_ms, self.long_until
 
     def _start(self, now: int) -> None:
-        self._asked = now
+        self._requested_ns = now
         self._task = self._loop.create_task(self._extend(now))
 
     async def _extend(self, asked: int) -> None:
@@ -146,19 +148,19 @@ class Lease:
             return
         # A short renewal would cut short a long one that is still unacknowledged.
         long = asked < self.long_until or len(self._waiting) > 0
-        long = long and self._settings.engine_version >= KNOWS_LONG_LEASES
-        lease_ms = max(self._settings.lease_ms, self._work_ms + SPARE_MS if long else 0)
+        long = long and self._settings.engine_version >= LONG_LEASES_MIN_VERSION
+        lease_ms = max(self._settings.lease_ms, self._work_ms + LONG_LEASE_MARGIN_MS if long else 0)
         end = asked + lease_ms * MS
         self._latest = max(self._latest, end)
-        self._ends.append(end)
+        self._pending_expiries.append(end)
         self.until = min(self.until, end)
         done = await self._renew(lease_ms)
         if self._term != term:
             sometimes("a renewal was answered after the role had changed")
             return
-        self._ends.popleft()
+        self._pending_expiries.popleft()
         if done:
-            self._prolong(min([end, *self._ends]))
+            self._prolong(min([end, *self._pending_expiries]))
         if long or not done:
             self._wake()
 
@@ -175,6 +177,6 @@ class Lease:
         """Wake the commands that wait for a long lease, and keep it long until they start."""
         waiting, self._waiting = self._waiting, []
         if waiting:
-            self.long_until = self._work_until = self._host.lease_ns() + LONG_FOR_MS * MS
+            self.long_until = self._work_until = self._host.lease_ns() + LONG_RENEWAL_PERIOD_MS * MS
         for then in waiting:
             then()

@@ -24,34 +24,34 @@ from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import CLUSTERDOWN, Admission, Pauses, without_restricted
-from targets.memorydb_py.node.atomic import Atomic
+from targets.memorydb_py.node.atomic import TransactionExecutor
 from targets.memorydb_py.node.blocking import Blocking, Waits
-from targets.memorydb_py.node.caches import Caches
+from targets.memorydb_py.node.caches import TrackingTable
 from targets.memorydb_py.node.channels import Channels, messages_of
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.execution import Execution
 from targets.memorydb_py.node.expiry import Expiry
+from targets.memorydb_py.node.fast_paths import FastReads, create_native_fast_path
 from targets.memorydb_py.node.moving.mover import Mover
-from targets.memorydb_py.node.moving.routing import News, Routing
+from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
 from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.node.shortcut import FastReads, front_of
 from targets.memorydb_py.node.tracker import Tracker
-from targets.servers.front import Front
-from targets.servers.later import Lane
-from targets.servers.session import Turns
+from targets.servers.engine_queue import EngineWorkQueue
+from targets.servers.fast_path import NativeFastPath
+from targets.servers.session import SessionScheduler
 from targets.servers.statistics import Statistics
-from targets.servers.transactions import NOT_ALLOWED, Transactions, discarded
+from targets.servers.transactions import NOT_ALLOWED, Transactions, exec_abort_error
 
 UNBLOCKED = Error(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 )
 
-AT_ONCE = 16  # fast commands executed between two clock reads
-BRIEF_NS = 100_000  # assumed upper bound on the duration of a fast command
+COMMANDS_PER_CLOCK_READ = 16  # fast commands executed between two clock reads
+MAX_FAST_COMMAND_NS = 100_000  # assumed upper bound on the duration of a fast command
 _NOT_QUEUED = ("EXEC", "DISCARD", "QUIT", "RESET", "MULTI", "WATCH")
 
 # The function of one of the node's own commands: it replies, or blocks the session.
@@ -97,23 +97,25 @@ class Node:
         self.table: Mapping[bytes, CommandSpec[Any]] = merged([engine.commands, self.own])
         plain = {name: spec for name, spec in engine.commands.items() if not spec.compound}
         self._plain = plain | {name.lower(): spec for name, spec in plain.items()}
-        self._lane = lane = Lane(self._engine_failed)
-        self.front: Front | None = None
+        self._lane = lane = EngineWorkQueue(self._engine_failed)
+        self.front: NativeFastPath | None = None
         self._accepted = 0
         self._ending: asyncio.Task[Any] | None = None
         self._waiters: dict[int, list[Callable[[int], None]]] = {}
 
         directory = log if isinstance(log, Directory) else None
         self.statistics = Statistics()
-        self.turns = Turns(host.spent_ns)
+        self.turns = SessionScheduler(host.spent_ns)
         self.cluster = Cluster(context, host.name)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
         # Rules may name restricted commands, so that one ACL file serves both kinds of node.
         users = Users({**commands, **self.table}, settings.requirepass, context.users)
-        self.guard = Guard(users, self.time_ms, lambda s: s.described(host.spent_ns()).encode())
+        self.guard = Guard(
+            users, self.time_ms, lambda s: s.client_list_line(host.spent_ns()).encode()
+        )
         self.activity = Activity(host, self.statistics)
-        self.caches = Caches(self, self._authority)
+        self.caches = TrackingTable(self, self._authority)
         self.pauses = Pauses(engine, self.table)
         self.scripts = Scripts(self)
         self.channels = Channels(directory)
@@ -121,32 +123,34 @@ class Node:
         self.blocking = Blocking(self, lane)
         self.waits = Waits(self, log.report_at)
         self.routing = Routing(self)
-        self.news = News(self, directory)
+        self.news = NodeAnnouncer(self, directory)
         self.mover = Mover(self, logs)
         self.admission = Admission(self)
         self.execution = Execution(self, lane)
-        self.atomic = Atomic(self, lane)
+        self.atomic = TransactionExecutor(self, lane)
         self._strings = FastReads(host, engine, tracker, self.statistics)
-        self.adjust(settings)
+        self.apply_settings(settings)
         if directory is not None:
-            directory.hear(self.news.heard, self.channels.hear)
+            directory.hear(self.news.on_announcements, self.channels.hear)
 
     async def run(self) -> None:
         """Serve until the process ends."""
         self.since = asyncio.get_running_loop().time()
         if self.context.has_sockets and self.settings.native_front:
-            self.front = front_of(self, self._lane)
-        await self.host.serve(self.front.accepting(self._accept) if self.front else self._accept)
+            self.front = create_native_fast_path(self, self._lane)
+        await self.host.serve(
+            self.front.protocol_factory(self._accept) if self.front else self._accept
+        )
         await asyncio.gather(self.shard.run(), Expiry(self, self._lane).run(), self.mover.run())
 
-    def adjust(self, settings: Settings) -> None:
+    def apply_settings(self, settings: Settings) -> None:
         """Apply new settings and the current `encodings`."""
         self.settings = settings
-        self.activity.follow(settings)
+        self.activity.apply_settings(settings)
         letters = settings.notify_keyspace_events
         if isinstance(self.engine, Adjustable):
             self.engine.adjust(self.encodings, events="K" in letters or "E" in letters)
-        self._notes_reads = "m" in letters or self.activity.long_ns < BRIEF_NS
+        self._notes_reads = "m" in letters or self.activity.long_ns < MAX_FAST_COMMAND_NS
 
     @property
     def ordinary(self) -> bool:
@@ -183,7 +187,7 @@ class Node:
         self._accepted += 1
         self.statistics.connections += 1
         users = self.guard.users
-        session = Connection(self, self._accepted, users.default, trusted=users.are_open)
+        session = Connection(self, self._accepted, users.default, trusted=users.allow_anonymous)
         session.active_ns = self.host.spent_ns()
         return session
 
@@ -230,8 +234,8 @@ class Node:
             raise
 
     def _handle_all(self, session: Connection, todo: deque[Command]) -> None:
-        admission, done, look = self.admission, 0, AT_ONCE
-        usual = session.usual and self.ordinary and not self.scripts.busy
+        admission, done, look = self.admission, 0, COMMANDS_PER_CLOCK_READ
+        usual = session.can_use_fast_path and self.ordinary and not self.scripts.busy
         while True:
             if usual and admission.serving and admission.whole and todo[0][0] == b"GET":
                 done += self._strings.answer(session, todo)
@@ -246,13 +250,16 @@ class Node:
                         look = 0
                 else:
                     self._handle_any(session, command)
-                    usual, look = session.usual and self.ordinary and not self.scripts.busy, 0
+                    usual, look = (
+                        session.can_use_fast_path and self.ordinary and not self.scripts.busy,
+                        0,
+                    )
             if not todo or session.blocked or session.full:
                 break
             if done >= look:
                 self.host.charge(done)
                 self.statistics.commands += done
-                done, look = 0, AT_ONCE
+                done, look = 0, COMMANDS_PER_CLOCK_READ
                 if self.turns.over():
                     break
         self.host.charge(done)
@@ -276,7 +283,7 @@ class Node:
                 error = self.scripts.refusal()
             if error is not None:
                 self.statistics.by_name[spec.name].rejected += 1
-            elif self.pauses.holds(session, command, spec):
+            elif self.pauses.postpone_if_paused(session, command, spec):
                 return
         if session.queued is not None and not (
             spec is not None and spec.fits(command) and spec.name in _NOT_QUEUED
@@ -284,7 +291,7 @@ class Node:
             self._queue(session, command, spec, error)
         elif error is not None and session.queued is not None and session.last_command == "EXEC":
             self.transactions.end(session)
-            session.reply(discarded(error))
+            session.reply(exec_abort_error(error))
         elif error is not None:
             session.reply(error)
         else:
@@ -296,7 +303,7 @@ class Node:
             self.run_own(session, command)
         elif self.scripts.busy:
             session.reply(self.scripts.answer(spec.name))
-        elif spec.name == "PING" and session.listens_only:
+        elif spec.name == "PING" and session.in_subscriber_mode:
             session.reply([b"pong", command[1] if len(command) > 1 else b""])
         else:
             self.execution.execute(session, command, spec)
@@ -309,9 +316,9 @@ class Node:
         spec.run(self, session, command)
         if not session.postponed:
             error = None if spec.name == "EXEC" else self.statistics.last_error
-            self.activity.ran(session, spec, command, began, error)
+            self.activity.record_command(session, spec, command, began, error)
             if self.activity.monitors:
-                self.activity.show(session.address(), spec, command)
+                self.activity.feed_monitors(session.address(), spec, command)
 
     def _queue(
         self,
@@ -349,7 +356,7 @@ class Node:
         if self.front is not None:
             self.front.core.release(position)
 
-    def recall(self) -> None:
+    def reclaim_held_replies(self) -> None:
         """Move the replies held by the native fast path back to their sessions."""
         for session in list(self.sessions.values()):
             if session.front is not None:
@@ -377,8 +384,8 @@ class Node:
         nodes = self.cluster.nodes_of(self.context.shard)
         self.waits.moved({name: n for name, n in positions.items() if name in nodes})
 
-    def learned(self) -> None:
-        self.news.learned()
+    def on_topology_change(self) -> None:
+        self.news.announce_change()
         self.caches.check()
 
     def demoted(self) -> None:
@@ -390,7 +397,7 @@ class Node:
         self.admission.serving = False
         self.mover.demoted()
         self.waits.positions = {}
-        self.recall()
+        self.reclaim_held_replies()
         self._waiters.clear()
         for session in list(self.sessions.values()):
             session.touched = session.touched or bool(session.watched)

@@ -32,14 +32,14 @@ from targets.engine.table import FORBIDDEN, FUNCTIONS, WRONG_NUMBER_IN_SCRIPT, C
 from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import Admission
-from targets.memorydb_py.node.caches import Caches
+from targets.memorydb_py.node.caches import TrackingTable
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import slot_of
 from targets.servers.statistics import Statistics
 
-COMMANDS_A_PAUSE = 200  # simulated cost, in commands, of a script's work between two pauses
+COMMANDS_PER_PAUSE = 200  # simulated cost, in commands, of a script's work between two pauses
 KILLED = Error("ERR Script killed by user with SCRIPT KILL...")
 TOO_LONG = Error("ERR script ran for too long")
 UNKILLABLE = Error(
@@ -55,7 +55,7 @@ _DENIED = {
 }
 
 
-class Scripting(Protocol):
+class ScriptNode(Protocol):
     """The part of a node that `Scripts` uses."""
 
     host: Host
@@ -67,11 +67,11 @@ class Scripting(Protocol):
     guard: Guard
     admission: Admission
     activity: Activity
-    caches: Caches
+    caches: TrackingTable
     statistics: Statistics
 
 
-class Running:
+class RunningScript:
     """A running script; implements the engine's `Caller`.
 
     Attributes:
@@ -80,7 +80,7 @@ class Running:
     """
 
     def __init__(
-        self, node: Scripting, session: Connection, command: Command, spec: CommandSpec[Any]
+        self, node: ScriptNode, session: Connection, command: Command, spec: CommandSpec[Any]
     ) -> None:
         self.command = command
         self.is_function = spec.name in FUNCTIONS
@@ -126,11 +126,11 @@ class Running:
         if own is None:
             reply = run(command)
         else:
-            reply = session.divert(own.run, node, command)
+            reply = session.capture_reply(own.run, node, command)
             self.position = max(self.position, session.diverted_position)
-        node.activity.ran(session, spec, command, began, reply)
+        node.activity.record_command(session, spec, command, began, reply)
         if node.activity.monitors and reply is not READ_ONLY:  # Redis shows no refused command
-            node.activity.show("lua", spec, command)
+            node.activity.feed_monitors("lua", spec, command)
         if session.tracking is not None and "readonly" in spec.flags:
             declared = () if node.settings.version.since((7, 2), (7, 2)) else self._keys
             node.caches.read(session, (*declared, *spec.keys_of(command)))
@@ -160,8 +160,8 @@ class Scripts:
         busy: Whether it has run so long that other clients receive BUSY instead of waiting.
     """
 
-    def __init__(self, node: Scripting) -> None:
-        self.running: Running | None = None
+    def __init__(self, node: ScriptNode) -> None:
+        self.running: RunningScript | None = None
         self.busy = False
         self._node = node
         self._waiting: list[Connection] = []
@@ -171,7 +171,7 @@ class Scripts:
     ) -> Outcome | Awaitable[Outcome]:
         """Execute a script command, with the same contract as `Engine.execute`."""
         own = copy(context)
-        own.caller = running = Running(self._node, session, command, spec)
+        own.caller = running = RunningScript(self._node, session, command, spec)
         script = greenlet(self._run)
         outcome: Outcome | Awaitable[Outcome] = script.switch(running, own, context)
         if script.dead:
@@ -180,20 +180,22 @@ class Scripts:
         self.running = running
         return self._finish(script, running, self._node.shard.progress.generation)
 
-    def _run(self, running: Running, own: Context, shared: Context) -> Outcome | Awaitable[Outcome]:
+    def _run(
+        self, running: RunningScript, own: Context, shared: Context
+    ) -> Outcome | Awaitable[Outcome]:
         outcome = self._node.engine.execute(running.command, own)
         shared.room = own.room  # the remaining size budget of an enclosing transaction
         if isinstance(outcome, Outcome) and running.position > self._node.shard.tracker.committed:
             outcome.whole = True
         return outcome
 
-    async def _finish(self, script: greenlet, running: Running, generation: int) -> Outcome:
+    async def _finish(self, script: greenlet, running: RunningScript, generation: int) -> Outcome:
         host, loop = self._node.host, asyncio.get_running_loop()
         try:
             while True:
-                host.charge(COMMANDS_A_PAUSE)
+                host.charge(COMMANDS_PER_PAUSE)
                 turn: asyncio.Future[None] = loop.create_future()
-                loop.call_later(0, turn.set_result, None)  # as in `Turns`
+                loop.call_later(0, turn.set_result, None)  # as in `SessionScheduler`
                 await turn
                 self._watch(running, generation)
                 outcome: Outcome = script.switch()
@@ -203,7 +205,7 @@ class Scripts:
             self.running, self.busy = None, False
             self._wake()
 
-    def _watch(self, running: Running, generation: int) -> None:
+    def _watch(self, running: RunningScript, generation: int) -> None:
         node = self._node
         ms = self.duration_ms()
         if not self.busy and ms >= node.settings.busy_reply_threshold:

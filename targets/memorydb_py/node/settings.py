@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 
 from targets.engine.version import REFERENCE, Version
-from targets.memorydb_py.node.channels import normalized
+from targets.memorydb_py.node.channels import normalize_event_flags
 from targets.servers.options import option
 from targets.servers.output_limits import DEFAULT, OutputLimit, output_limits, size_of
 
@@ -129,7 +129,7 @@ class Settings:
         except ValueError as e:
             raise ValueError(f"client-output-buffer-limit: {e}") from e
         try:
-            normalized(self.notify_keyspace_events)
+            normalize_event_flags(self.notify_keyspace_events)
         except ValueError as e:
             raise ValueError(f"notify-keyspace-events: {e}") from e
         if self.answers_as not in VERSIONS:

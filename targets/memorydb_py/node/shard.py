@@ -19,23 +19,25 @@ from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import TransactionLog
 from targets.memorydb_py.node.appends import Appends
 from targets.memorydb_py.node.election import Election
-from targets.memorydb_py.node.follower import Follower, Follows
+from targets.memorydb_py.node.follower import Follower, FollowerListener
 from targets.memorydb_py.node.lease import Lease
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.tracker import Progress, Tracker
 from targets.memorydb_py.slots.moves import Moves
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, Ownership, Range, to_text
 from targets.memorydb_py.snapshots.objects import ObjectStore
-from targets.servers.later import Lane
+from targets.servers.engine_queue import EngineWorkQueue
 
 WATCH_S = 0.02
-HAND_OVER_S = 5.0
-LONG_BYTES = 8 << 20  # with more bytes in flight, renewals are slow and request a long lease
+LEADERSHIP_TRANSFER_TIMEOUT_S = 5.0
+LONG_LEASE_BACKLOG_BYTES = (
+    8 << 20
+)  # with more bytes in flight, renewals are slow and request a long lease
 
 Role = Literal["replica", "primary", "releasing"]
 
 
-class Owner(Follows, Protocol):
+class Owner(FollowerListener, Protocol):
     """What a node implements to be notified by its `Shard`."""
 
     def commit(self, position: int) -> None:
@@ -58,7 +60,7 @@ class Shard:
         tracker: Tracker,
         settings: Settings,
         owner: Owner,
-        lane: Lane,
+        lane: EngineWorkQueue,
         objects: ObjectStore | None = None,
         slots: Sequence[Range] = EVERY_SLOT,
     ) -> None:
@@ -125,7 +127,7 @@ class Shard:
         self._owner.commit(entry.last)
         self.log.positions(self._owner.moved)
         self._host.log(f"role: primary from {entry.id}")
-        self._owner.learned()
+        self._owner.on_topology_change()
         self._keep_lease()
 
     def _keep_lease(self) -> None:
@@ -134,7 +136,7 @@ class Shard:
             self._host.log("role: the lease ended long ago and can't be renewed")
             self.demote()
         else:
-            self.lease.keep(long=self.appends.under_way > LONG_BYTES)
+            self.lease.renew_if_due(long=self.appends.under_way > LONG_LEASE_BACKLOG_BYTES)
 
     async def _renew(self, lease_ms: int) -> bool:
         """Append a renewal of the lease; return whether it was committed."""
@@ -169,7 +171,7 @@ class Shard:
         sometimes("a primary handed over")
         self._host.log(f"role: hands over to {successor or 'any node'}")
         try:
-            async with asyncio.timeout(HAND_OVER_S):
+            async with asyncio.timeout(LEADERSHIP_TRANSFER_TIMEOUT_S):
                 done = await self.appends.control(lambda _: entries.Release(successor))
         except TimeoutError:
             sometimes("the log did not answer when a primary handed over")

@@ -48,13 +48,13 @@ class Progress:
         self.epoch, self.n = at
         self.checksum = checksum
 
-    def cover(self, batch: Batch) -> None:
+    def extend_checksum(self, batch: Batch) -> None:
         """Add a batch to the checksum without changing the position."""
         self.checksum = checksum(batch, self.checksum)
 
     def add(self, batch: Batch) -> None:
         """Advance past a batch whose effects have been applied."""
-        self.cover(batch)
+        self.extend_checksum(batch)
         self.epoch, self.n = batch.id
 
 

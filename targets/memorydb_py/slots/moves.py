@@ -1,9 +1,10 @@
 """A shard's slots and slot migrations, derived from its log identically on every node.
 
 Source and target must agree on which writes are forwarded and which keys are copied again, even
-after a failover of either, so `concerning` decides that from the log alone. Imported keys are
-staged in a separate engine until this shard owns the slots. In the main engine they would show up
-in SCAN, expire, and be hard to remove after an abort. docs/slot-migration.md has the protocol.
+after a failover of either, so `split_migrating_effects` decides that from the log alone. Imported
+keys are staged in a separate engine until this shard owns the slots. In the main engine they would
+show up in SCAN, expire, and be hard to remove after an abort. docs/slot-migration.md has the
+protocol.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from targets.engine.serialization.rdb import Malformed
 from targets.engine.serialization.rdb_file import assemble
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py import entries
-from targets.memorydb_py.entries import Inapplicable, check
+from targets.memorydb_py.entries import InapplicableEntry, check
 from targets.memorydb_py.slots.ownership import (
     EVERY_SLOT,
     Ownership,
@@ -43,12 +44,12 @@ FLUSHES = (b"FLUSHALL", b"FLUSHDB")
 OF_EVERY_SLOT = msgspec.msgpack.encode(((to_text(EVERY_SLOT), ""), (), ()))
 
 
-def among(slot: int, ranges: Sequence[Range]) -> bool:
+def slot_in_ranges(slot: int, ranges: Sequence[Range]) -> bool:
     """Return whether a slot is in some ranges."""
     return any(first <= slot <= last for first, last, _ in ranges)
 
 
-def concerning(
+def split_migrating_effects(
     effects: entries.Effects,
     slots: Sequence[Range],
     copied: Collection[bytes],
@@ -58,7 +59,7 @@ def concerning(
 
     An effect is forwarded if all its keys were already copied. Otherwise its migrating keys must be
     copied after this entry. Source and target compute the same split, so it need not be logged.
-    Raises `Inapplicable` for an unknown command.
+    Raises `InapplicableEntry` for an unknown command.
     """
     wanted: list[Sequence[bytes]] = []
     missing: dict[bytes, None] = {}
@@ -66,13 +67,13 @@ def concerning(
         command = tuple(effect)
         spec = find(commands, command)
         if spec is None:
-            raise Inapplicable(f"{printable(command[0])} is not known")
+            raise InapplicableEntry(f"{printable(command[0])} is not known")
         keys = spec.keys_of(command)
         if not keys:
             if command[0].upper() in FLUSHES:
                 wanted.append(effect)
             continue
-        moving = [key for key in keys if among(slot_of(key), slots)]
+        moving = [key for key in keys if slot_in_ranges(slot_of(key), slots)]
         if not moving:
             continue
         if all(key in copied and key not in missing for key in keys):
@@ -116,7 +117,7 @@ class Incoming:
     copied: dict[bytes, None] = field(default_factory=dict)
 
     def receive(self, upto: int, parts: Sequence[entries.Part]) -> None:
-        """Apply a part of the source's log. Raises `Inapplicable`."""
+        """Apply a part of the source's log. Raises `InapplicableEntry`."""
         for recreates, effects in parts:
             check(self.data.apply(effects))
             if recreates:
@@ -140,7 +141,7 @@ class Moves:
         self.incoming.clear()
 
     def apply(self, n: int, entry: entries.Moving) -> bool:
-        """Apply entry n; return whether slot ownership changed. Raises `Inapplicable`."""
+        """Apply entry n; return whether slot ownership changed. Raises `InapplicableEntry`."""
         match entry:
             case entries.Export(move, target, slots):
                 self.outgoing[move] = Outgoing(target, from_text(slots), n)
@@ -218,7 +219,7 @@ class Moves:
         assert isinstance(self._engine, Movable)
         self._engine.absorb(taken.data)
         slots = [(first, last, moves + 1) for first, last, moves in taken.slots]
-        self.slots.note(slots)
+        self.slots.record_migration_counts(slots)
         return slots
 
     def _staging(self) -> PlainEngine:

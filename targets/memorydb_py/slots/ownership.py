@@ -90,7 +90,7 @@ class Ownership:
         ranges = list(ranges)
         for first, last, _ in ranges:
             self._fill(self._owned, first, last, True)
-        self.note(ranges)
+        self.record_migration_counts(ranges)
 
     def remove(self, ranges: Iterable[Range]) -> None:
         """Give slots away."""
@@ -98,7 +98,7 @@ class Ownership:
             self._fill(self._owned, first, last, False)
         self._changed()
 
-    def note(self, ranges: Iterable[Range]) -> None:
+    def record_migration_counts(self, ranges: Iterable[Range]) -> None:
         """Note how often slots have moved."""
         for first, last, moves in ranges:
             self._fill(self._moves, first, last, moves)
@@ -120,7 +120,7 @@ class Ownership:
     def owns(self, slot: int) -> bool:
         return self._owned[slot]
 
-    def knows_later(self, ranges: Iterable[Range]) -> bool:
+    def has_newer_migration(self, ranges: Iterable[Range]) -> bool:
         """Return whether any of these slots has a higher migration count than given."""
         return any(max(self._moves[first : last + 1]) > moves for first, last, moves in ranges)
 

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 import msgspec
 
 from harness.host import Address, Disk, Host
-from targets.memorydb_py.log.interface import FIRST
+from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.snapshots.snapshot import position_of
 
 PART = ".part"  # suffix of objects that are still being written
@@ -89,17 +89,17 @@ class Directory:
         await asyncio.to_thread((self._folder / name).unlink, missing_ok=True)
 
 
-class ObjectsOf:
+class ShardObjectStore:
     """The objects of one shard in a store of several: their names begin with its name.
 
     In format 1, written by release 0.1, a store had one shard, and `snapshot-…` no prefix. These
-    objects belong to the shard `FIRST` and keep their names until newer ones replace them.
+    objects belong to the shard `FIRST_SHARD` and keep their names until newer ones replace them.
     """
 
     def __init__(self, objects: ObjectStore, shard: str) -> None:
         self._objects = objects
         self._prefix = f"{shard}-"
-        self._is_first = shard == FIRST
+        self._is_first = shard == FIRST_SHARD
         self._earlier: Container[str] = ()  # the names of format 1
 
     def full(self, name: str) -> str:
@@ -126,7 +126,7 @@ class ObjectsOf:
         await self._objects.delete(self.full(name))
 
 
-class OnDisk:
+class DiskObjectStore:
     """An object store on the server process's own disk.
 
     Like `Directory`, it writes a `.part` file and renames it. Leftovers are deleted at startup.

@@ -16,16 +16,16 @@ from harness.points import sometimes
 from targets.engine.serialization.rdb import Malformed
 from targets.engine.serialization.rdb_file import is_damaged
 from targets.memorydb_py.snapshots.objects import ObjectStore
-from targets.memorydb_py.snapshots.snapshot import Newer, Snapshot, positions, read
+from targets.memorydb_py.snapshots.snapshot import NewerSnapshotFormat, Snapshot, positions, read
 
 RETRY_S = 0.5
 
 
-class Speaker(Protocol):
+class LineLogger(Protocol):
     def log(self, text: str) -> None: ...
 
 
-class Once:
+class DeduplicatingLogger:
     """A logger that suppresses repeated lines, for use in retry loops."""
 
     def __init__(self, host: Host) -> None:
@@ -43,7 +43,7 @@ class Once:
 
 
 async def recover(
-    host: Speaker, objects: ObjectStore, version: int, distrusted: Container[str] = ()
+    host: LineLogger, objects: ObjectStore, version: int, distrusted: Container[str] = ()
 ) -> Snapshot | None:
     """Return the newest usable snapshot, or None if the caller must start empty.
 
@@ -68,8 +68,8 @@ async def recover(
             continue
         try:
             found = read(await objects.get(name))
-            fits(found, n, version)
-        except Newer as e:
+            validate_snapshot(found, n, version)
+        except NewerSnapshotFormat as e:
             newer = newer or f"snapshots: {name} can't be used: {e}"
         except (Malformed, OSError) as e:
             sometimes("a copy passed over a snapshot that was of no use")
@@ -83,7 +83,7 @@ async def recover(
     return None
 
 
-def fits(found: Snapshot, n: int, version: int) -> None:
+def validate_snapshot(found: Snapshot, n: int, version: int) -> None:
     """Raise `Malformed` if a snapshot is not that of position n, or is of a newer engine."""
     if found.id.n != n:
         raise Malformed(f"its position is {found.id}")
@@ -91,7 +91,7 @@ def fits(found: Snapshot, n: int, version: int) -> None:
         raise Malformed(f"its engine version is {found.version}, newer than {version}")
 
 
-async def usable(
+async def usable_snapshots(
     host: Host, objects: ObjectStore, version: int, distrusted: Container[str]
 ) -> list[tuple[int, str]]:
     """Return (position, name) of the snapshots that `recover` could use, newest first.
@@ -104,7 +104,7 @@ async def usable(
             continue
         file = await objects.get(name)
         try:
-            fits(read(file), n, version)
+            validate_snapshot(read(file), n, version)
         except Malformed as e:
             host.log(f"snapshots: {name} can't be used: {e}")
             if is_damaged(file):

@@ -30,7 +30,7 @@ NEWEST_FORMAT = 3
 KEYS_AT_ONCE = 2000
 
 
-class Newer(Malformed):
+class NewerSnapshotFormat(Malformed):
     """An intact snapshot, of a later format than this release reads."""
 
 
@@ -97,12 +97,13 @@ def assemble(
 
 
 def read(file: bytes) -> Snapshot:
-    """Parse a snapshot. Raises `Malformed` if it is corrupt, `Newer` for a later format."""
+    """Parse a snapshot. Raises `Malformed` if it is corrupt, `NewerSnapshotFormat` for a later
+    format."""
     loader = rdb_file.Loader(file)
     fields = loader.auxiliary
     its = fields.get(FORMAT, b"1").decode(errors="replace")
     if its not in ("1", "2", "3"):
-        raise Newer(
+        raise NewerSnapshotFormat(
             f"its format is {its}, this release reads up to {NEWEST_FORMAT}; use the release that "
             "wrote the snapshot, or a later one"
         )

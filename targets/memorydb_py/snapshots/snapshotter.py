@@ -17,12 +17,12 @@ from harness.points import sometimes
 from targets.engine.protocol import Engine, PlainEngine
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
-from targets.memorydb_py.entries import Inapplicable, check, checksum
+from targets.memorydb_py.entries import InapplicableEntry, check, checksum
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
 from targets.memorydb_py.slots.moves import Moves
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text
-from targets.memorydb_py.snapshots.objects import ObjectsOf, ObjectStore
-from targets.memorydb_py.snapshots.recovery import Once, recover, usable
+from targets.memorydb_py.snapshots.objects import ObjectStore, ShardObjectStore
+from targets.memorydb_py.snapshots.recovery import DeduplicatingLogger, recover, usable_snapshots
 from targets.memorydb_py.snapshots.snapshot import (
     Snapshot,
     assemble,
@@ -63,7 +63,7 @@ async def serve_snapshotters(
 ) -> None:
     """Snapshot several shards until the process exits. `engine` creates an empty engine."""
     await asyncio.gather(*(
-        Snapshotter(host, log, ObjectsOf(objects, shard), settings, engine).run()
+        Snapshotter(host, log, ShardObjectStore(objects, shard), settings, engine).run()
         for shard, log in logs.items()
     ))  # fmt: skip
 
@@ -85,8 +85,8 @@ class Snapshotter:
         self._every = settings.every
         self._version = settings.version
         self._engine = engine
-        self._once = Once(host)  # for errors that repeat on every attempt
-        self._outages = Once(host)
+        self._once = DeduplicatingLogger(host)  # for errors that repeat on every attempt
+        self._outages = DeduplicatingLogger(host)
         self._distrusted: dict[str, None] = {}  # names of snapshots that the log has contradicted
         self._needless = 0  # snapshots before this position are still to be deleted
 
@@ -145,7 +145,7 @@ class Snapshotter:
         The newest snapshot may yet turn out to be corrupt. Entries after `needed_after` are
         retained for slot migrations.
         """
-        good = await usable(self._host, self._objects, self._version, self._distrusted)
+        good = await usable_snapshots(self._host, self._objects, self._version, self._distrusted)
         if len(good) < KEPT:
             return
         self._needless = good[KEPT - 1][0]
@@ -170,17 +170,17 @@ class Snapshotter:
         await copy.follow(self._log, upto=None)
         return copy.wrong
 
-    def _copy(self) -> Copy:
+    def _copy(self) -> ShadowReplica:
         engine = self._engine()
         if not isinstance(engine, StorableEngine):
             raise SystemExit(
                 "snapshots: this storage engine does not support snapshots; run the shard "
                 "without snapshots"
             )
-        return Copy(self._host, engine, self._version)
+        return ShadowReplica(self._host, engine, self._version)
 
 
-class Copy:
+class ShadowReplica:
     """A shadow replica of the shard, which serves no clients.
 
     Attributes:
@@ -245,11 +245,11 @@ class Copy:
                 else:
                     self._host.charge(1)
                     check(self.engine.apply(entry))
-        except Inapplicable as e:
+        except InapplicableEntry as e:
             self.contradicted = not self._confirmed
             self._stop(f"{e}, at {batch.id}")
             return
-        except entries.Undecodable as e:
+        except entries.UndecodableBatch as e:
             raise SystemExit(f"log: at {batch.id} {e}") from e
         self.checksum = checksum(batch, self.checksum)
         self.id = batch.id

@@ -11,8 +11,8 @@ from functools import partial
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.topology import Shard, Topology
-from targets.control import ControlPath, fields
-from targets.replicated.cluster.view import ClusterView, with_moved
+from targets.control import ControlPath, parse_info_fields
+from targets.replicated.cluster.view import ClusterView, with_reassigned_nodes
 from targets.replicated.discovery import members
 from targets.replicated.replication_state import KnownTopology
 
@@ -95,7 +95,7 @@ class Membership:
         because its slots would have no owner."""
         shard = self._known.current.of_node(node)
         for other in () if shard is None else self._known.current.primaries:
-            if other != node and await self._control.answers(other):
+            if other != node and await self._control.is_responsive(other):
                 reply = str(await self._control.ask(other, "CLUSTER", "NODES"))
                 if any(m.slots and self._view.ids.get(m.id) == node for m in members(reply)):
                     raise EnvironmentFailed(
@@ -169,7 +169,7 @@ class Membership:
         await self._control.ask(node, "CLUSTER", "REPLICATE", primary_id)
         # Update the topology now: if the node were promoted before the next poll, its old shard
         # would seem to gain the slots.
-        self._known.current = with_moved(self._known.current, {node: shard})
+        self._known.current = with_reassigned_nodes(self._known.current, {node: shard})
         self._view.invalidate(node)
         await self._view.polling.now()
 
@@ -191,7 +191,7 @@ class Membership:
 
     async def sees_whole_cluster(self, node: str) -> bool:
         try:
-            info = fields(await self._control.ask(node, "CLUSTER", "INFO"))
+            info = parse_info_fields(await self._control.ask(node, "CLUSTER", "INFO"))
         except EnvironmentFailed:
             return False
         known = int(info.get("cluster_known_nodes", 0))

@@ -20,7 +20,7 @@ import redis.exceptions as rx
 from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.redis.client import Credentials
-from targets.control import ControlPath, fields
+from targets.control import ControlPath, parse_info_fields
 from targets.replicated.discovery import members
 
 # Atomic migration is done by the servers. In Valkey 9.0 and later the source starts it (`CLUSTER
@@ -28,7 +28,7 @@ from targets.replicated.discovery import members
 # until it is done or cancelled, so a failed import is still in progress. Replies are parsed
 # according to Redis' documentation and its `cluster_asm.c`.
 
-_ENDED = frozenset({"success", "failed", "canceled", "cancelled", "completed"})
+_FINAL_STATES = frozenset({"success", "failed", "canceled", "cancelled", "completed"})
 
 
 class AtomicMoves:
@@ -42,7 +42,7 @@ class AtomicMoves:
         """Start migrating slots to `target`, a (node, id) pair. Raises `EnvironmentFailed`."""
         node, id = target
         if self._imports is None:
-            info = fields(await self._control.ask(node, "INFO", "server"))
+            info = parse_info_fields(await self._control.ask(node, "INFO", "server"))
             self._imports = "valkey_version" not in info
         if self._imports:
             await self._control.ask(node, "CLUSTER", "MIGRATION", "IMPORT", first, last)
@@ -63,13 +63,15 @@ class AtomicMoves:
 
 def _has_ended(migration: Mapping[str, Any]) -> bool:
     will_retry = migration["state"] == "failed" and migration.get("operation") == "import"
-    return migration["state"] in _ENDED and not will_retry
+    return migration["state"] in _FINAL_STATES and not will_retry
 
 
 SLOTS_AT_ONCE, LANES, KEYS_AT_ONCE, MIGRATE_MS = 500, 10, 100, 2000
-SLOTS_FIRST = 50  # a small first batch, so that clients see a migration early on a slow machine
+FIRST_BATCH_SLOTS = (
+    50  # a small first batch, so that clients see a migration early on a slow machine
+)
 KINDS = ("classic", "atomic", "abandoned")
-MANY = 1 << 30  # a key count that means all keys
+ALL_KEYS_COUNT = 1 << 30  # a key count that means all keys
 TRY_S, HALF_WAY_S = 0.1, 0.5
 
 
@@ -142,7 +144,7 @@ class Moves:
     async def _move(self, what: str, slots: range, source: str, target: str) -> None:
         remaining = slots
         while remaining:
-            batch_size = SLOTS_FIRST if remaining == slots else SLOTS_AT_ONCE
+            batch_size = FIRST_BATCH_SLOTS if remaining == slots else SLOTS_AT_ONCE
             batch = remaining if self._abandons else remaining[:batch_size]
             remaining = remaining[len(batch) :]
             while True:
@@ -159,25 +161,25 @@ class Moves:
     async def _move_some(self, batch: range, from_: tuple[str, str], to: tuple[str, str]) -> None:
         """Migrate the slots that the source still owns, in the order documented for SETSLOT."""
         (source, source_id), (target, target_id) = from_, to
-        own = await self._agreed(from_, to)
+        own = await self._check_primaries_agree(from_, to)
         slots = [slot for slot in batch if any(first <= slot <= last for first, last in own)]
-        await self._set(target, slots, "IMPORTING", source_id)
-        await self._set(source, slots, "MIGRATING", target_id)
+        await self._send_setslot(target, slots, "IMPORTING", source_id)
+        await self._send_setslot(source, slots, "MIGRATING", target_id)
         if self._abandons:
             await asyncio.sleep(HALF_WAY_S)  # clients create new keys at the target meanwhile
-            await self._set(target, slots, "STABLE")
-            await self._set(source, slots, "STABLE")
+            await self._send_setslot(target, slots, "STABLE")
+            await self._send_setslot(source, slots, "STABLE")
             return
         commands = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
         counts = await self._control.ask_all(source, *commands) if commands else []
         for slot, count in zip(slots, counts, strict=True):
             if count:
                 await self._migrate(slot, source, target)
-        await self._agreed(from_, to)
+        await self._check_primaries_agree(from_, to)
         for node in (target, source):
-            await self._set(node, slots, "NODE", target_id)
+            await self._send_setslot(node, slots, "NODE", target_id)
 
-    async def _agreed(self, *both: tuple[str, str]) -> Sequence[tuple[int, int]]:
+    async def _check_primaries_agree(self, *both: tuple[str, str]) -> Sequence[tuple[int, int]]:
         """Check that two primaries see each other as serving; return the first one's slots.
 
         Slots assigned to a partitioned primary that is then replaced would have no owner. Raises
@@ -195,7 +197,7 @@ class Moves:
             slots.append(known[id].slots)
         return slots[0]
 
-    async def _set(self, node: str, slots: Sequence[int], *how: str) -> None:
+    async def _send_setslot(self, node: str, slots: Sequence[int], *how: str) -> None:
         """Run CLUSTER SETSLOT for slots, over several connections.
 
         Valkey 8 and later replies to each command only after its replicas have acknowledged it.
@@ -208,19 +210,21 @@ class Moves:
         """Mark slots as stable on a node and set their owner. Raises `EnvironmentFailed`."""
         for start in range(0, len(slots), SLOTS_AT_ONCE):
             batch = slots[start : start + SLOTS_AT_ONCE]
-            await self._set(node, batch, "STABLE")
-            await self._set(node, batch, "NODE", owner_id)
+            await self._send_setslot(node, batch, "STABLE")
+            await self._send_setslot(node, batch, "NODE", owner_id)
 
-    async def gather(self, slot: int, source: str, owner: tuple[str, str]) -> None:
+    async def move_stray_keys(self, slot: int, source: str, owner: tuple[str, str]) -> None:
         """Move a slot's stray keys from `source` to its `owner`, a (node, id) pair.
 
         Keys that the owner already has are deleted from the source. Raises `EnvironmentFailed`.
         """
         target, owner_id = owner
         ask = self._control.ask
-        await self._set(source, [slot], "IMPORTING", owner_id)  # else it refuses to send them
+        await self._send_setslot(
+            source, [slot], "IMPORTING", owner_id
+        )  # else it refuses to send them
         try:
-            for key in await ask(source, "CLUSTER", "GETKEYSINSLOT", slot, MANY):
+            for key in await ask(source, "CLUSTER", "GETKEYSINSLOT", slot, ALL_KEYS_COUNT):
                 try:
                     await self._send(source, target, [key])
                 except EnvironmentFailed as e:
@@ -228,7 +232,7 @@ class Moves:
                         raise
                     await self._control.ask_all(source, ("ASKING",), ("DEL", key))
         finally:
-            await self._set(source, [slot], "STABLE")
+            await self._send_setslot(source, [slot], "STABLE")
 
     async def _migrate(self, slot: int, source: str, target: str) -> None:
         """Move the keys of a slot. A copy that an interrupted attempt has left is replaced."""

@@ -20,9 +20,9 @@ from targets.control import ControlPath
 from targets.replicated.cluster.moves import Moves
 from targets.replicated.discovery import Member
 
-LOOK_S = 0.5
-PATIENCE_NS = 5 * 10**9  # time that the cluster gets to find an owner by itself
-EVERY = frozenset(range(SLOTS))
+POLL_INTERVAL_S = 0.5
+REPAIR_GRACE_NS = 5 * 10**9  # time that the cluster gets to find an owner by itself
+ALL_SLOT_NUMBERS = frozenset(range(SLOTS))
 Missing = dict[str | None, dict[int, int]]
 Views = Mapping[str, Sequence[Member]]  # each node's CLUSTER NODES; empty without a reply
 
@@ -52,49 +52,53 @@ class SlotRepairs:
         # When each slot was first seen without its owner. The key is the node that does not know
         # the owner, or None if the slot has no owner at all.
         self._missing: Missing = {}
-        self._told = told
-        self._answered = False  # whether all nodes replied to the last poll
+        self._self_reports = told
+        self._all_replied = False  # whether all nodes replied to the last poll
         # (slot, node that may have its keys but does not own it).
         self._strays: list[tuple[int, str]] = []
 
     async def watch(self) -> None:
         """Poll and repair until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             with contextlib.suppress(EnvironmentFailed):  # the next poll retries
-                await self._look(await self._views())
+                await self._poll_and_repair(await self._views())
 
-    async def _look(self, views: Views) -> None:
-        self._told.update({node: _own(view) for node, view in views.items() if view})
-        last = {node: self._told[node] for node in views if node in self._told}
+    async def _poll_and_repair(self, views: Views) -> None:
+        self._self_reports.update(
+            {node: _myself_entry(view) for node, view in views.items() if view}
+        )
+        last = {node: self._self_reports[node] for node in views if node in self._self_reports}
         primaries = {n: last[n] for n, view in views.items() if view and _is_primary(last[n])}
         before, self._missing = self._missing, {}
         # A down node's last report still counts, because it will return or be replaced.
-        lost = self._due(before, None, EVERY - _slots(last.values()))
+        lost = self._slots_due_for_repair(before, None, ALL_SLOT_NUMBERS - _slots(last.values()))
         owners = _owners(last.values())
         unknown = {}
         for node in primaries:
             serving = {member.id for member in views[node] if member.serves}
             seen_owners = {slot: m.id for slot, m in _owners(views[node]).items()}
             wrong = (n for n, m in owners.items() if m.id in serving and seen_owners.get(n) != m.id)
-            unknown[node] = self._due(before, node, frozenset(wrong))
-        answered, self._answered = self._answered, all(views.values())
+            unknown[node] = self._slots_due_for_repair(before, node, frozenset(wrong))
+        answered, self._all_replied = self._all_replied, all(views.values())
         for node, due in unknown.items():
             if due:
-                await self._tell(node, due, {slot: owners[slot].id for slot in due})
-        if lost and answered and self._answered:
-            await self._give(lost, {node: m.id for node, m in primaries.items()})
+                await self._correct_node_view(node, due, {slot: owners[slot].id for slot in due})
+        if lost and answered and self._all_replied:
+            await self._assign_unowned_slots(lost, {node: m.id for node, m in primaries.items()})
         while self._strays:
-            await self._gather(*self._strays[-1], primaries)
+            await self._move_stray_keys(*self._strays[-1], primaries)
             self._strays.pop()
 
-    def _due(self, before: Missing, who: str | None, slots: frozenset[int]) -> list[int]:
+    def _slots_due_for_repair(
+        self, before: Missing, who: str | None, slots: frozenset[int]
+    ) -> list[int]:
         """Note which slots are missing now; return those that have been for long enough."""
         now, known = self._env.now(), before.get(who, {})
         self._missing[who] = {slot: known.get(slot, now) for slot in sorted(slots)}
-        return [s for s, since in self._missing[who].items() if now - since >= PATIENCE_NS]
+        return [s for s, since in self._missing[who].items() if now - since >= REPAIR_GRACE_NS]
 
-    def _note(self, who: str | None, slots: Sequence[int], node: str) -> None:
+    def _record_repair(self, who: str | None, slots: Sequence[int], node: str) -> None:
         since = min(self._missing[who][slot] for slot in slots)
         until = self._env.now()
         self.repairs.append(
@@ -103,7 +107,7 @@ class SlotRepairs:
             )
         )
 
-    async def _give(self, slots: Sequence[int], ids: Mapping[str, str]) -> None:
+    async def _assign_unowned_slots(self, slots: Sequence[int], ids: Mapping[str, str]) -> None:
         """Assign each slot to the primary with most of its keys, or else to its last owner.
 
         `ids` has the cluster ids of the primaries. Raises `EnvironmentFailed`.
@@ -120,26 +124,28 @@ class SlotRepairs:
             slots_by_owner.setdefault(owner, []).append(slot)
             self._strays += [(slot, node) for node in ids if node != owner and counts[node][slot]]
         for owner, owned_slots in slots_by_owner.items():
-            self._note(
+            self._record_repair(
                 None, owned_slots, owner
             )  # record first, because the repair may fail halfway
             await self._moves.assign(owner, owned_slots, ids[owner])
             await self._control.ask(owner, "CLUSTER", "BUMPEPOCH")
 
-    async def _gather(self, slot: int, node: str, primaries: Mapping[str, Member]) -> None:
+    async def _move_stray_keys(self, slot: int, node: str, primaries: Mapping[str, Member]) -> None:
         """Move a slot's stray keys from a node to the owner. Raises `EnvironmentFailed`."""
         owner = next((n for n, member in primaries.items() if slot in _slots([member])), None)
         if owner is None:
             raise EnvironmentFailed(f"no reachable primary owns slot {slot}")
         if owner != node:
-            await self._moves.gather(slot, node, (owner, primaries[owner].id))
+            await self._moves.move_stray_keys(slot, node, (owner, primaries[owner].id))
 
-    async def _tell(self, node: str, slots: Sequence[int], owners: Mapping[int, str]) -> None:
+    async def _correct_node_view(
+        self, node: str, slots: Sequence[int], owners: Mapping[int, str]
+    ) -> None:
         """Correct a node's view of who owns some slots. Raises `EnvironmentFailed`.
 
         A node left importing slots by an interrupted migration ignores their owner's gossip.
         """
-        self._note(node, slots, node)
+        self._record_repair(node, slots, node)
         for owner in dict.fromkeys(owners.values()):
             await self._moves.assign(node, [n for n in slots if owners[n] == owner], owner)
 
@@ -148,7 +154,7 @@ def _is_primary(member: Member) -> bool:
     return member.id == member.primary
 
 
-def _own(view: Sequence[Member]) -> Member:
+def _myself_entry(view: Sequence[Member]) -> Member:
     return next(member for member in view if "myself" in member.flags)
 
 

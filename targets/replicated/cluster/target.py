@@ -24,30 +24,30 @@ from harness.environments.protocol import CanAnnounce, CanStart, CanWipe, Enviro
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import NodeRole, SlotsRepaired
 from harness.host import Address
-from harness.inputs.addresses import shown
+from harness.inputs.addresses import format_server_address
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import Credentials, RedisConnection
 from harness.topology import Shard, Topology, split_slots
-from targets.control import POLL_S, fields, suppress_unless_refused
+from targets.control import POLL_S, parse_info_fields, suppress_unless_refused
 from targets.replicated.cluster.membership import READY_TIMEOUT_S, Membership
 from targets.replicated.cluster.moves import KINDS, Moves
 from targets.replicated.cluster.repair import SlotRepairs
 from targets.replicated.cluster.view import ClusterView, initial_topology
-from targets.replicated.discovery import AWAY, Member, cluster_nodes, members
-from targets.replicated.guides import ClusterGuide, Questions
-from targets.replicated.promises import OF_CLUSTER
+from targets.replicated.discovery import UNREACHABLE_FLAGS, Member, cluster_nodes, members
+from targets.replicated.guides import ClusterGuide, QueryCoalescer
+from targets.replicated.promises import CLUSTER_HUNTING
 from targets.replicated.vanilla import Vanilla
 
-FAILOVER_S = 15.0
-OWN: Mapping[str, str] = {
+FAILOVER_TIMEOUT_S = 15.0
+CLUSTER_TARGET_OPTIONS: Mapping[str, str] = {
     "shards": "number of shards; nodes are assigned to them round-robin [3]",
     "moves": "slot migration method: classic (SETSLOT and MIGRATE), atomic (Valkey 9.0, Redis "
     "8.4), or abandoned (a classic migration that stops halfway) [classic]",
 }
 BUS = "bus"  # the named port of the cluster bus
-TIMEOUT = "cluster-node-timeout"
+NODE_TIMEOUT_OPTION = "cluster-node-timeout"
 SHORT_TIMEOUTS = {
-    TIMEOUT: "1500",
+    NODE_TIMEOUT_OPTION: "1500",
     "cluster-allow-replica-migration": "no",  # nodes stay with their shard, also without slots
 }
 
@@ -61,9 +61,9 @@ class Cluster(Vanilla):
     ports = ("client", BUS)
     announce = True
     elects = True
-    hunting = OF_CLUSTER
+    hunting = CLUSTER_HUNTING
     usual_nodes = 6
-    settings = {**OWN, **Vanilla.settings}
+    settings = {**CLUSTER_TARGET_OPTIONS, **Vanilla.settings}
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         given = dict(options.options)
@@ -76,15 +76,16 @@ class Cluster(Vanilla):
             )
         if kind not in KINDS:
             raise UsageError(f"--option moves={kind}: choose from: {', '.join(KINDS)}")
-        if not given.get(TIMEOUT, "1").isdecimal():
+        if not given.get(NODE_TIMEOUT_OPTION, "1").isdecimal():
             raise UsageError(
-                f"--option {TIMEOUT}={given[TIMEOUT]}: expected a whole number of milliseconds"
+                f"--option {NODE_TIMEOUT_OPTION}={given[NODE_TIMEOUT_OPTION]}: expected a "
+                "whole number of milliseconds"
             )
         if starts:
             self._named_ports = _with_bus(self.name, env)
-        self._count = int(shards) if starts else 1
+        self._shard_count = int(shards) if starts else 1
         super().__init__(env, replace(options, options=given))
-        self._questions: dict[str, Questions] = {}  # clients' discovery queries, by host
+        self._questions: dict[str, QueryCoalescer] = {}  # clients' discovery queries, by host
         self._view = ClusterView(env, self.options.credentials, self._known)
         self._members = Membership(env, self.control, self._known, self._view, self._gossip_address)
         self._moves = Moves(
@@ -102,7 +103,7 @@ class Cluster(Vanilla):
             lambda: self._known.current,
             self._view.reports,
         )
-        self._watching: asyncio.Task[None] | None = None
+        self._repair_task: asyncio.Task[None] | None = None
         if starts and self.version.startswith(("Redis 5", "Redis 6")):
             raise UsageError(
                 f"target {self.name} requires Redis 7.0 or later, but found {self.version}"
@@ -117,10 +118,10 @@ class Cluster(Vanilla):
             Shard(
                 name=f"s{i + 1}",
                 slots=(slots,),
-                nodes=self.env.nodes[i :: self._count],
+                nodes=self.env.nodes[i :: self._shard_count],
                 primary=None,
             )
-            for i, slots in enumerate(split_slots(self._count))
+            for i, slots in enumerate(split_slots(self._shard_count))
         )
 
     @property
@@ -142,12 +143,12 @@ class Cluster(Vanilla):
             "A failover starts only after the primary has been unresponsive for "
             f"{self._timeout_ms} ms. For faster failovers, halve this timeout, at the risk of "
             f"replacing a primary that is only slow: {{options}}",
-            {TIMEOUT: self._timeout_ms // 2},
+            {NODE_TIMEOUT_OPTION: self._timeout_ms // 2},
         )
 
     @property
     def _timeout_ms(self) -> int:
-        return int(self._given.get(TIMEOUT, [SHORT_TIMEOUTS[TIMEOUT]])[0])
+        return int(self._given.get(NODE_TIMEOUT_OPTION, [SHORT_TIMEOUTS[NODE_TIMEOUT_OPTION]])[0])
 
     # --- starting and restarting
 
@@ -176,12 +177,14 @@ class Cluster(Vanilla):
             for node in self.env.nodes:
                 await self.starter.start(self.spec(node))
             for node in self.env.nodes:
-                await self.control.wait(node, self.control.answers, "is not ready", READY_TIMEOUT_S)
+                await self.control.wait(
+                    node, self.control.is_responsive, "is not ready", READY_TIMEOUT_S
+                )
             await self._members.create()
         await self.settle(READY_TIMEOUT_S)
         if self.starter is not None:
-            self._watching = asyncio.get_running_loop().create_task(self._repairs.watch())
-        info = fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
+            self._repair_task = asyncio.get_running_loop().create_task(self._repairs.watch())
+        info = parse_info_fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
         self._note_version(info)
         await self._note_settings()
 
@@ -201,7 +204,7 @@ class Cluster(Vanilla):
     async def restart(self, node: str) -> None:
         assert self.starter is not None
         await self.starter.start(self.spec(node))
-        await self.control.wait(node, self.control.answers, "is not ready", 10.0)
+        await self.control.wait(node, self.control.is_responsive, "is not ready", 10.0)
 
     # --- membership
 
@@ -271,18 +274,19 @@ class Cluster(Vanilla):
         found: dict[str, None] = {}
         for node in self.env.nodes if self.starter is None else ():
             for member in await self._view.members_seen_by(node):
-                if member.id not in self._view.ids and not AWAY & set(member.flags):
+                if member.id not in self._view.ids and not UNREACHABLE_FLAGS & set(member.flags):
                     found.setdefault(
-                        f"node {shown(member.address)} joined the cluster after the run started, "
+                        f"node {format_server_address(member.address)} joined the cluster "
+                        "after the run started, "
                         "and was not checked"
                     )
         return list(found)
 
     async def close(self) -> None:
-        if self._watching is not None:
-            self._watching.cancel()
+        if self._repair_task is not None:
+            self._repair_task.cancel()
             with contextlib.suppress(asyncio.CancelledError):  # any other error is a bug
-                await self._watching
+                await self._repair_task
         await self._moves.close()
         await self._view.close()
         await super().close()
@@ -300,7 +304,7 @@ class Cluster(Vanilla):
         def open_to(node: str) -> RedisConnection:
             return self.open_to(node, client_host)
 
-        queries = self._questions.setdefault(client_host, Questions())
+        queries = self._questions.setdefault(client_host, QueryCoalescer())
         return ClusterGuide(self.env.nodes, open_to, self._view.ids, self._node_at, queries)
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
@@ -333,11 +337,11 @@ class Cluster(Vanilla):
         old = self.primary_of(node)
         with suppress_unless_refused():
             await self.control.ask(node, "CLUSTER", "FAILOVER", *how)
-        deadline = self.env.now() + int(FAILOVER_S * 1e9)
+        deadline = self.env.now() + int(FAILOVER_TIMEOUT_S * 1e9)
         while self.primary_of(node) != node:
             if self.env.now() > deadline:
                 raise EnvironmentFailed(
-                    f"{node} did not become the primary within {FAILOVER_S:.0f} s"
+                    f"{node} did not become the primary within {FAILOVER_TIMEOUT_S:.0f} s"
                 )
             await asyncio.sleep(POLL_S)
             await self._view.polling.now()

@@ -14,7 +14,7 @@ from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.inputs.credentials import Credentials
 from harness.topology import SLOTS, Shard, Topology
-from targets.control import ControlPath, Refreshed
+from targets.control import ControlPath, PolledValue
 from targets.replicated.discovery import Member, members
 from targets.replicated.replication_state import KnownTopology
 
@@ -33,7 +33,7 @@ class ClusterView:
     def __init__(self, env: Environment, credentials: Credentials, known: KnownTopology) -> None:
         self.ids: dict[str, str] = {}
         self.reports: dict[str, Member] = {}
-        self.polling = Refreshed(env, self._query_reports, POLL_INTERVAL_NS)
+        self.polling = PolledValue(env, self._query_reports, POLL_INTERVAL_NS)
         self._env = env
         self._known = known
         self._control = ControlPath(env, credentials, keep=True)
@@ -53,7 +53,7 @@ class ClusterView:
     def invalidate(self, node: str) -> None:
         """Discard a node's last report and the queries in flight, after a change of its shard."""
         self.reports.pop(node, None)
-        self.polling.outdate()
+        self.polling.invalidate()
 
     async def members_seen_by(self, node: str) -> list[Member]:
         """Return a node's CLUSTER NODES; no members if it does not reply."""
@@ -78,7 +78,7 @@ class ClusterView:
 
         def apply() -> None:
             self.reports |= {n: m for n, m in zip(nodes, replies, strict=True) if m is not None}
-            self._known.current = as_told(self._known.current, self.reports)
+            self._known.current = apply_reports(self._known.current, self.reports)
 
         return apply
 
@@ -109,14 +109,14 @@ def initial_topology(members: Mapping[str, Member]) -> Topology:
     )
 
 
-def as_told(before: Topology, members: Mapping[str, Member]) -> Topology:
+def apply_reports(before: Topology, members: Mapping[str, Member]) -> Topology:
     """Return the topology according to each node's last report about itself.
 
     A replica belongs to the shard of the primary that it follows, because Redis can migrate
     replicas. Among competing claims to a shard or a slot, the newest epoch wins. An unclaimed slot
     stays with its last owner for as long as that shard has nodes.
     """
-    before = _followed(before, members)
+    before = _group_replicas_by_primary(before, members)
     owners: list[str | None] = [None] * SLOTS
     for shard in before.shards:
         for first, last in shard.slots:
@@ -139,7 +139,7 @@ def as_told(before: Topology, members: Mapping[str, Member]) -> Topology:
     return before if now == before.shards else Topology(now)
 
 
-def _followed(before: Topology, members: Mapping[str, Member]) -> Topology:
+def _group_replicas_by_primary(before: Topology, members: Mapping[str, Member]) -> Topology:
     """Return the topology with each replica in the shard of its primary."""
     by_id = {member.id: node for node, member in members.items()}
     homes = {node: shard.name for shard in before.shards for node in shard.nodes}
@@ -148,10 +148,10 @@ def _followed(before: Topology, members: Mapping[str, Member]) -> Topology:
         follows = by_id.get(members[node].primary) if node in members else None
         if follows is not None and homes.get(follows, home) != home:
             moved[node] = homes[follows]
-    return with_moved(before, moved) if moved else before
+    return with_reassigned_nodes(before, moved) if moved else before
 
 
-def with_moved(before: Topology, moved: Mapping[str, str]) -> Topology:
+def with_reassigned_nodes(before: Topology, moved: Mapping[str, str]) -> Topology:
     """Return the topology with some nodes in other shards. `moved`: the shard, by node."""
     shards = []
     for shard in before.shards:

@@ -6,7 +6,7 @@ import argparse
 from pathlib import Path
 
 from harness.host import Address, RealHost, run_real
-from targets.bugs import Logged, plant
+from targets.bugs import BugHitLogger, plant
 from targets.replicated.redis_model.bugs import BUGS
 from targets.replicated.redis_model.commands import COMMANDS
 from targets.replicated.redis_model.node import Node
@@ -56,7 +56,7 @@ def main() -> None:
         )
     host = RealHost(given.name, given.listen, peers, given.dir)
     if given.bug is not None:
-        plant(BUGS[given.bug], Logged(given.bug, host.log))
+        plant(BUGS[given.bug], BugHitLogger(given.bug, host.log))
 
     async def serve() -> None:
         await Node(host, settings, COMMANDS).run(given.replicaof)

@@ -15,7 +15,7 @@ BUGS = Bugs()
 LOST_ONE_IN = 50
 
 
-@BUGS.replaces(Primary, "reached")
+@BUGS.replaces(Primary, "count_replicas_at")
 def wait_counts_what_was_sent(right: Right, hit: Hit, primary: Primary, offset: int) -> int:
     """WAIT counts the replicas that a write was sent to, not the replicas that acknowledged it."""
     if right(primary, offset) < len(primary.feeds):

@@ -72,7 +72,7 @@ def _wait(node: Node, session: ReplicaSession, command: Command) -> None:
         session.reply(e, node.position())
         return
     if session.diverted is not None:  # within EXEC it does not wait
-        session.reply(node.primary.reached(session.written))
+        session.reply(node.primary.count_replicas_at(session.written))
         return
     reached = node.primary.wait(session, wanted, timeout_ms)
     if reached is None:

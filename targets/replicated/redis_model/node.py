@@ -18,7 +18,7 @@ from targets.engine.table import CommandSpec, find, merged, unknown, wrong_numbe
 from targets.replicated.redis_model.persistence import AppendOnlyFile
 from targets.replicated.redis_model.replication import Link, Primary, ReplicaSession, Stream
 from targets.replicated.redis_model.settings import Settings
-from targets.servers.session import Turns
+from targets.servers.session import SessionScheduler
 from targets.servers.statistics import Statistics
 from targets.servers.transactions import (
     ABORTED,
@@ -26,7 +26,7 @@ from targets.servers.transactions import (
     NESTED_WATCH,
     NOT_ALLOWED,
     Transactions,
-    discarded,
+    exec_abort_error,
 )
 
 READONLY = Error("READONLY You can't write against a read only replica.")
@@ -55,7 +55,7 @@ class Node:
         self.primary = Primary(self)
         self.transactions = Transactions(self.engine.keys)
         self.statistics = Statistics()
-        self.turns = Turns(host.spent_ns)
+        self.turns = SessionScheduler(host.spent_ns)
         self.port = 0
         self.committed = 0
         self.parked = 0
@@ -85,7 +85,7 @@ class Node:
             self.host.log("role: primary")
         else:
             self.link = Link(self, self.host.address(primary))
-        work = [self.primary.keep(self._settings.repl_ping_replica_period)]
+        work = [self.primary.heartbeat_loop(self._settings.repl_ping_replica_period)]
         if self._file is not None:
             work.append(self._file.every_second())
         await asyncio.gather(*work)
@@ -217,7 +217,7 @@ class Node:
                 error = no_multi or _NESTED.get(spec.name)
             if error is not None and command[0].upper() == b"EXEC":
                 self.transactions.end(session)
-                session.reply(discarded(error), self.position())
+                session.reply(exec_abort_error(error), self.position())
                 return
             if error is not None or (spec is not None and spec.name not in ("EXEC", "DISCARD")):
                 queued = self.transactions.queue(session, command, error)
@@ -250,7 +250,10 @@ class Node:
         wanted = self._settings.min_replicas_to_write
         if wanted:
             now = asyncio.get_running_loop().time()
-            if self.primary.healthy(self._settings.min_replicas_max_lag, now) < wanted:
+            if (
+                self.primary.count_healthy_replicas(self._settings.min_replicas_max_lag, now)
+                < wanted
+            ):
                 sometimes("a write was refused for want of replicas")
                 return NOREPLICAS
         return None
@@ -265,7 +268,7 @@ class Node:
             spec = find(self._table, command)
             own = None if spec is None else self._own.get(spec.name.encode())
             if own is not None:  # in a transaction
-                replies.append(session.divert(own.run, self, command))
+                replies.append(session.capture_reply(own.run, self, command))
                 continue
             context.deny = self.denied()  # REPLICAOF may be among them
             outcome = self.engine.execute(command, context)
@@ -288,7 +291,7 @@ class Node:
             sometimes("WATCH ended a transaction")
             session.reply(NIL_ARRAY, self.position())
         elif deny is not None and any(self._writes(command) for command in commands):
-            session.reply(discarded(deny), self.position())
+            session.reply(exec_abort_error(deny), self.position())
         else:
             replies = self.execute(session, commands)
             session.reply(replies, self.position())

@@ -80,15 +80,15 @@ class Stream:
         self.id = new_id()
         self.offset = 0
         self.before = ("", -1)  # the previous id, and the offset up to which it is valid
-        self._kept = bytearray()
+        self._backlog_buffer = bytearray()
         self._first = 1  # offset of the first byte in the backlog
 
     def add(self, data: bytes) -> None:
         self.offset += len(data)
-        self._kept += data
-        if len(self._kept) > 2 * BACKLOG_BYTES:
-            drop = len(self._kept) - BACKLOG_BYTES
-            del self._kept[:drop]
+        self._backlog_buffer += data
+        if len(self._backlog_buffer) > 2 * BACKLOG_BYTES:
+            drop = len(self._backlog_buffer) - BACKLOG_BYTES
+            del self._backlog_buffer[:drop]
             self._first += drop
 
     def since(self, stream_id: str, offset: int) -> bytes | None:
@@ -98,7 +98,7 @@ class Stream:
             return None
         if not self._first <= offset <= self.offset + 1:
             return None
-        return bytes(self._kept[offset - self._first :])
+        return bytes(self._backlog_buffer[offset - self._first :])
 
     def fork(self, new_id: str | None = None) -> None:
         """Switch to a new replication id. The old id stays valid up to the current offset."""
@@ -108,7 +108,7 @@ class Stream:
     def restart(self, stream_id: str, offset: int) -> None:
         """Replace the stream by another one, at an offset, with an empty backlog."""
         self.id, self.offset, self.before = stream_id, offset, ("", -1)
-        self._kept.clear()
+        self._backlog_buffer.clear()
         self._first = offset + 1
 
 
@@ -145,7 +145,7 @@ class Link:
     async def _follow(self) -> None:
         while True:
             try:
-                await self._once()
+                await self._sync_and_stream()
             except (OSError, EOFError, TimeoutError) as e:
                 self._node.host.log(f"replication: {type(e).__name__}: {e}")
             except Exception:  # what the primary sent can't be applied: end the process
@@ -160,7 +160,7 @@ class Link:
             self._writer.close()
             self._writer = None
 
-    async def _once(self) -> None:
+    async def _sync_and_stream(self) -> None:
         """Connect, synchronize, and apply the stream until the connection ends."""
         node = self._node
         self.state = "connecting"
@@ -212,7 +212,7 @@ class Link:
                 raise ValueError(f"the primary's stream: {parser.error}")
 
 
-class Waiting:
+class PendingWait:
     """A client that waits for replicas (WAIT)."""
 
     def __init__(
@@ -230,13 +230,13 @@ class Primary:
     def __init__(self, node: Owner) -> None:
         self._node = node
         self.feeds: dict[int, ReplicaState] = {}
-        self.waiting: dict[int, Waiting] = {}
+        self.waiting: dict[int, PendingWait] = {}
 
-    def reached(self, offset: int) -> int:
+    def count_replicas_at(self, offset: int) -> int:
         """Return how many replicas have acknowledged an offset."""
         return sum(feed.acknowledged >= offset for feed in self.feeds.values())
 
-    def healthy(self, max_lag_s: float, now: float) -> int:
+    def count_healthy_replicas(self, max_lag_s: float, now: float) -> int:
         """Return how many replicas have sent an acknowledgement in the last `max_lag_s` seconds."""
         return sum(now - feed.heard <= max_lag_s for feed in self.feeds.values())
 
@@ -272,28 +272,28 @@ class Primary:
 
     def wait(self, session: ReplicaSession, wanted: int, timeout_ms: int) -> int | None:
         """Return the reply to WAIT, or None if it is sent when replicas have acknowledged."""
-        reached = self.reached(session.written)
+        reached = self.count_replicas_at(session.written)
         if reached >= wanted:
             return reached
         timer = None
         if timeout_ms:
             loop = asyncio.get_running_loop()
             timer = loop.call_later(timeout_ms / 1000, self._time_out, session.number)
-        self.waiting[session.number] = Waiting(session, wanted, session.written, timer)
+        self.waiting[session.number] = PendingWait(session, wanted, session.written, timer)
         self._node.propagate([GETACK], lasting=False)
         return None
 
-    def _check(self, waiting: Waiting) -> None:
-        reached = self.reached(waiting.offset)
+    def _check(self, waiting: PendingWait) -> None:
+        reached = self.count_replicas_at(waiting.offset)
         if reached >= waiting.wanted:
             self._end(waiting, reached)
 
     def _time_out(self, number: int) -> None:
         sometimes("WAIT ended with fewer replicas than it wanted")
         waiting = self.waiting[number]
-        self._end(waiting, self.reached(waiting.offset))
+        self._end(waiting, self.count_replicas_at(waiting.offset))
 
-    def _end(self, waiting: Waiting, reply: Any) -> None:
+    def _end(self, waiting: PendingWait, reply: Any) -> None:
         self.forget(waiting.session)
         waiting.session.reply(reply)
         waiting.session.unblock()
@@ -315,7 +315,7 @@ class Primary:
             waiting.session.reply(UNBLOCKED)
             waiting.session.close()
 
-    async def keep(self, ping_s: float) -> None:
+    async def heartbeat_loop(self, ping_s: float) -> None:
         """Every `ping_s` seconds, ping the replicas or acknowledge to the primary.
 
         Also disconnects silent replicas. Never returns.

@@ -10,17 +10,17 @@ from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
 from harness.history.record import TargetInfo
 from harness.host import Host
-from harness.hunting import Hunting, Trial, Weakness
+from harness.hunting import Hunting, HuntScenario, Weakness
 from harness.inputs.search_path import python_command
 from harness.inputs.suggestions import Suggestion
-from targets.bugs import Planted
+from targets.bugs import ActiveBug
 from targets.replicated.operator import SYNCED, OperatorFailover
 from targets.replicated.promises import promise_under
 from targets.replicated.redis_model.bugs import BUGS
 from targets.replicated.redis_model.commands import COMMANDS
 from targets.replicated.redis_model.node import Node
 from targets.replicated.redis_model.settings import Settings
-from targets.servers.options import described
+from targets.servers.options import describe_options
 
 # Defaults that suit runs of seconds; vanilla servers get the same two.
 SHORT_RUNS = {"repl-ping-replica-period": "1", "min-replicas-max-lag": "2"}
@@ -30,10 +30,21 @@ LOST_IN_FAILOVERS = frozenset(
     {"linearizable", "set", "ttl", "queue", "fencing", "exclusive", "counter"}
 )
 # The properties that hold even if writes are lost.
-KEPT = frozenset({"copies", "replies", "waited", "converged", "recovers", "coverage"})
+GUARANTEED_CHECKS = frozenset({"copies", "replies", "waited", "converged", "recovers", "coverage"})
 # The faults that stop its processes.
-ENDS = frozenset({"kill", "cut-and-kill", "pause-and-kill", "restart", "power", "power-all",
-                  "full-disk", "failing-sync", "unreadable-disk"})  # fmt: skip
+TERMINATING_FAULTS = frozenset(
+    {
+        "kill",
+        "cut-and-kill",
+        "pause-and-kill",
+        "restart",
+        "power",
+        "power-all",
+        "full-disk",
+        "failing-sync",
+        "unreadable-disk",
+    }
+)
 
 
 class RedisModel(OperatorFailover):
@@ -42,18 +53,29 @@ class RedisModel(OperatorFailover):
     name = "redis-model"
     version = "model of Redis 7.0"
     alarms: Sequence[str] = ("Traceback (most recent call last)",)
-    settings: Mapping[str, str] = described(Settings)
-    bugs = BUGS.described()
+    settings: Mapping[str, str] = describe_options(Settings)
+    bugs = BUGS.descriptions()
     promise_under = staticmethod(promise_under)
     hunting = Hunting(
-        workloads=("register", "rw-register", "wait", "set", "ttl", "list-append", "queue",
-                   "replica-reads", "wait", "lock", "counter"),
+        workloads=(
+            "register",
+            "rw-register",
+            "wait",
+            "set",
+            "ttl",
+            "list-append",
+            "queue",
+            "replica-reads",
+            "wait",
+            "lock",
+            "counter",
+        ),
         trials=(
-            Trial(nemesis="partition,failover", broken=LOST_IN_FAILOVERS),
-            Trial(nemesis="slow-disk,power-all"),
-            Trial(nemesis="partition-one,reset"),
-            Trial(nemesis="failover,reset", broken=LOST_IN_FAILOVERS),
-            Trial(nemesis="slow-disk,power"),
+            HuntScenario(nemesis="partition,failover", broken=LOST_IN_FAILOVERS),
+            HuntScenario(nemesis="slow-disk,power-all"),
+            HuntScenario(nemesis="partition-one,reset"),
+            HuntScenario(nemesis="failover,reset", broken=LOST_IN_FAILOVERS),
+            HuntScenario(nemesis="slow-disk,power"),
         ),
         options={"appendonly": "yes", "appendfsync": "always"},
         domains={
@@ -66,12 +88,17 @@ class RedisModel(OperatorFailover):
         # It has neither COMMAND nor SUBSCRIBE.
         lacks=frozenset({"commands", "dialogues", "messages"}),
         weaknesses=(
-            Weakness(faults=frozenset({"failover"}), keeps=KEPT),
-            Weakness(faults=ENDS, keeps=KEPT, unless={"appendonly": "yes"}),
-            Weakness(faults=frozenset({"power", "power-all"}), keeps=KEPT,
-                     unless={"appendonly": "yes", "appendfsync": "always"}),
+            Weakness(faults=frozenset({"failover"}), keeps=GUARANTEED_CHECKS),
+            Weakness(
+                faults=TERMINATING_FAULTS, keeps=GUARANTEED_CHECKS, unless={"appendonly": "yes"}
+            ),
+            Weakness(
+                faults=frozenset({"power", "power-all"}),
+                keeps=GUARANTEED_CHECKS,
+                unless={"appendonly": "yes", "appendfsync": "always"},
+            ),
         ),
-    )  # fmt: skip
+    )
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
@@ -82,7 +109,7 @@ class RedisModel(OperatorFailover):
         for flag, value in (("binary", options.binary), ("password", options.credentials.password)):
             if value:
                 raise UsageError(f"--{flag} is not supported by target redis-model")
-        self._planted = Planted(BUGS, options.bug, simulated=env.simulated)
+        self._planted = ActiveBug(BUGS, options.bug, simulated=env.simulated)
         self._python = sys.executable
         self._simulated: dict[str, Node] = {}
         if isinstance(self.starter, Remote):

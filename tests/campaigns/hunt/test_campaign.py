@@ -32,7 +32,7 @@ class Listener:
         self.groups.append(group.what)
 
 
-class Scripted(ThreadPoolExecutor):
+class ScriptedExecutor(ThreadPoolExecutor):
     """Returns a scripted outcome for each run after a random delay."""
 
     def __init__(self, count: int, answer: Callable[[Spec], Outcome], seed: int = 0) -> None:
@@ -50,7 +50,7 @@ class Scripted(ThreadPoolExecutor):
         return super().submit(run)
 
 
-class Counting:
+class SeedOnlyGenerator:
     """Generates specifications that differ only in their seeds."""
 
     seed = 0
@@ -84,8 +84,8 @@ def hunt(
         asked = {"runs": 30, "shrinks": False, **asked}
         found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, **asked))
     folder.mkdir(exist_ok=True)
-    with Scripted(count, answer, seed) as executor:
-        return Hunt(found, folder, Counting(), Listener()).run(
+    with ScriptedExecutor(count, answer, seed) as executor:
+        return Hunt(found, folder, SeedOnlyGenerator(), Listener()).run(
             Executor(executor.submit, lambda: count)
         )
 
@@ -109,7 +109,7 @@ def test_hunt_is_independent_of_worker_count_and_completion_order(tmp_path: Path
     assert many.exit_code == 1
 
 
-def failing(*signatures: Signature, with_ids: bool = True):
+def fail_with_signatures(*signatures: Signature, with_ids: bool = True):
     """Return a function that fails successive runs with these signatures."""
 
     def answer(spec: Spec) -> Outcome:
@@ -136,7 +136,7 @@ ABORTED = Signature(claim="linearizable", id="aborted-read", kind=UNEXPLAINED)
 
 def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
     crashes = [Signature(claim="crashes", id="crash", kind="crash", cause=c) for c in "ab"]
-    answer = failing(AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED, *crashes)
+    answer = fail_with_signatures(AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED, *crashes)
     found = hunt(tmp_path, answer=answer, runs=12)
     assert {group.folder: group.times for group in found.groups} == {
         "linearizable-lost-write": 4, "linearizable-duplicated-write": 2,
@@ -147,13 +147,13 @@ def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
 def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
     """c9740fa9 wrote no ids, and had one group for each kind."""
     signatures = AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED
-    before = hunt(tmp_path, answer=failing(*signatures, with_ids=False), runs=8)
+    before = hunt(tmp_path, answer=fail_with_signatures(*signatures, with_ids=False), runs=8)
     stored = json.loads((tmp_path / STATE.name).read_text())
     stored["asked"]["runs"] = 16
     for group in stored["groups"]:
         del group["id"], group["cause"], group["by_kind"]
     (tmp_path / STATE.name).write_text(json.dumps(stored))
-    after = hunt(tmp_path, answer=failing(*signatures), found=STATE.read(tmp_path))
+    after = hunt(tmp_path, answer=fail_with_signatures(*signatures), found=STATE.read(tmp_path))
     assert "linearizable-no-order-of-the-operations-explains-the-answers" in {
         group.folder for group in before.groups
     }
@@ -164,7 +164,9 @@ def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
     assert len({group.what for group in after.groups}) == 3
 
 
-def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -> dict[int, object]:
+def run_guided_hunt(
+    folder: Path, count: int, runs: int, reaches: bool = True, **given
+) -> dict[int, object]:
     """Hunt with the real generator, treating each fault as a coverage mark. Return the runs by
     number.
     """
@@ -174,7 +176,7 @@ def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -
 
     folder.mkdir(exist_ok=True)
     found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, runs=runs))
-    with Scripted(count, answer, count) as executor:
+    with ScriptedExecutor(count, answer, count) as executor:
         Hunt(
             found,
             folder,
@@ -186,15 +188,17 @@ def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -
 
 
 def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_a_break(tmp_path) -> None:
-    alone = guided(tmp_path / "alone", 1, 160)
-    assert guided(tmp_path / "many", 30, 160) == alone
-    guided(tmp_path / "resumed", 5, 120)
-    assert guided(tmp_path / "resumed", 3, 160) == alone
-    assert guided(tmp_path / "blind", 1, 160, reaches=False) != alone
+    alone = run_guided_hunt(tmp_path / "alone", 1, 160)
+    assert run_guided_hunt(tmp_path / "many", 30, 160) == alone
+    run_guided_hunt(tmp_path / "resumed", 5, 120)
+    assert run_guided_hunt(tmp_path / "resumed", 3, 160) == alone
+    assert run_guided_hunt(tmp_path / "blind", 1, 160, reaches=False) != alone
 
 
 def test_guided_runs_are_deterministic_when_last_scenarios_are_rejected(tmp_path: Path) -> None:
-    assert guided(tmp_path / "many", 64, 70, nodes=1) == guided(tmp_path / "one", 1, 70, nodes=1)
+    assert run_guided_hunt(tmp_path / "many", 64, 70, nodes=1) == run_guided_hunt(
+        tmp_path / "one", 1, 70, nodes=1
+    )
 
 
 def test_a_hunt_that_was_killed_goes_on_and_loses_nothing(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from harness import Client, Database
 from harness.campaigns.hunt.generator import SpecGenerator
 from harness.environments.protocol import ProcessSpec
 from harness.errors import UsageError
-from harness.hunting import hunting_of
+from harness.hunting import hunt_config_of
 from harness.nemesis import catalogue
 from harness.registry import names
 from harness.running.assembly import assemble
@@ -23,7 +23,7 @@ FIRST = 110  # Enough specifications to include all the scenarios that a hunt tr
 WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
-def drawn(target: str, count: int, **given: Any) -> list[Spec]:
+def generate_specs(target: str, count: int, **given: Any) -> list[Spec]:
     draws = SpecGenerator(target, 1, given)
     return [draws.next() for _ in range(count)]
 
@@ -31,17 +31,17 @@ def drawn(target: str, count: int, **given: Any) -> list[Spec]:
 @functools.cache
 def many(target: str) -> list[Spec]:
     """Return the first `MANY` draws without fixed settings; tests share them."""
-    return drawn(target, MANY)
+    return generate_specs(target, MANY)
 
 
-def possible(target: str) -> set[str]:
+def possible_faults(target: str) -> set[str]:
     """Return the faults that some simulated shards of a target can have."""
     several = {"shards": "3"} if target == "memorydb" else {}
     found = set()
     for options in ({}, several):
         spec = Spec(target=target, environment="simulated", nodes=6, options=options)
         parts = assemble(spec, Path("/nonexistent"))
-        every = catalogue.every()
+        every = catalogue.all_faults()
         found |= {f.name for f in every if f.available(parts.target, parts.env) is None}
     return found
 
@@ -51,12 +51,12 @@ def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
     target: str, tmp_path: Path
 ) -> None:
     specs = many(target)
-    assert {spec.workload for spec in specs} == WORKLOADS - hunting_of(target).lacks
+    assert {spec.workload for spec in specs} == WORKLOADS - hunt_config_of(target).lacks
     assert {name for spec in specs for name in spec.nemesis.split(",")} == {
-        *possible(target),
+        *possible_faults(target),
         "all",
     }
-    domains = hunting_of(target).domains
+    domains = hunt_config_of(target).domains
     values = {(name, value) for spec in specs for name, value in spec.options.items()}
     assert values >= {(name, value) for name, its in domains.items() for value in its}
     for spec in specs:
@@ -68,7 +68,7 @@ def test_every_workload_meets_strong_faults_first() -> None:
     pairs = [(spec.workload, spec.nemesis) for spec in many("memorydb")[:FIRST]]
     assert set(pairs[: len(WORKLOADS)]) == {(w, "cut-and-kill") for w in WORKLOADS}
     suited = {
-        (w, trial.nemesis) for trial in hunting_of("memorydb").trials for w in trial.workloads
+        (w, trial.nemesis) for trial in hunt_config_of("memorydb").trials for w in trial.workloads
     }
     assert suited <= set(pairs)
 
@@ -76,7 +76,7 @@ def test_every_workload_meets_strong_faults_first() -> None:
 def test_bound_applies_only_to_its_own_scenario() -> None:
     bounded = [spec for spec in many("memorydb") if spec.max_unavailable_s is not None]
     trials = [
-        trial for trial in hunting_of("memorydb").trials if "max_unavailable_s" in trial.bounds
+        trial for trial in hunt_config_of("memorydb").trials if "max_unavailable_s" in trial.bounds
     ]
     assert len(bounded) > len(trials)
     assert {spec.nemesis for spec in bounded} == {trial.nemesis for trial in trials}
@@ -85,11 +85,13 @@ def test_bound_applies_only_to_its_own_scenario() -> None:
     }
     assert {(spec.nodes, len(spec.options)) for spec in bounded} == {(None, 3)}
     for given in ({"nodes": 2}, {"workload": "queue"}, {"environment": "local"}):
-        assert all(spec.max_unavailable_s is None for spec in drawn("memorydb", 60, **given))
+        assert all(
+            spec.max_unavailable_s is None for spec in generate_specs("memorydb", 60, **given)
+        )
 
 
 def test_default_length_runs_keep_time_scaled_scenarios() -> None:
-    specs = drawn("memorydb", 50, require_ok=1)
+    specs = generate_specs("memorydb", 50, require_ok=1)
     assert ("register", "ambush,failover") in {(spec.workload, spec.nemesis) for spec in specs}
     assert {spec.time_limit_s for spec in specs} == {12}
 
@@ -111,15 +113,15 @@ def test_simulated_runs_are_short() -> None:
     ids=str,
 )
 def test_slow_scenarios_get_a_longer_time_limit(given: dict[str, Any]) -> None:
-    assert {spec.time_limit_s for spec in drawn("memorydb", 5, **given)} == {12}
+    assert {spec.time_limit_s for spec in generate_specs("memorydb", 5, **given)} == {12}
 
 
 def test_all_leaves_real_servers_time_to_elect() -> None:
-    assert drawn("sentinel", 1, environment="local", nemesis="all")[0].interval_s is None
+    assert generate_specs("sentinel", 1, environment="local", nemesis="all")[0].interval_s is None
 
 
 def test_same_seed_generates_the_same_specs() -> None:
-    assert drawn("memorydb", 60) == many("memorydb")[:60]
+    assert generate_specs("memorydb", 60) == many("memorydb")[:60]
     other = SpecGenerator("memorydb", 2)
     others = [other.next().nemesis for _ in range(FIRST + 10)]
     assert others != [spec.nemesis for spec in many("memorydb")[: FIRST + 10]]
@@ -133,16 +135,16 @@ def test_no_two_partitions_share_a_cycle() -> None:
 
 def test_only_the_faults_of_a_trial_go_beyond_the_tolerance() -> None:
     assert any(spec.beyond_tolerance for spec in many("memorydb")[:FIRST])
-    others = drawn("memorydb", FIRST, nemesis="wipe,damage")
+    others = generate_specs("memorydb", FIRST, nemesis="wipe,damage")
     assert not any(spec.beyond_tolerance for spec in others)
 
 
 def test_explicit_options_are_not_randomized() -> None:
     given = {"workload": "queue", "time_limit_s": 5.0, "options": {"snapshots": "33"}}
-    for spec in drawn("memorydb", 40, **given):
+    for spec in generate_specs("memorydb", 40, **given):
         assert (spec.workload, spec.time_limit_s) == ("queue", 5)
         assert spec.options["snapshots"] == "33"
-    for spec in drawn("memorydb", 40, nemesis="kill"):
+    for spec in generate_specs("memorydb", 40, nemesis="kill"):
         assert spec.nemesis == "kill"
 
 
@@ -150,7 +152,7 @@ def test_a_target_that_can_not_be_run_is_refused() -> None:
     with pytest.raises(UsageError, match="cannot be simulated"):
         SpecGenerator("redis", 0)
     with pytest.raises(UsageError, match="needs at least two shards"):
-        drawn("memorydb", 1, nemesis="move-slots", options={"shards": "1"})
+        generate_specs("memorydb", 1, nemesis="move-slots", options={"shards": "1"})
 
 
 class WithoutClients(Database):
@@ -165,20 +167,22 @@ class Store(WithoutClients):
 
 
 def test_a_database_is_hunted_with_the_workloads_that_it_has_clients_for() -> None:
-    specs = drawn(f"{__name__}:Store", 30, environment="local")
+    specs = generate_specs(f"{__name__}:Store", 30, environment="local")
     assert {spec.workload for spec in specs} == {"list-append", "register"}
     assert {(spec.keys, spec.value_size) for spec in specs} == {(None, None)}
     with pytest.raises(UsageError, match="no client for any registered workload"):
-        drawn(f"{__name__}:WithoutClients", 1, environment="local")
+        generate_specs(f"{__name__}:WithoutClients", 1, environment="local")
 
 
 def test_target_declares_its_expected_failures() -> None:
     synced = {"appendonly": "yes", "appendfsync": "always"}
-    breaks = hunting_of("redis-model").breaks
+    breaks = hunt_config_of("redis-model").fails_by_design
     assert breaks("linearizable", ["reset", "failover"], synced)
     assert not breaks("copies", ["failover"], synced)
     assert not breaks("linearizable", ["kill", "power"], synced)
     assert breaks("queue", ["kill"], {})
     assert not breaks("queue", ["kill"], {"appendonly": "yes"})
     assert breaks("queue", ["power"], {"appendonly": "yes"})
-    assert not hunting_of("memorydb").breaks("linearizable", ["failover", "power-all"], {})
+    assert not hunt_config_of("memorydb").fails_by_design(
+        "linearizable", ["failover", "power-all"], {}
+    )

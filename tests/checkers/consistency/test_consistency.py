@@ -135,7 +135,7 @@ def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
     assert {model for model, its in judged.items() if its.valid is True} == holding
     assert why in judged["causal-memory"].why
     assert all(judged[model].why for model in judged.keys() - holding)
-    assert {model: its.valid for model, its in sessions.judge_all().items()}.items() >= {
+    assert {model: its.valid for model, its in sessions.check_all_models().items()}.items() >= {
         model: its.valid for model, its in judged.items()
     }.items()
 

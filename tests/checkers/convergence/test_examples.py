@@ -10,7 +10,7 @@ import pytest
 from harness.checkers import convergence
 from harness.checkers.budget import BudgetExceeded
 from harness.checkers.history_files import model_matching
-from harness.checkers.history_files.check import Reading
+from harness.checkers.history_files.check import HistoryFileOptions
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history import History, Op
@@ -162,7 +162,7 @@ def test_a_lost_element_refutes_an_undecided_linearizable_set(
 
     monkeypatch.setattr(model_matching, "check_model", check_model)
     path = Path(written(tmp_path, "add", [1]))
-    assert model_matching.check_all(path, Reading(model="all")).verdict.valid is False
+    assert model_matching.check_all(path, HistoryFileOptions(model="all")).verdict.valid is False
 
 
 def test_a_table_with_keys_is_explained_and_drawn(

@@ -7,7 +7,7 @@ import pytest
 from harness.checkers.datatypes import bank
 from harness.checkers.datatypes import set as claim
 from harness.checkers.datatypes.bank import ListedTransfers
-from tests.support.claims import one_by_one
+from tests.support.claims import sequential_history
 
 
 def transfer(number: int, type: str = "ok", moved: int = 1) -> tuple:
@@ -36,7 +36,7 @@ def test_each_transfer_is_listed_if_it_took_effect(
     rows: list[tuple], final: list[int], kind: str | None
 ) -> None:
     last = (0, {"transfers": final})
-    verdict = ListedTransfers().check(one_by_one(*rows, final=[last]))
+    verdict = ListedTransfers().check(sequential_history(*rows, final=[last]))
     assert verdict.valid is (kind is None)
     assert list(verdict.evidence.get("violations", {})) == ([] if kind is None else [kind])
 
@@ -68,6 +68,6 @@ def test_the_list_determines_the_order_and_the_balances(
 ) -> None:
     last = (0, rows[-1][3][1])
     claim = bank.ListedTransfers({0: 10, 1: 10})
-    verdict = claim.check(one_by_one(*rows, final=[last]))
+    verdict = claim.check(sequential_history(*rows, final=[last]))
     assert verdict.valid is (kind is None)
     assert list(verdict.evidence.get("violations", {})) == ([] if kind is None else [kind])

@@ -9,7 +9,7 @@ import pytest
 from harness.checkers.datatypes import counter as claim
 from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.verdict import Verdict
-from tests.support.claims import Row, one_by_one, overlapping
+from tests.support.claims import Row, overlapping, sequential_history
 
 
 def add(amount: int, after: int | None = None, type: str = "ok") -> tuple:
@@ -21,7 +21,7 @@ def total(n: int) -> tuple:
 
 
 def judge(*rows: tuple, final: int) -> Verdict:
-    return CounterAccounting().check(one_by_one(*rows, final=[(0, final)]))
+    return CounterAccounting().check(sequential_history(*rows, final=[(0, final)]))
 
 
 @pytest.mark.parametrize("final", [3, 8])

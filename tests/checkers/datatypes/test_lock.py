@@ -8,7 +8,7 @@ import pytest
 
 from harness.checkers.datatypes import lock as claim
 from harness.checkers.datatypes.lock import FencingTokens, LinearizableLeases, MutualExclusion
-from tests.support.claims import Row, one_by_one, overlapping
+from tests.support.claims import Row, overlapping, sequential_history
 
 LEASE_MS = 100
 
@@ -18,7 +18,9 @@ def acquire(owner: int, token: int | None) -> tuple:
 
 
 def tokens(*rows: tuple, last: int | None) -> Any:
-    return FencingTokens().check(one_by_one(*rows, final=None if last is None else [(0, last)]))
+    return FencingTokens().check(
+        sequential_history(*rows, final=None if last is None else [(0, last)])
+    )
 
 
 def test_increasing_tokens_are_valid() -> None:

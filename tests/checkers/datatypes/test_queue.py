@@ -9,7 +9,7 @@ import pytest
 from harness.checkers.datatypes import queue as claim
 from harness.checkers.datatypes.queue import QueueAccounting
 from harness.checkers.verdict import Verdict
-from tests.support.claims import Row, one_by_one, overlapping
+from tests.support.claims import Row, overlapping, sequential_history
 
 
 def push(value: int, length: int | None = None, type: str = "ok") -> tuple:
@@ -21,7 +21,7 @@ def pop(value: int | None, type: str = "ok") -> tuple:
 
 
 def judge(*rows: tuple, left: list[int]) -> Verdict:
-    return QueueAccounting().check(one_by_one(*rows, final=[(0, left)]))
+    return QueueAccounting().check(sequential_history(*rows, final=[(0, left)]))
 
 
 def test_a_queue_without_losses_is_valid() -> None:
@@ -86,7 +86,7 @@ def test_overlapping_pushes_may_be_popped_in_any_order() -> None:
 
 
 def test_a_queue_without_final_reads_is_unknown() -> None:
-    unread = QueueAccounting().check(one_by_one(push(1), pop(1), final=[(9, [])]))
+    unread = QueueAccounting().check(sequential_history(push(1), pop(1), final=[(9, [])]))
     assert unread.valid == "unknown"
-    assert QueueAccounting().check(one_by_one(push(1), pop(1))).valid == "unknown"
-    assert QueueAccounting().check(one_by_one(push(1), pop(1), pop(1))).valid is False
+    assert QueueAccounting().check(sequential_history(push(1), pop(1))).valid == "unknown"
+    assert QueueAccounting().check(sequential_history(push(1), pop(1), pop(1))).valid is False

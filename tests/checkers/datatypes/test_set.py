@@ -9,7 +9,7 @@ import pytest
 from harness.checkers.datatypes import set as claim
 from harness.checkers.datatypes.set import SetAccounting
 from harness.checkers.verdict import Verdict
-from tests.support.claims import Row, one_by_one, overlapping
+from tests.support.claims import Row, overlapping, sequential_history
 
 
 def added(value: int, type: str = "ok", *, new: bool = True) -> tuple:
@@ -21,7 +21,7 @@ def seen(*values: int) -> tuple:
 
 
 def judge(*rows: tuple, final: list | None) -> Verdict:
-    return SetAccounting().check(one_by_one(*rows, final=final))
+    return SetAccounting().check(sequential_history(*rows, final=final))
 
 
 def test_a_set_without_losses_is_valid() -> None:
@@ -77,19 +77,19 @@ def test_a_read_that_overlaps_the_add_is_not_stale() -> None:
 
 
 def test_a_final_read_at_a_demoted_node_is_ignored() -> None:
-    ops = one_by_one(added(1), final=[(0, [1]), (0, [])])
+    ops = sequential_history(added(1), final=[(0, [1]), (0, [])])
     ops.history[-1].role = "replica"
     assert SetAccounting().check(ops).valid is True
-    ops = one_by_one(added(1), final=[(0, [1]), (0, [])])
+    ops = sequential_history(added(1), final=[(0, [1]), (0, [])])
     ops.history[-1].role = ops.history[-3].role = "replica"
     assert SetAccounting().check(ops).valid == "unknown"
 
 
 def test_where_demoted_nodes_must_refuse_their_answers_count() -> None:
-    ops = one_by_one(added(1), seen(), final=[(0, [1])])
+    ops = sequential_history(added(1), seen(), final=[(0, [1])])
     ops.history[3].role = "replica"
     assert SetAccounting().check(ops).valid is True
-    ops = one_by_one(added(1), seen(), final=[(0, [1])])
+    ops = sequential_history(added(1), seen(), final=[(0, [1])])
     ops.history[3].role, ops.fenced = "replica", True
     assert SetAccounting().check(ops).valid is False
 
@@ -130,7 +130,7 @@ def test_an_element_that_is_said_to_be_absent_is_missing() -> None:
 def test_a_violation_that_one_check_ignores_is_reported_by_another() -> None:
     """Element 2 was read, but its add was not acknowledged, and it is lost."""
     rows = [added(1), added(2, "info"), seen(1, 2)]
-    recorded = one_by_one(*rows, final=[(0, [1])])
+    recorded = sequential_history(*rows, final=[(0, [1])])
     assert SetAccounting(without=claim.READ_ONLY).check(recorded).valid is True
     others = SetAccounting(without=claim.KINDS - claim.READ_ONLY, judged=False).check(recorded)
     assert (others.valid, others.judged) == (False, False)

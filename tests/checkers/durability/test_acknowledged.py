@@ -10,8 +10,8 @@ from harness.checkers.verdict import Verdict
 from harness.models.register import CasRegister
 from harness.redis.bindings.register import RedisRegister
 from harness.workloads.base import WorkloadOptions
-from tests.support.claims import one_by_one, record
-from tests.support.judged import judge
+from tests.support.check_history import judge
+from tests.support.claims import record, sequential_history
 
 
 def write(value: int, type: str = "ok") -> tuple:
@@ -48,13 +48,13 @@ def test_reads_of_unacknowledged_writes_are_ignored(case: str) -> None:
     rows, last, valid, exposed = CASES[case]
     register = RedisRegister(WorkloadOptions(nodes=("n1", "n2"), concurrency=5))
     claim = AcknowledgedOnly(Linearizable(CasRegister()), register)
-    verdict: Verdict = claim.check(one_by_one(*rows, final=[(0, last)]))
+    verdict: Verdict = claim.check(sequential_history(*rows, final=[(0, last)]))
     assert (verdict.valid, verdict.evidence["exposed"]) == (valid, exposed), verdict.why
 
 
 @pytest.mark.parametrize(("concern", "judged"), [("none", True), ("wait=1", False)])
 def test_full_linearizability_is_still_measured(concern: str, judged: bool) -> None:
-    lost = one_by_one(write(1), write(2, "info"), read(2), final=[(0, 1)])
+    lost = sequential_history(write(1), write(2, "info"), read(2), final=[(0, 1)])
     of = record(workload="register", write_concern=concern)
     claims = judge(lost, of).claims
     assert (claims["linearizable"].valid, claims["linearizable"].judged) == (False, judged)
@@ -177,12 +177,12 @@ def test_the_decisive_checks_of_each_workload(workload: str) -> None:
     seen, last, lost, claims = OF_WORKLOADS[workload]
     of = record(workload=workload, write_concern="wait=2")
     final = None if last is ... else [(0, last)]
-    results = judge(one_by_one(*seen, final=final), of)
+    results = judge(sequential_history(*seen, final=final), of)
     assert results.claims["linearizable"].valid is False, results.claims["linearizable"].why
     assert results.claims["linearizable"].judged is False
     for claim in claims:
         assert results.claims[claim].valid is not False, results.claims[claim].why
-    results = judge(one_by_one(*lost, final=final), of)
+    results = judge(sequential_history(*lost, final=final), of)
     for claim in claims:
         assert results.claims[claim].valid is False, results.claims[claim].why
 
@@ -191,7 +191,7 @@ def test_a_read_of_a_list_is_judged_by_the_rest_of_it() -> None:
     """It shows an element that nobody acknowledged, and lacks one that was."""
     of = record(workload="sessions", write_concern="wait=2")
     stale = [append(1, 1), append(2, 2, "info"), append(3, 2), listed(1, 2)]
-    verdict = judge(one_by_one(*stale, final=[(0, [1, 3])]), of).claims["acknowledged"]
+    verdict = judge(sequential_history(*stale, final=[(0, [1, 3])]), of).claims["acknowledged"]
     assert verdict.valid is False, verdict.why
 
 
@@ -204,7 +204,7 @@ def test_an_element_is_confirmed_by_an_acknowledged_one_behind_it() -> None:
         txn("read", "ok", ["r", 0, [1, 2, 3]]),
         txn("read", "ok", ["r", 0, [1, 3]]),
     ]
-    verdict = judge(one_by_one(*rows), of).claims["acknowledged"]
+    verdict = judge(sequential_history(*rows), of).claims["acknowledged"]
     assert verdict.valid is False, verdict.why
 
 
@@ -216,6 +216,6 @@ def test_a_transaction_is_confirmed_as_a_whole() -> None:
         txn("txn", "ok", ["append", 0, 3]),
         txn("read", "ok", ["r", 0, [1, 3]], ["r", 1, [2]], ["r", 2, []]),
     ]
-    verdict = judge(one_by_one(*rows), of).claims["acknowledged"]
+    verdict = judge(sequential_history(*rows), of).claims["acknowledged"]
     assert verdict.valid is True, verdict.why
     assert verdict.evidence["exposed"] == 0

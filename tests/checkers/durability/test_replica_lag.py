@@ -11,15 +11,22 @@ from msgspec.structs import replace
 
 from harness import pipeline
 from harness.history import History
-from harness.history.events import FaultBegan, FaultEnded, LagSeen, Primaries, What, operations
-from harness.history.record import Asked, Plan, PlannedFault
+from harness.history.events import (
+    EventPayload,
+    FaultBegan,
+    FaultEnded,
+    LagSeen,
+    Primaries,
+    operations,
+)
+from harness.history.record import Plan, PlannedFault, ResolvedSpec
 from harness.history.recorded import Recorded
 from harness.results import Run
 from harness.spec import Spec
 from tests.checkers.test_scope import found, read, write
 from tests.support.claims import MS, overlapping
 
-Timed = tuple[int, What]  # at a time in ms
+Timed = tuple[int, EventPayload]  # at a time in ms
 
 
 def at_risk(*events: Timed, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)) -> list[int]:
@@ -31,7 +38,7 @@ def at_risk(*events: Timed, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)
     ops = list(run.history)
     for ms, what in [*events, (21_000, Primaries(changes=changes))]:
         ops += operations(what, None, len(ops), ms * MS)
-    record = replace(run.record, volatile="no AOF", asked=Asked(harms={"kill": ["memory"]}))
+    record = replace(run.record, volatile="no AOF", asked=ResolvedSpec(harms={"kill": ["memory"]}))
     return [each.at_risk for each in found(Recorded(History(ops), record)).failovers]
 
 

@@ -23,13 +23,13 @@ from harness.history.events import (
     Alarm,
     Crashed,
     Ended,
+    EventPayload,
     FaultBegan,
     FaultEnded,
     ProcessEnded,
-    What,
     operations,
 )
-from harness.history.record import Asked, Promise, Results
+from harness.history.record import Promise, ResolvedSpec, Results
 from harness.history.recorded import Recorded
 from harness.host import Host
 from harness.judging.gate import Gate, KnownFailure
@@ -45,7 +45,7 @@ DID = {"full-disk": DISK, "power": {"nodes": ["n1"]}, "damage": {"process": "n1"
 HARMS = {**{kind: ["disks", "memory"] for kind in DID}, "kill": ["memory"], "slow-disk": ["disks"]}
 
 
-def run_with(*events: tuple[int, What], **under: Promise) -> Recorded:
+def run_with(*events: tuple[int, EventPayload], **under: Promise) -> Recorded:
     """Return a run with events, each at a time in seconds."""
     ops = [
         op
@@ -54,10 +54,10 @@ def run_with(*events: tuple[int, What], **under: Promise) -> Recorded:
     ]
     made = record(fault_commands={"shoot": "begin=a;heal=b;probe=c"})
     promised = {kind.replace("_", "-"): promise for kind, promise in under.items()}
-    return Recorded(History(ops), replace(made, asked=Asked(harms=HARMS, under=promised)))
+    return Recorded(History(ops), replace(made, asked=ResolvedSpec(harms=HARMS, under=promised)))
 
 
-def fault(kind: str, **effect: Any) -> list[tuple[int, What]]:
+def fault(kind: str, **effect: Any) -> list[tuple[int, EventPayload]]:
     """Return a fault from 10 s to 20 s."""
     began = FaultBegan(fault=kind, did=DID.get(kind, {}))
     return [(10, began), (20, FaultEnded(fault=kind, effective=True, effect=effect))]
@@ -108,7 +108,7 @@ def test_a_deliberate_panic_on_a_failing_disk_is_no_violation() -> None:
     panic = replace(crash("assertion", 30), quote=quote)
     aborted = ProcessEnded(process="n1", code=-6, what="ended by itself with code -6")
 
-    def valid(event: What) -> object:
+    def valid(event: EventPayload) -> object:
         return Crashes().check(run_with(*fault("full-disk"), (60, event), full_disk=BINDS)).valid
 
     assert valid(panic) == valid(aborted) == "unknown"
@@ -138,7 +138,7 @@ def test_an_exit_on_a_failing_disk_needs_a_promise() -> None:
 )
 def test_runs_of_earlier_releases(code: int | None, line: str, alarm: str, id: str | None) -> None:
     what = f"ended by itself with code {code}: {line}"
-    events: list[What] = [ProcessEnded(process="n1", code=code, what=what)] if code else []
+    events: list[EventPayload] = [ProcessEnded(process="n1", code=code, what=what)] if code else []
     events += [Alarm(process="n1", what=f"logged {alarm!r}")] if alarm else []
     recorded = run_with(*((60, each) for each in events))
     verdict = Crashes().check(recorded)

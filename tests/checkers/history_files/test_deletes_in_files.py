@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import zstandard
 
-from harness.checkers.history_files.check import Reading, check_file
+from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.history_files.model_matching import check_all
 from tests.cli.test_check import jsonl, txn
 
@@ -28,11 +28,11 @@ ENCODINGS: dict[str, Callable[[str], bytes]] = {
 def test_deletes_are_found_in_the_decoded_text(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
     path.write_bytes(ENCODINGS[name](jsonl(*(txn(0, step) for step in STEPS))))
-    assert check_file(path, Reading(model="serializable")).verdict.valid is True
-    assert check_all(path, Reading(model="all")).verdict.valid is True
+    assert check_file(path, HistoryFileOptions(model="serializable")).verdict.valid is True
+    assert check_all(path, HistoryFileOptions(model="all")).verdict.valid is True
 
 
 def test_groups_are_detected_if_transactions_begin_with_a_delete(tmp_path: Path) -> None:
     path = tmp_path / "grouped.json"
     path.write_text(jsonl((0, "ok", "txn", [7, [["delete", 1, None], ["w", 2, 1], ["r", 2, 1]]])))
-    assert check_file(path, Reading(model="serializable")).verdict.valid is True
+    assert check_file(path, HistoryFileOptions(model="serializable")).verdict.valid is True

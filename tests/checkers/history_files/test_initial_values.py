@@ -16,7 +16,7 @@ from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
 from harness.models.transactions import Transactions
 from tests.checkers.isolation.definitions import drawn, history
-from tests.cli.test_check import checked, jsonl, txn
+from tests.cli.test_check import jsonl, run_check, txn
 from tests.support.exploration import seeds
 
 LISTED = '{"1": 10, "b": 20}'
@@ -53,7 +53,7 @@ def test_each_key_begins_with_its_own_value(
         text, options = operations(form, ("r", 1, 10), ("r", "b", 20), ("r", "c", 0), *more)
         path.write_text(text)
         report = ["--explain", "--report", str(tmp_path / "report.html")]
-        return checked(path, capsys, "--model", model, "--initial", "0", *options, *report)
+        return run_check(path, capsys, "--model", model, "--initial", "0", *options, *report)
 
     assert result(("w", 1, 20), ("r", 1, 20))[0] == 0
     assert result(("w", 1, 11), ("w", 1, 10), ("r", 1, 10))[0] == 0
@@ -71,7 +71,7 @@ def test_the_hint_names_the_option_that_fits(
 ) -> None:
     path = tmp_path / "h.json"
     path.write_text(operations("keys", ("r", 1, 10), ("r", "b", second))[0])
-    assert f"as {option}\n" in checked(path, capsys, "--model", model, "--independent")[1]
+    assert f"as {option}\n" in run_check(path, capsys, "--model", model, "--independent")[1]
 
 
 @pytest.mark.parametrize("model", ["counter", "pn-counter", "all"])
@@ -82,7 +82,7 @@ def test_values_come_from_a_file_and_unused_keys_are_reported(
     path.write_text(jsonl((0, "ok", "add", ["a", 1]), (0, "ok", "read", ["a", 6])))
     values.write_text('{"a": 5, "typo": 1}', encoding="utf-16")
     options = ["--model", model, "--independent", "--initial-per-key", str(values)]
-    code, output = checked(path, capsys, *options)
+    code, output = run_check(path, capsys, *options)
     assert code == 0
     assert "not in the history: typo; the history has a" in output
 
@@ -108,7 +108,7 @@ def test_unsupported_uses_are_errors(
 ) -> None:  # fmt: skip
     path = tmp_path / "h.json"
     path.write_text(jsonl(operation))
-    code, output = checked(path, capsys, "--model", model, "--initial-per-key", values)
+    code, output = run_check(path, capsys, "--model", model, "--initial-per-key", values)
     assert code == 254
     assert error in output
 

@@ -8,7 +8,7 @@ import pytest
 
 from harness.checkers.budget import BudgetExceeded
 from harness.checkers.history_files import model_matching
-from harness.checkers.history_files.check import Reading
+from harness.checkers.history_files.check import HistoryFileOptions
 from harness.checkers.verdict import UNKNOWN, Verdict
 from tests.cli.test_check import jsonl
 
@@ -26,8 +26,10 @@ def judged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *undecided: str) -> 
         return check(subject, model, meter)
 
     monkeypatch.setattr(model_matching, "check_model", check_model)
-    monkeypatch.setattr(model_matching._Fitting, "_consistency", lambda *_, **__: {})
-    return model_matching.check_all(path, Reading(model="all", seconds=300)).verdict
+    monkeypatch.setattr(
+        model_matching._ModelMatcher, "_check_consistency_models", lambda *_, **__: {}
+    )
+    return model_matching.check_all(path, HistoryFileOptions(model="all", seconds=300)).verdict
 
 
 def test_none_holds_only_if_all_were_refuted(

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.history_files.check import Checked, Reading, check_file
+from harness.checkers.history_files.check import FileCheckResult, HistoryFileOptions, check_file
 from harness.checkers.history_files.orders import BEGINS, COMMITS, SnapshotIsolation, orders
 from harness.models.base import INCONSISTENT
 from harness.models.transactions import Transactions
@@ -45,8 +45,8 @@ def recorded(path: Path, seed: int, processes: int, count: int, *, stale: bool =
     ))  # fmt: skip
 
 
-def checked(path: Path, model: str) -> Checked:
-    return check_file(path, Reading(model=model, nil_is_a_value=True))
+def checked(path: Path, model: str) -> FileCheckResult:
+    return check_file(path, HistoryFileOptions(model=model, nil_is_a_value=True))
 
 
 @pytest.mark.parametrize("seed", seeds(6))

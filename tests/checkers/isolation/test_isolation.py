@@ -12,10 +12,10 @@ import pytest
 from msgspec.structs import replace
 
 from harness.checkers import isolation, linearizability
-from harness.checkers.budget import BudgetExceeded, limited
+from harness.checkers.budget import BudgetExceeded, enforce_limits
 from harness.checkers.isolation import LEVELS, checker
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.levels import implied
+from harness.checkers.isolation.levels import implied_levels
 from harness.cli import run_command
 from harness.formats import FORMATS
 from harness.history import History, Op
@@ -370,8 +370,8 @@ def test_a_verdict_names_the_strongest_valid_and_weakest_violated_levels() -> No
         if verdict.valid is not False:
             continue
         valid = valid_at(made)
-        strongest = {a for a in valid if not any(a in implied(b) for b in valid - {a})}
-        weakest = {a for a in ALL - valid if {*implied(a)} - valid == {a}}
+        strongest = {a for a in valid if not any(a in implied_levels(b) for b in valid - {a})}
+        weakest = {a for a in ALL - valid if {*implied_levels(a)} - valid == {a}}
         assert {*verdict.evidence["holds"]} == strongest
         assert {*verdict.evidence["broken"]} == weakest
         assert all(level in verdict.why for level in (*strongest, *(weakest if valid else ())))
@@ -481,7 +481,7 @@ def test_an_order_that_nothing_shows_is_found() -> None:
 
 def test_a_search_for_an_order_can_be_interrupted() -> None:
     levels = Levels(hidden_order(5000).pairs())
-    with pytest.raises(BudgetExceeded), limited(0.01, None):
+    with pytest.raises(BudgetExceeded), enforce_limits(0.01, None):
         levels.verdict("serializable")
 
 

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from harness.checkers.consistency import MODELS
-from harness.checkers.consistency.checker import RepeatedSessions, Sessions
+from harness.checkers.consistency.checker import RepeatedValueSessions, Sessions
 from harness.checkers.isolation import LEVELS
-from harness.checkers.isolation.levels import forbidden
+from harness.checkers.isolation.levels import forbidden_anomalies
 from harness.checkers.isolation.observed import transaction
 from harness.checkers.isolation.repeats import RepeatedLevels, make_unique
 from harness.checkers.verdict import UNKNOWN
@@ -94,10 +94,12 @@ def compare_consistency_models(seeds: range) -> Counter[Any]:
     verdicts: Counter[Any] = Counter()
     for seed in seeds:
         made = replicas.generate(seed)
-        unique = Sessions(Recorded(made).pairs, keyed=True).judge_all()
+        unique = Sessions(Recorded(made).pairs, keyed=True).check_all_models()
         for op in made:
             op.value = [op.value[0], merged(op.value[1], 2 + seed % 4)]
-        repeated = RepeatedSessions(Recorded(made).pairs, keyed=True, initial=None, why="repeated")
+        repeated = RepeatedValueSessions(
+            Recorded(made).pairs, keyed=True, initial=None, why="repeated"
+        )
         for model in MODELS:
             valid = repeated.judge(model).valid
             verdicts[valid] += 1
@@ -128,7 +130,7 @@ def test_a_lost_update_is_found_if_both_write_the_same_value(
     path.write_text("\n".join(lines.splitlines() if timed else lines.splitlines()[1::2]))
     for level in ["all", *(name for name, its in LEVELS.items() if timed or not its.timed)]:
         found = checked(path, level, capsys)
-        if level == "all" or "lost-update" in forbidden(level):
+        if level == "all" or "lost-update" in forbidden_anomalies(level):
             assert (found["verdict"], found["witnesses"][0]["id"]) == ("invalid", "lost-update")
         else:
             assert found["verdict"] == "valid", level

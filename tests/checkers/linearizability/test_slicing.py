@@ -15,7 +15,7 @@ from harness.history import History, Op
 from harness.history.columns import freeze
 from harness.models.base import INCONSISTENT
 from harness.redis.resp import to_resp2
-from targets.engine.models.sequential import CommandModel, _texts
+from targets.engine.models.sequential import CommandModel, _decode_reply
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 
@@ -34,7 +34,7 @@ def executed(model: CommandModel, sent) -> list[Entry]:
     engine, entries = PythonEngine(), []
     for i, (f, words) in enumerate(sent):
         outcome = engine.execute(tuple(map(str.encode, words)), Context(0, random.Random(0)))
-        reply = freeze(model.reply_of(words, _texts(to_resp2(outcome.reply))))
+        reply = freeze(model.reply_of(words, _decode_reply(to_resp2(outcome.reply))))
         entries.append(Entry(f, (words, reply), True, 2 * i, 2 * i + 3))
     return entries
 

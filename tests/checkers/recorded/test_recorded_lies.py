@@ -22,8 +22,8 @@ from harness.checkers.durability.wait import WaitDurability
 from harness.checkers.linearizability import checker
 from harness.history.recorded import Recorded
 from harness.results import Run
-from harness.running.resolving import make_workload, promises_of
-from harness.spec import Spec, World
+from harness.running.resolving import make_workload, recorded_guarantees
+from harness.spec import SimulatorConfig, Spec
 from tests.checkers.recorded.lies import KINDS, OF_WORKLOADS, told, without_answers
 from tests.checkers.recorded.oracle import ORACLES, explained
 from tests.support.exploration import seeds
@@ -31,7 +31,7 @@ from tests.support.exploration import seeds
 SAMPLE, SOAK = 12, 200
 A_RUN = 100  # lies about one run
 # Operations take long enough to overlap.
-WORLD = World(low_ns=500_000, high_ns=5_000_000)
+WORLD = SimulatorConfig(low_ns=500_000, high_ns=5_000_000)
 WORKLOADS = sorted([*ORACLES, "commands"])
 # The oracle does not know how long clients wait, and in which order they came.
 # The oracle knows nothing of operations that failed, which `aborts` is about.
@@ -71,7 +71,11 @@ def violated(recorded: Recorded) -> str | None:
     as no lie is in the log, and so is the counterexample, which takes longer than the verdict."""
     record = recorded.record
     workload = make_workload(
-        record.spec, record.nodes, record.target, record.prefix, promises=promises_of(record)
+        record.spec,
+        record.nodes,
+        record.target,
+        record.prefix,
+        promises=recorded_guarantees(record),
     )
     claims = {**workload.claims(), "waited": WaitDurability([], [])}
     for name in sorted(claims.keys() - UNJUDGED, key=lambda name: name == "linearizable"):

@@ -16,14 +16,14 @@ from harness.environments.preload.control import STATE_DIR, Counters, Machine
 from harness.environments.shell import LocalShell
 
 
-class Nothing(random.Random):
+class DropUnsynced(random.Random):
     """Makes a power loss discard every unsynced change."""
 
     def choice(self, seq):
         return seq[0]
 
 
-class Bench:
+class PreloadedDisk:
     def __init__(self, folder: Path) -> None:
         self.data = folder
         self.bypassed: tuple[str, ...] = ()  # bypasses reported at the last power loss
@@ -49,7 +49,7 @@ class Bench:
         cache, files = power.parse_inspection(
             asyncio.run(shell.run(power.inspect_script(data))), renames_write=ext4
         )
-        loss = power.loss(data, cache, files, rng or Nothing())
+        loss = power.loss(data, cache, files, rng or DropUnsynced())
         asyncio.run(shell.run(loss.script))
         self.bypassed = loss.bypassed
         return self.files()
@@ -60,7 +60,7 @@ class Bench:
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Bench:
+def bench(tmp_path: Path) -> PreloadedDisk:
     if sys.platform != "linux":
         pytest.skip("the library is for Linux")
-    return Bench(tmp_path / "a disk")
+    return PreloadedDisk(tmp_path / "a disk")

@@ -19,7 +19,7 @@ from harness.environments.preload.machines import Preloading
 from harness.environments.processes import Processes
 from harness.environments.protocol import EnvironmentOptions
 from tests.conftest import require
-from tests.environments.preload.conftest import Bench, Nothing
+from tests.environments.preload.conftest import DropUnsynced, PreloadedDisk
 from tests.support.exploration import seeds
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux")
@@ -58,7 +58,7 @@ def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 def cut_after(
-    bench: Bench, program: str, steps: str
+    bench: PreloadedDisk, program: str, steps: str
 ) -> tuple[dict[str, bytes], dict[str, bytes], str]:
     """Return the files before and after a power loss, and the reasons of a bypass."""
     shutil.rmtree(bench.data)
@@ -70,14 +70,14 @@ def cut_after(
     return bench.files(), bench.cut(), "; ".join(bench.bypassed)
 
 
-def test_a_change_without_a_sync_is_undone(bench: Bench, program: str) -> None:
+def test_a_change_without_a_sync_is_undone(bench: PreloadedDisk, program: str) -> None:
     for steps in UNSYNCED:
         changed, left, bypassed = cut_after(bench, program, f"listen {steps}")
         assert changed != BEFORE, steps
         assert (left, bypassed) == (BEFORE, ""), steps
 
 
-def test_random_calls_keep_what_was_synced_last(bench: Bench, program: str) -> None:
+def test_random_calls_keep_what_was_synced_last(bench: PreloadedDisk, program: str) -> None:
     for rng in map(random.Random, seeds(6)):
         steps = [rng.choice(OPENS), rng.choice(DUPS), *rng.sample(WRITES, 2), rng.choice(SYNCS)]
         synced, left, bypassed = cut_after(bench, program, " ".join(["listen", *steps]))
@@ -86,7 +86,7 @@ def test_random_calls_keep_what_was_synced_last(bench: Bench, program: str) -> N
         assert cut_after(bench, program, " ".join(["listen", *steps]))[1:] == (synced, ""), steps
 
 
-def test_synced_changes_stay(bench: Bench, program: str) -> None:
+def test_synced_changes_stay(bench: PreloadedDisk, program: str) -> None:
     for steps in (
         "open-dsync write",
         "tmpfile write link-temporary fsync",
@@ -96,13 +96,13 @@ def test_synced_changes_stay(bench: Bench, program: str) -> None:
         assert (left, bypassed) == (changed, ""), steps
 
 
-def test_a_stream_that_seeks_back_overwrites(bench: Bench, program: str) -> None:
+def test_a_stream_that_seeks_back_overwrites(bench: PreloadedDisk, program: str) -> None:
     for how in ("fseek", "rewind", "fsetpos"):
         left = cut_after(bench, program, f"fopen-anew fgetpos fwrite fsync {how} fprintf")[1]
         assert left["a"] == b"XY", how
 
 
-def test_a_temporary_file_loses_what_it_has_not_synced(bench: Bench, program: str) -> None:
+def test_a_temporary_file_loses_what_it_has_not_synced(bench: PreloadedDisk, program: str) -> None:
     for how in ("mkstemp", "mkostemp", "mkstemps", "mkostemps"):
         found = cut_after(bench, program, f"{how} write rename-temporary sync-folder")
         assert found[1:] == (BEFORE | {"a": b""}, ""), how
@@ -127,7 +127,7 @@ BYPASSES = {
 
 
 def test_after_a_bypass_nothing_is_undone_and_the_reason_is_given(
-    bench: Bench, program: str
+    bench: PreloadedDisk, program: str
 ) -> None:
     for steps, reason in BYPASSES.items():
         changed, left, bypassed = cut_after(bench, program, steps)
@@ -135,7 +135,9 @@ def test_after_a_bypass_nothing_is_undone_and_the_reason_is_given(
         assert left == changed, steps
 
 
-def test_io_uring_is_a_bypass_unless_it_only_serves_epoll(bench: Bench, program: str) -> None:
+def test_io_uring_is_a_bypass_unless_it_only_serves_epoll(
+    bench: PreloadedDisk, program: str
+) -> None:
     if bench.run(program, "ring-epoll_ctl"):
         pytest.skip("this kernel refuses io_uring")
     assert cut_after(bench, program, "ring-epoll_ctl listen open write")[1:] == (BEFORE, "")
@@ -143,21 +145,21 @@ def test_io_uring_is_a_bypass_unless_it_only_serves_epoll(bench: Bench, program:
         assert "io_uring" in cut_after(bench, program, steps)[2], steps
 
 
-def test_a_direct_sync_is_remembered_after_a_power_loss(bench: Bench, program: str) -> None:
+def test_a_direct_sync_is_remembered_after_a_power_loss(bench: PreloadedDisk, program: str) -> None:
     cut_after(bench, program, "listen open raw-fsync")
     bench.run(program, "open-append", "write", "raw-fsync")  # before it listens
     assert bench.cut()["a"] == b"aaaaXY"
     assert bench.bypassed
 
 
-def test_a_renamed_folder_is_no_bypass(bench: Bench) -> None:
+def test_a_renamed_folder_is_no_bypass(bench: PreloadedDisk) -> None:
     (bench.data / "old").mkdir()
     (bench.data / "old" / "a").write_bytes(b"a")
     bench.python("os.rename('old/', 'new')\nopen('new/a', 'ab', 0).write(b'lost')")
     assert (bench.cut(), bench.bypassed) == ({"new/a": b"a"}, ())
 
 
-def test_a_file_that_was_open_before_the_run_began_is_no_bypass(bench: Bench) -> None:
+def test_a_file_that_was_open_before_the_run_began_is_no_bypass(bench: PreloadedDisk) -> None:
     begin = bench.machine.script("begin")
     bench.python(f"f = open('a', 'ab', 0)\nf.write(b'a')\nos.system({begin!r})\nf.write(b'lost')")
     assert (bench.cut(), bench.bypassed) == ({"a": b"a"}, ())
@@ -165,7 +167,7 @@ def test_a_file_that_was_open_before_the_run_began_is_no_bypass(bench: Bench) ->
 
 def test_a_bit_that_a_fault_flips_is_no_bypass(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
-    bench = Bench(tmp_path / "data" / "az1")
+    bench = PreloadedDisk(tmp_path / "data" / "az1")
     (bench.data / "a").write_bytes(b"aaaa")
     os.utime(bench.data / "a", (1, 1))
     bench.python("")
@@ -174,19 +176,19 @@ def test_a_bit_that_a_fault_flips_is_no_bypass(tmp_path: Path) -> None:
     assert not bench.bypassed
 
 
-def test_a_file_that_the_harness_writes_is_no_bypass(bench: Bench) -> None:
+def test_a_file_that_the_harness_writes_is_no_bypass(bench: PreloadedDisk) -> None:
     bench.python("")
     (bench.data / "password.conf").write_bytes(b"x")
     data = str(bench.data)
     listed = subprocess.check_output(["sh", "-c", power.inspect_script(data)], text=True)
-    assert power.loss(data, *power.parse_inspection(listed), Nothing()).bypassed
+    assert power.loss(data, *power.parse_inspection(listed), DropUnsynced()).bypassed
     assert not power.loss(
-        data, *power.parse_inspection(listed), Nothing(), {"password.conf"}
+        data, *power.parse_inspection(listed), DropUnsynced(), {"password.conf"}
     ).bypassed
 
 
 def test_without_the_filter_a_server_that_never_syncs_is_suspected(
-    bench: Bench, program: str
+    bench: PreloadedDisk, program: str
 ) -> None:
     env = Preloading()
     env.given = EnvironmentOptions(nodes=1, run_dir=bench.data)

@@ -19,7 +19,7 @@ import pytest
 from harness.redis.binaries import find_server
 from tests.conftest import require, server
 from tests.environments.conftest import harness
-from tests.environments.preload.conftest import Bench
+from tests.environments.preload.conftest import PreloadedDisk
 from tests.support.live import Redis, redis_server
 
 HOUR_NS = 3600 * 10**9
@@ -52,7 +52,7 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     return argv[-1]
 
 
-def test_one_library_serves_glibc_and_musl(bench: Bench, program: str) -> None:
+def test_one_library_serves_glibc_and_musl(bench: PreloadedDisk, program: str) -> None:
     (bench.data / "old").write_bytes(b"x" * 50)
     bench.order("jump", 24 * HOUR_NS)
     read, error, now, written = map(int, bench.run(program).split())
@@ -68,7 +68,7 @@ def test_one_library_serves_glibc_and_musl(bench: Bench, program: str) -> None:
     assert bench.order().failed_reads == 1
 
 
-def test_full_disk_accepts_writes_that_need_no_space(bench: Bench) -> None:
+def test_full_disk_accepts_writes_that_need_no_space(bench: PreloadedDisk) -> None:
     (bench.data / "f").write_bytes(b"abc")
     bench.order("write", 1)
     code = """
@@ -84,7 +84,7 @@ for grows in (lambda: os.write(fd, b'zz'), lambda: os.pwrite(fd, b'z', 3), lambd
     assert bench.files() == {"f": b"xyc"}
 
 
-def test_a_sync_that_stalls_ends_with_the_fault(bench: Bench) -> None:
+def test_a_sync_that_stalls_ends_with_the_fault(bench: PreloadedDisk) -> None:
     bench.order("slow", 600_000)
     argv = [sys.executable, "-c", "import os; os.fsync(os.open('f', os.O_RDWR | os.O_CREAT))"]
     with subprocess.Popen(argv, env=bench.env, cwd=bench.data) as process:
@@ -96,13 +96,13 @@ def test_a_sync_that_stalls_ends_with_the_fault(bench: Bench) -> None:
         assert process.wait(30) == 0
 
 
-def ahead(bench: Bench) -> tuple[float, float]:
+def ahead(bench: PreloadedDisk) -> tuple[float, float]:
     """Return by how many seconds the clocks of a process are, at least."""
     wall, monotonic = json.loads(bench.python("print([time.time(), time.monotonic()])"))
     return wall - time.time_ns() / 1e9, monotonic - time.monotonic()
 
 
-def test_the_wall_clock_jumps_alone_and_both_drift(bench: Bench) -> None:
+def test_the_wall_clock_jumps_alone_and_both_drift(bench: PreloadedDisk) -> None:
     bench.order("jump", -HOUR_NS)
     assert ahead(bench) == (pytest.approx(-3600, abs=30), pytest.approx(0, abs=30))
     bench.order("drift", 10**10)
@@ -116,7 +116,7 @@ def test_the_wall_clock_jumps_alone_and_both_drift(bench: Bench) -> None:
     bench.python("import threading\ntime.sleep(0.01)\nthreading.Event().wait(0.01)")
 
 
-def test_a_monotonic_clock_never_goes_back(bench: Bench) -> None:
+def test_a_monotonic_clock_never_goes_back(bench: PreloadedDisk) -> None:
     code = """
 import os, time
 print(flush=True)

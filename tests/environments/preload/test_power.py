@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.environments.preload.conftest import Bench
+from tests.environments.preload.conftest import PreloadedDisk
 from tests.support.exploration import amount
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux")
@@ -91,7 +91,7 @@ class Model:
             self.lines.append(f"os.rename({name!r}, {other!r})")
 
 
-def is_left_of(content: bytes, file: File) -> bool:
+def is_valid_after_power_loss(content: bytes, file: File) -> bool:
     """Return whether each byte is one that the file had there since its last sync, and none is
     missing that it had all the time."""
     had = (
@@ -107,21 +107,22 @@ def test_files_after_power_loss_match_the_model(calls, seed: int | None) -> None
     for call in calls:
         model.call(*call)
     with tempfile.TemporaryDirectory() as folder:
-        bench = Bench(Path(folder) / "data")
+        bench = PreloadedDisk(Path(folder) / "data")
         bench.python("\n".join(model.lines))
         left = bench.cut(None if seed is None else random.Random(seed))
         assert not bench.bypassed
         if seed is None:
             assert left == {name: file.synced for name, file in model.names[0].items()}
         assert any(
-            names.keys() == left.keys() and all(is_left_of(left[n], names[n]) for n in left)
+            names.keys() == left.keys()
+            and all(is_valid_after_power_loss(left[n], names[n]) for n in left)
             for names in model.names
         )
         bench.python("")
         assert bench.cut() == left, "what a machine finds when it starts is on its disk"
 
 
-class Keeps(random.Random):
+class SurvivingChanges(random.Random):
     """Decides how many changes survive a power loss: these counts in turn, then the last again."""
 
     def __init__(self, *counts: int) -> None:
@@ -135,25 +136,25 @@ class Keeps(random.Random):
         return seq[-1]
 
 
-def test_an_append_is_torn_at_a_sector(bench: Bench) -> None:
+def test_an_append_is_torn_at_a_sector(bench: PreloadedDisk) -> None:
     sizes = set()
     for sectors in range(4):
         (bench.data / "log").write_bytes(b"x" * 700)
         bench.python("open('log', 'ab', 0).write(b'y' * 1000)")
-        sizes.add(len(bench.cut(Keeps(sectors))["log"]))
+        sizes.add(len(bench.cut(SurvivingChanges(sectors))["log"]))
     assert sizes == {700, 1024, 1536, 1700}
 
 
 @pytest.mark.parametrize(("ext4", "left"), [(True, b"new"), (False, b"")])
 def test_a_file_that_replaces_another_without_a_sync_may_be_empty_on_xfs(
-    bench: Bench, ext4: bool, left: bytes
+    bench: PreloadedDisk, ext4: bool, left: bytes
 ) -> None:
     found = set()
     for names, data in itertools.product((0, 1, 9), (0, 9)):
         (bench.data / "temp").unlink(missing_ok=True)
         (bench.data / "conf").write_bytes(b"old")
         bench.python("open('temp', 'wb', 0).write(b'new')\nos.rename('temp', 'conf')")
-        found.add(bench.cut(Keeps(names, data), ext4=ext4)["conf"])
+        found.add(bench.cut(SurvivingChanges(names, data), ext4=ext4)["conf"])
     assert {b"old", left} <= found <= {b"old", b"new", left}
 
 
@@ -169,7 +170,7 @@ os.fsync(fd)
 """
 
 
-def test_sync_after_a_failed_sync_falsely_succeeds(bench: Bench) -> None:
+def test_sync_after_a_failed_sync_falsely_succeeds(bench: PreloadedDisk) -> None:
     bench.order("sync", 1)
     assert bench.python(SYNCS_TWICE) == "Input/output error\n"
     assert bench.files() == {"log": b"a" * 5000 + b"b" * 100}
@@ -187,19 +188,19 @@ def test_sync_after_a_failed_sync_falsely_succeeds(bench: Bench) -> None:
         "mmap.mmap(os.open('f', os.O_RDWR), 4).flush()",
     ],
 )
-def test_what_is_synced_in_other_ways_stays(bench: Bench, code: str) -> None:
+def test_what_is_synced_in_other_ways_stays(bench: PreloadedDisk, code: str) -> None:
     bench.python(code)
     assert bench.cut() == {"f": b"kept"}
 
 
-def test_a_file_comes_back_with_its_folder(bench: Bench) -> None:
+def test_a_file_comes_back_with_its_folder(bench: PreloadedDisk) -> None:
     (bench.data / "old").mkdir()
     (bench.data / "old" / "a").write_bytes(b"a")
     bench.python("os.remove('old/a')\nos.rmdir('old')")
     assert bench.cut() == {"old/a": b"a"}
 
 
-def test_data_written_before_the_run_survives_power_loss(bench: Bench) -> None:
+def test_data_written_before_the_run_survives_power_loss(bench: PreloadedDisk) -> None:
     (bench.data / "f").write_bytes(b"old")
     bench.python("")
     (bench.data / "f").write_bytes(b"from a backup")
@@ -207,7 +208,7 @@ def test_data_written_before_the_run_survives_power_loss(bench: Bench) -> None:
     assert bench.cut() == {"f": b"from a backup"}
 
 
-def test_files_elsewhere_are_left_alone(bench: Bench) -> None:
+def test_files_elsewhere_are_left_alone(bench: PreloadedDisk) -> None:
     beside = Path(f"{bench.data}-beside")
     bench.order("write", 1)
     bench.python(f"open({str(beside)!r}, 'wb', 0).write(b'mine')")
@@ -215,6 +216,6 @@ def test_files_elsewhere_are_left_alone(bench: Bench) -> None:
     assert beside.read_bytes() == b"mine"
 
 
-def test_a_journal_that_can_not_be_written_is_noticed(bench: Bench) -> None:
+def test_a_journal_that_can_not_be_written_is_noticed(bench: PreloadedDisk) -> None:
     bench.python("os.remove('.harness/journal')\nos.fsync(os.open('f', os.O_RDWR | os.O_CREAT))")
     assert bench.order().unrecorded

@@ -31,7 +31,7 @@ from harness.running.context import RunContext
 from harness.running.phases import recording_phases
 from harness.running.resolving import workload_of
 from harness.spec import Spec
-from harness.testing.controller import Controller
+from harness.testing.controller import FaultController
 from tests.conftest import server
 from tests.redis.application.write_examples import (
     DATABASES,
@@ -121,7 +121,7 @@ def fail_over(
     async def application(run: RunContext) -> None:
         env = environment_of(run)
         async with recorded(run, env):
-            database = Controller(run)
+            database = FaultController(run)
             with contextlib.closing(Client(env.public_address("n1")[1])) as client:
                 await asyncio.to_thread(examples.send, client, names, slice(-1))
                 await asyncio.to_thread(replicate, client)
@@ -132,7 +132,7 @@ def fail_over(
                     await asyncio.to_thread(replicate, client)
             await database.inject("failover", {}, None)
             await database.heal()
-            database.record()
+            database.save_fault_plan()
 
     spec = Spec(target="redis", binary=str(examples.binary), nodes=2, workload="application")
     phases = recording_phases(application)

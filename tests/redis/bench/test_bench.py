@@ -19,9 +19,16 @@ from selenium.webdriver import Chrome
 from harness.cli import run_command
 from harness.native import _core
 from harness.redis.bench import measure
-from harness.redis.bench.measure import Latency, Plan, Point, RemoteLogPoint, Results, Spike
+from harness.redis.bench.measure import (
+    Latency,
+    Plan,
+    Point,
+    RemoteLogPoint,
+    Results,
+    SnapshotLatencies,
+)
 from harness.redis.bench.page import render
-from harness.redis.bench.shapes import shapes
+from harness.redis.bench.paper_comparison import compare_with_paper
 from tests.cli.test_command_line import heed_ctrl_c
 from tests.conftest import processes_of, server
 from tests.support.conditions import wait_until
@@ -147,10 +154,11 @@ def away(round_trip_ms: float, write: float, clean: float, hot: float) -> Remote
                 reads=latency(clean), hot=latency(hot))  # fmt: skip
 
 
-def spike(server: str, longest_ms: float, fork_ms: float | None) -> Spike:
+def spike(server: str, longest_ms: float, fork_ms: float | None) -> SnapshotLatencies:
     slices = [(i * 0.05, longest_ms if i == 60 else 2.0) for i in range(120)]
-    return Spike(server=server, memory_mb=1000, begins_s=2.9, ends_s=4.0, longest=slices,
-                 fork_ms=fork_ms)  # fmt: skip
+    return SnapshotLatencies(
+        server=server, memory_mb=1000, begins_s=2.9, ends_s=4.0, longest=slices, fork_ms=fork_ms
+    )
 
 
 def results(**changed: object) -> Results:
@@ -171,7 +179,7 @@ def results(**changed: object) -> Results:
 
 
 def test_the_shapes_of_the_memorydb_paper_are_found() -> None:
-    found = shapes(results())
+    found = compare_with_paper(results())
     assert len(found) == 10
     assert all(shape.holds for shape in found), [s for s in found if not s.holds]
 
@@ -191,7 +199,7 @@ def test_the_shapes_of_the_memorydb_paper_are_found() -> None:
     ],
 )  # fmt: skip
 def test_a_shape_that_the_results_lack_does_not_hold(changed: dict[str, object], what: str) -> None:
-    found = {shape.what: shape.holds for shape in shapes(results(**changed))}
+    found = {shape.what: shape.holds for shape in compare_with_paper(results(**changed))}
     assert [holds for name, holds in found.items() if what in name] == [False]
 
 

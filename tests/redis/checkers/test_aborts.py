@@ -7,7 +7,7 @@ import pytest
 from harness.history.events import Primaries, operations
 from harness.history.operations import History, Op, OpType
 from harness.history.recorded import Recorded
-from harness.redis.checkers.aborts import NEEDLESS, JustifiedAborts
+from harness.redis.checkers.watch_aborts import NEEDLESS, JustifiedAborts
 
 ERROR = "WATCH abort"
 

@@ -12,7 +12,11 @@ from harness.history import History
 from harness.history.events import FaultBegan, operations
 from harness.history.recorded import Recorded
 from harness.redis.checkers import blocking_order as claim
-from harness.redis.checkers.blocking_order import BlockedClientOrder, exceeds_pops, pop_end_indices
+from harness.redis.checkers.blocking_order import (
+    BlockedClientOrder,
+    elements_outnumber_pops,
+    pop_end_indices,
+)
 from tests.support.claims import Row, overlapping
 
 WAITS_MS = 200
@@ -177,7 +181,7 @@ def test_clients_listed_during_a_write_pause_do_not_count(fault: str) -> None:
 
 
 def test_each_pop_takes_one_element_that_was_there_before_it_was_over() -> None:
-    assert not exceeds_pops([5, 1], [9, 6])
-    assert exceeds_pops([5, 1], [9])
-    assert exceeds_pops([7, 1], [6, 6])
-    assert not exceeds_pops([], [])
+    assert not elements_outnumber_pops([5, 1], [9, 6])
+    assert elements_outnumber_pops([5, 1], [9])
+    assert elements_outnumber_pops([7, 1], [6, 6])
+    assert not elements_outnumber_pops([], [])

@@ -11,12 +11,16 @@ import pytest
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.environments.protocol import EnvironmentInfo
 from harness.history import History, Op, events
-from harness.history.dialogues import HANG_UP, REFUSED, Heard, Step, Transcript
+from harness.history.dialogues import HANG_UP, REFUSED, Step, StepResult, Transcript
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
-from harness.redis.checkers.commit_time import EARLY, SlowSyncs
-from harness.redis.checkers.dialogues import OUTLIVED, WRONG, LinearizableScenarios
-from harness.redis.workloads.command_server import model_of
+from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
+from harness.redis.checkers.dialogues import (
+    CONTRADICTION,
+    REPLY_AFTER_CLUSTERDOWN,
+    LinearizableScenarios,
+)
+from harness.redis.workloads.server_info import model_of
 from tests.support.claims import MS, record
 
 BEGIN, TOOK = 1000 * MS, 1000 * MS
@@ -47,7 +51,7 @@ def dialogue(number: int, text: str, **more: Any) -> list[Op]:
         script = "declared" if words.startswith("EVAL ") else ""
         said = [words] if words == HANG_UP else words.removeprefix("EVAL ").split()
         steps.append(Step(name, [said], script=script))
-        heard.append(Heard(int(sent) * 1000, int(answered) * 1000 if answered else None,
+        heard.append(StepResult(int(sent) * 1000, int(answered) * 1000 if answered else None,
                            reply_of(reply)))  # fmt: skip
     nodes = {step.line: "n1" for step in steps}
     transcript = Transcript(heard=heard, nodes=nodes, began_ms=10**12, took=TOOK // 1000, **more)
@@ -153,7 +157,7 @@ def test_replies(text: str, right: list[str], wrong: list[str]) -> None:
         verdict = judged(text.format(reply))
         assert verdict.valid is True, verdict.why
     for reply in wrong:
-        assert kinds(judged(text.format(reply))) == [WRONG], reply
+        assert kinds(judged(text.format(reply))) == [CONTRADICTION], reply
 
 
 @pytest.mark.parametrize(
@@ -168,7 +172,7 @@ def test_replies(text: str, right: list[str], wrong: list[str]) -> None:
     ],
 )
 def test_nothing_shows_a_write_before_a_disk_can_have_it(text: str) -> None:
-    assert kinds(judged(text.format(5), fault=SLOW)) == [EARLY]
+    assert kinds(judged(text.format(5), fault=SLOW)) == [VISIBLE_BEFORE_DURABLE]
     assert judged(text.format(52), fault=SLOW).valid is True
     assert judged(text.format(5)).valid is True, "nobody knows how long a sync takes"
     assert judged(text.format(5), fault=SLOW, logged=False).valid is True
@@ -188,8 +192,8 @@ def test_each_slow_time_counts_until_the_disks_are_set_anew() -> None:
         for n, (ms, what) in enumerate(told)
         for op in events.operations(what, None, 2 * n, ms * MS)
     ]
-    syncs = SlowSyncs(Recorded(History(ops)))
-    times = [syncs.durable(ms * MS) // MS for ms in (50, 95, 150, 250, 350)]
+    syncs = SlowFsyncIntervals(Recorded(History(ops)))
+    times = [syncs.earliest_durable_time(ms * MS) // MS for ms in (50, 95, 150, 250, 350)]
     assert times == [60, 100, 170, 255, 350]
 
 
@@ -218,9 +222,9 @@ def test_only_a_command_that_reads_an_expired_key_exposes_its_deletion(
     lines = ["a 0-1 SET s 1 => OK", "a 0-1 SET k 1 PX 200 => OK"]
     text = "\n".join([*lines, *(f"b 210-221 {command}" for command in commands)])
     slow = {"fault": SLOW, "fault_at": BEGIN + 100 * MS}
-    assert kinds(judged(text, **slow)) == ([EARLY] if is_exposed else [])
+    assert kinds(judged(text, **slow)) == ([VISIBLE_BEFORE_DURABLE] if is_exposed else [])
     if not is_exposed:
-        assert kinds(judged(f"{text}\nb 400-401 GET k => 1", **slow)) == [WRONG]
+        assert kinds(judged(f"{text}\nb 400-401 GET k => 1", **slow)) == [CONTRADICTION]
 
 
 def test_watch_may_take_a_key_for_expired_before_that_is_durable() -> None:
@@ -240,7 +244,7 @@ def test_watch_may_take_a_key_for_expired_before_that_is_durable() -> None:
 def test_a_blocked_client_must_be_woken_if_delays_are_bounded(
     text: str, fault: FaultBegan | None
 ) -> None:
-    assert kinds(judged(text.format(200), fault=fault, simulated=True)) == [WRONG]
+    assert kinds(judged(text.format(200), fault=fault, simulated=True)) == [CONTRADICTION]
     assert judged(text.format(380), fault=fault, simulated=True).valid is True
     assert judged(text.format(200), fault=CUT, simulated=True).valid is True
     assert judged(text.format(200), fault=fault).valid is True
@@ -248,7 +252,7 @@ def test_a_blocked_client_must_be_woken_if_delays_are_bounded(
 
 def test_a_disconnected_client_pops_nothing() -> None:
     text = "q 0- BLPOP k 0.4\nq 3- hang up\na {0}-{0} RPUSH k w => :1\na 90-91 LLEN k => :{1}"
-    assert kinds(judged(text.format(40, 0), simulated=True)) == [WRONG]
+    assert kinds(judged(text.format(40, 0), simulated=True)) == [CONTRADICTION]
     assert judged(text.format(40, 1), simulated=True).valid is True
     assert judged(text.format(5, 0), simulated=True).valid is True, "it may not know it yet"
     assert judged(text.format(40, 0), simulated=True, fault=CUT).valid is True
@@ -257,7 +261,7 @@ def test_a_disconnected_client_pops_nothing() -> None:
 
 def test_no_reply_follows_clusterdown_if_the_target_guarantees_that() -> None:
     text = f"a 0-1 SET k 1 => OK\nb 2-3 GET k => !{REFUSED}\nb 2-3 MULTI => OK"
-    assert kinds(judged(text, outlived=2, closes=True)) == [OUTLIVED]
+    assert kinds(judged(text, outlived=2, closes=True)) == [REPLY_AFTER_CLUSTERDOWN]
     assert judged(text, outlived=2).valid is True
 
 
@@ -285,7 +289,7 @@ def test_flushall_may_have_gone_to_another_shard() -> None:
 
 def test_many_flushes_without_an_answer_do_not_make_the_search_hard() -> None:
     wrong = "a 0-1 SET k 1 => OK\na 20-21 GET k => 2"
-    assert kinds(judged(wrong, *["a 10- FLUSHALL"] * 30)) == [WRONG]
+    assert kinds(judged(wrong, *["a 10- FLUSHALL"] * 30)) == [CONTRADICTION]
 
 
 def test_without_a_write_nothing_is_proven() -> None:

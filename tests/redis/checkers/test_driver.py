@@ -13,16 +13,16 @@ from harness.history.application_events import DriverCall, DriverCalled, Traffic
 from harness.history.events import FinalBegan
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
-from harness.redis.application.workload import Driven
+from harness.redis.application.workload import DriverWorkload
 from harness.redis.checkers.driver import (
-    DENIED,
-    INVENTED,
-    TWICE,
+    APPLIED_TWICE,
+    EFFECT_DENIED,
+    REPLY_INVENTED,
     CallerOutages,
     Outage,
     outages,
 )
-from harness.redis.checkers.driver_effects import ACQUIRE, RELEASE, TAKE
+from harness.redis.checkers.driver_effects import ACQUIRE, POP_JOB_SCRIPT, RELEASE
 from harness.workloads.base import WorkloadOptions
 
 MS = 1_000_000
@@ -30,7 +30,9 @@ BEGAN_MS = 1_800_000_000_000
 NONE = "no answer"
 ADD, PUSH = ["SADD", "k", "7"], ["RPUSH", "k", "7"]
 COUNT = ["INCRBY", "k", "7"]
-SCRIPTS = {hashlib.sha1(text.encode()).hexdigest(): text for text in (TAKE, ACQUIRE, RELEASE)}
+SCRIPTS = {
+    hashlib.sha1(text.encode()).hexdigest(): text for text in (POP_JOB_SCRIPT, ACQUIRE, RELEASE)
+}
 TAKES, LOCK, FREE = (
     ["EVALSHA", sha, "1", "k", *words]
     for sha, words in zip(SCRIPTS, (["7"], ["7", "500"], ["7"]), strict=True)
@@ -70,7 +72,9 @@ def recorded(sent: list[tuple[list[str], Any]], *calls: DriverCall, whole: bool 
 
 
 def judged(history: Recorded, workload: str = "counter") -> Verdict:
-    made = Driven(workload, WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15"))
+    made = DriverWorkload(
+        workload, WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15")
+    )
     return made.claims()["driver"].check(history)
 
 
@@ -82,9 +86,9 @@ def judged(history: Recorded, workload: str = "counter") -> Verdict:
         ([(COUNT, NONE), (["GET", "k"], "7")], call(COUNT, error="it is gone"), True),
         ([(ADD, 1), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 1), True),
         # Sent twice: only what the key holds then tells whether it was done twice.
-        ([(COUNT, 7), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), TWICE),
-        ([(COUNT, NONE), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), TWICE),
-        ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "14")], call(COUNT, 7), TWICE),
+        ([(COUNT, 7), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), APPLIED_TWICE),
+        ([(COUNT, NONE), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), APPLIED_TWICE),
+        ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "14")], call(COUNT, 7), APPLIED_TWICE),
         ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "7")], call(COUNT, 7), True),
         # It was done twice, or two others were done that nobody answered.
         (
@@ -98,20 +102,24 @@ def judged(history: Recorded, workload: str = "counter") -> Verdict:
             call(COUNT, 14),
             UNKNOWN,
         ),
-        ([(PUSH, NONE), (PUSH, 2), (["LRANGE", "k", "0", "-1"], ["7", "7"])], call(PUSH, 2), TWICE),
+        (
+            [(PUSH, NONE), (PUSH, 2), (["LRANGE", "k", "0", "-1"], ["7", "7"])],
+            call(PUSH, 2),
+            APPLIED_TWICE,
+        ),
         ([(PUSH, NONE), (PUSH, 1), (["LRANGE", "k", "0", "-1"], ["7"])], call(PUSH, 1), True),
         # The first attempt had done it, so that the second one was told that it had not.
-        ([(ADD, NONE), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 0), DENIED),
-        ([(LOCK, 1), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), DENIED),
-        ([(LOCK, NONE), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), DENIED),
+        ([(ADD, NONE), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 0), EFFECT_DENIED),
+        ([(LOCK, 1), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), EFFECT_DENIED),
+        ([(LOCK, NONE), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), EFFECT_DENIED),
         # Somebody was refused for an owner who had released the lock; or only while he had it.
-        ([(LOCK, NONE), (LOCK, 1), (FREE, 1), (OTHER, -7)], call(LOCK, 1), TWICE),
+        ([(LOCK, NONE), (LOCK, 1), (FREE, 1), (OTHER, -7)], call(LOCK, 1), APPLIED_TWICE),
         ([(LOCK, NONE), (LOCK, 1), (OTHER, -7), (FREE, 1), (OTHER, 1)], call(LOCK, 1), True),
         # A command between them has the same sum as an answer that came late.
         ([(["INCRBY", "k", "2"], 9), (COUNT, 7), (["GET", "k"], "9")], call(COUNT, 7), True),
         # Whatever no server has said.
-        ([(COUNT, 7), (["GET", "k"], "7")], call(COUNT, 8), INVENTED),
-        ([], call(ADD, 1), INVENTED),
+        ([(COUNT, 7), (["GET", "k"], "7")], call(COUNT, 8), REPLY_INVENTED),
+        ([], call(ADD, 1), REPLY_INVENTED),
     ],
 )
 def test_a_call_takes_effect_once_and_returns_its_actual_reply(
@@ -143,7 +151,7 @@ def test_duplicates_cannot_be_proven_after_lost_writes() -> None:
     # What came after the loss is certain again.
     after = [(other, 5), (["INCRBY", "k", "1"], 1), (COUNT, 8), (COUNT, 15), (["GET", "k"], "15")]
     made = [call(other, 5), call(["INCRBY", "k", "1"], 1), call(COUNT, 15)]
-    assert judged(recorded(after, *made)).evidence["violations"] == {TWICE: 1}
+    assert judged(recorded(after, *made)).evidence["violations"] == {APPLIED_TWICE: 1}
     # The first attempt may be among what was lost.
     before = [(COUNT, 7), (COUNT, 7), (["GET", "k"], "7")]
     assert judged(recorded(before, call(COUNT, 7))).valid == UNKNOWN

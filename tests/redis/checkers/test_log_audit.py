@@ -10,16 +10,16 @@ from harness.history import History, Op
 from harness.history.events import (
     DifferentKey,
     Digests,
+    EventPayload,
     FaultBegan,
     FaultEnded,
     LogRead,
-    What,
     operations,
 )
 from harness.history.recorded import Recorded
-from harness.redis.checkers.commit_time import EARLY
+from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE
 from harness.redis.checkers.log_audit import LogAudit
-from harness.violations import counted
+from harness.violations import format_violation_count
 
 
 class Strings:
@@ -42,7 +42,7 @@ def audit(rows: list[tuple[str, str, Any]], log: list[str], digests: Any = SAME)
         ops.append(Op(len(ops), len(ops), "invoke", process, f, None if f == "get" else value))
         ops.append(Op(len(ops), len(ops), type, process, f, value, None, "n1", "primary"))
     entries = [(i + 1, [["SET", "k", value]]) for i, value in enumerate(log)]
-    noted: list[What] = [LogRead(entries=entries)]
+    noted: list[EventPayload] = [LogRead(entries=entries)]
     noted += [] if digests is None else [Digests(**digests)]
     for what in noted:
         ops += operations(what, None, len(ops), len(ops))
@@ -71,7 +71,9 @@ def test_no_write_shows_before_a_sync(sent: int, written: int, read: int, early:
         op.index = index
     verdict = LogAudit(Strings()).check(Recorded(History(ops)))
     assert verdict.valid is not bool(early)
-    assert verdict.evidence.get("violations", {}) == ({EARLY: early} if early else {})
+    assert verdict.evidence.get("violations", {}) == (
+        {VISIBLE_BEFORE_DURABLE: early} if early else {}
+    )
 
 
 def test_a_history_that_agrees_with_its_log_is_valid() -> None:
@@ -93,7 +95,7 @@ def test_a_history_that_agrees_with_its_log_is_valid() -> None:
 def test_each_way_to_contradict_the_log_is_found(rows: Any, log: list[str], what: str) -> None:
     verdict = audit(rows, log)
     assert verdict.valid is False
-    assert verdict.why == counted(1, what)
+    assert verdict.why == format_violation_count(1, what)
     (finding,) = verdict.evidence["findings"]
     assert finding["kind"] == what
     assert [row["index"] for row in finding["rows"]] == [0], "the operation is named"

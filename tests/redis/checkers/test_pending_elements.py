@@ -15,7 +15,7 @@ from harness.history.recorded import Recorded
 from harness.models.list_queue import ListQueue
 from harness.redis.checkers import pending_elements as claim
 from harness.redis.checkers.pending_elements import HeldElements, resolve_indeterminate_pops
-from tests.support.claims import one_by_one, record
+from tests.support.claims import record, sequential_history
 
 HOLDERS = {"move": "list", "other": "else"}
 
@@ -45,7 +45,7 @@ def recorded(
     asked = [("read", "ok", [0, None], [0, left or []])]
     if kept is not None:
         asked.append(("kept", "ok", [0, None], [0, [[who, its] for who, its in kept.items()]]))
-    made = one_by_one(*rows, *asked)
+    made = sequential_history(*rows, *asked)
     ops = []
     for op in made.history:
         f, _, how = op.f.partition(" ")

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.record import Found
+from harness.history.record import DiscoveredServers
 from harness.history.recorded import Recorded
 from harness.redis.checkers import pubsub as claim
 from harness.redis.checkers.pubsub import MessageDelivery
@@ -38,7 +38,7 @@ def judge(*rows: Row, final: list[int], logged: bool = True) -> Verdict:
     for op in recorded.history:
         op.how = BOTH if op.f.startswith("publish") else None
     shard = Shard(nodes=["n1", "n2"], primary="n1")
-    of_shard = replace(recorded.record, found=Found(shards=[shard]))
+    of_shard = replace(recorded.record, found=DiscoveredServers(shards=[shard]))
     return MessageDelivery(logged=logged).check(Recorded(recorded.history, of_shard))
 
 
@@ -68,24 +68,24 @@ def test_a_replica_may_deliver_much_later() -> None:
 @pytest.mark.parametrize(
     ("rows", "kind"),
     [
-        ([listened(0, 50, heard=[0, 2, 7])], claim.INVENTED),
-        ([listened(0, 50, by="SUBSCRIBE b", heard=[0])], claim.INVENTED),
-        ([listened(0, 50, heard=[0, 2, 2])], claim.TWICE),
-        ([listened(0, 50, heard=[2, 0])], claim.ORDER),
-        ([listened(0, 50, heard=[0, 2], late=[2])], claim.LATE),
-        ([listened(0, 50, by="SSUBSCRIBE a", heard=[0, 2], kept=True)], claim.KEPT),
-        ([published(4, 30, type="fail"), listened(0, 50, heard=[0, 2, 4])], claim.NEVER),
+        ([listened(0, 50, heard=[0, 2, 7])], claim.NEVER_PUBLISHED),
+        ([listened(0, 50, by="SUBSCRIBE b", heard=[0])], claim.NEVER_PUBLISHED),
+        ([listened(0, 50, heard=[0, 2, 2])], claim.DUPLICATED),
+        ([listened(0, 50, heard=[2, 0])], claim.REORDERED),
+        ([listened(0, 50, heard=[0, 2], late=[2])], claim.AFTER_UNSUBSCRIBE),
+        ([listened(0, 50, by="SSUBSCRIBE a", heard=[0, 2], kept=True)], claim.OUTLIVED_SLOT),
+        ([published(4, 30, type="fail"), listened(0, 50, heard=[0, 2, 4])], claim.UNCOMMITTED),
         ([published(4, 30, f=claim.ABORTED_PUBLISH), listened(0, 50, heard=[0, 2, 4])],
-         claim.NEVER),
+         claim.UNCOMMITTED),
         # Its element is not in the list in the end: the transaction was lost.
-        ([published(4, 30, type="info"), listened(0, 50, heard=[0, 2, 4])], claim.NEVER),
+        ([published(4, 30, type="info"), listened(0, 50, heard=[0, 2, 4])], claim.UNCOMMITTED),
         # The node that published it has delivered it by then.
         ([listened(0, 50, heard=[0])], claim.MISSED),
         ([listened(0, 50, node="n2", heard=[0, 2]), listened(0, 70, node="n2", heard=[0])],
          claim.MISSED),
         # A replica was restarted, and delivers what it had delivered before.
         ([listened(0, 50, node="n2", heard=[0, 2]), listened(60, 90, node="n2", heard=[0, 2])],
-         claim.AGAIN),
+         claim.REDELIVERED),
     ],
 )  # fmt: skip
 def test_each_kind_of_violation_is_found(rows: list[Row], kind: str) -> None:
@@ -107,7 +107,7 @@ def test_properties_that_are_not_guaranteed_are_measured() -> None:
     verdict = judge(published(0, 10), published(2, 20), listened(0, 50, heard=[2]),
                     final=[0], logged=False)  # fmt: skip
     assert verdict.valid is True
-    assert verdict.evidence["measured"] == {claim.MISSED: 1, claim.NEVER: 1}
+    assert verdict.evidence["measured"] == {claim.MISSED: 1, claim.UNCOMMITTED: 1}
 
 
 def test_without_a_message_nothing_is_known() -> None:

@@ -19,7 +19,7 @@ from harness.history.events import RoutesSeen, operations
 from harness.history.record import Verdict
 from harness.history.recorded import Recorded
 from harness.redis.client import ConnectFailed
-from harness.redis.probes.routes import routes
+from harness.redis.probes.cluster_topology import check_reported_topology
 from harness.redis.resp import Error
 from harness.results import plan_run
 from harness.spec import Spec
@@ -76,7 +76,7 @@ def nothing_elsewhere(right: Callable[..., Any], self: Admission, session: Any, 
 def test_incorrect_topologies_are_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, name: str, lie: Any, why: str
 ) -> None:
-    monkeypatch.setattr("harness.redis.probes.routes.AGREE_S", 1)
+    monkeypatch.setattr("harness.redis.probes.cluster_topology.AGREE_S", 1)
     right = getattr(owner, name)
     monkeypatch.setattr(owner, name, lambda *given: lie(right, *given))
     verdict = judged(tmp_path)
@@ -134,7 +134,7 @@ def asked(said: dict[str, Any]) -> RoutesSeen | None:
     """Return what one look finds: the time is over after it."""
     clock = itertools.count(0, 10**12)
     open_to: Any = partial(Node, said=said)
-    return asyncio.run(routes(["n1", "n2"], ["k"], open_to, clock.__next__))
+    return asyncio.run(check_reported_topology(["n1", "n2"], ["k"], open_to, clock.__next__))
 
 
 BOTH = {"ROLE": ["master", 0, []]}
@@ -151,13 +151,15 @@ NEITHER = {"ROLE": ["slave", "a", 1, "connected", 0]}
     ids=["they go on changing", "and one answer stays wrong", "they change once"],
 )
 def test_wrong_answers_prove_nothing_only_while_the_primaries_change(said_at, valid, monkeypatch):
-    monkeypatch.setattr("harness.redis.probes.routes.POLL_INTERVAL_S", 0)
+    monkeypatch.setattr("harness.redis.probes.cluster_topology.POLL_INTERVAL_S", 0)
     opened = itertools.count()
 
     def open_to(name):
         return Node(name, said_at(next(opened) // 2))
 
-    seen = asyncio.run(routes(["n1", "n2"], ["k"], open_to, itertools.count(0, 10**9).__next__))
+    seen = asyncio.run(
+        check_reported_topology(["n1", "n2"], ["k"], open_to, itertools.count(0, 10**9).__next__)
+    )
     assert CorrectTopology().check(Recorded(History(operations(seen, None, 0, 0)))).valid == valid
 
 

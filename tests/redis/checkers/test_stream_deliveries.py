@@ -13,13 +13,13 @@ from harness.history import History
 from harness.history.recorded import Recorded
 from harness.redis.checkers import stream_deliveries as claim
 from harness.redis.checkers.stream_deliveries import PendingEntries
-from tests.support.claims import Row, one_by_one, overlapping, record
+from tests.support.claims import Row, overlapping, record, sequential_history
 
 HOLDERS = {"c0": "c0"}
 
 
 def judge(*rows: tuple) -> Verdict:
-    return PendingEntries(HOLDERS.get).check(named(one_by_one(*rows)))
+    return PendingEntries(HOLDERS.get).check(named(sequential_history(*rows)))
 
 
 def named(made: Recorded) -> Recorded:

@@ -14,7 +14,7 @@ from harness.history.operations import wrong_reply
 from harness.history.recorded import Recorded
 from harness.redis.checkers.commands import LinearizableCommands, UnexplainedReplies
 from harness.redis.checkers.dialogues import LinearizableScenarios, UnexplainedScenarioReplies
-from harness.redis.workloads.command_server import model_of
+from harness.redis.workloads.server_info import model_of
 from tests.redis.checkers.test_dialogues import dialogue
 from tests.support.claims import Row, overlapping, record
 from tests.support.exploration import seeds

@@ -19,11 +19,11 @@ from harness.history.files import LINE_BYTES_MAX, encode
 from harness.host import Address
 from harness.redis import discovery as docker
 from harness.redis.client import Credentials, RedisConnection, connection, parsers
-from harness.redis.probes import routes
+from harness.redis.probes import cluster_topology
 from harness.redis.redirections import AddressRewriter
 from harness.redis.resp import error_text
 from harness.topology import SLOTS
-from targets.replicated.discovery import asker
+from targets.replicated.discovery import make_query_function
 from targets.replicated.guides import ClusterGuide
 from tests.support.workers import redis_worker
 
@@ -67,7 +67,7 @@ def test_other_replies_of_a_pipeline_are_unaffected(
     monkeypatch: pytest.MonkeyPatch, with_hiredis: bool
 ) -> None:
     if not with_hiredis:
-        parser = parsers._tolerant(_AsyncRESP2Parser, _AsyncRESP2Parser)
+        parser = parsers._tolerant_parser_class(_AsyncRESP2Parser, _AsyncRESP2Parser)
         monkeypatch.setattr(connection, "ASYNC_PARSER", parser)
     errors = error_replies(1, 500)
 
@@ -135,13 +135,15 @@ def test_a_cluster_client_completes_the_operation_and_continues() -> None:
 
 
 def test_the_route_probe_reports_a_malformed_redirection(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(routes, "AGREE_S", -1)
+    monkeypatch.setattr(cluster_topology, "AGREE_S", -1)
     replies = {b"MYID": b"+id\r\n", b"SLOTS": ALL_SLOTS, b"ROLE": b"*1\r\n+master\r\n",
                b"READWRITE": b"+OK\r\n", b"k": b"-MOVED n1:1\r\n"}  # fmt: skip
 
     async def main() -> Any:
         async with serving(lambda command: replies.get(command[-1], b"-ERR\r\n")) as address:
-            return await routes.routes(["n1"], ["k"], OneNodeCluster(address).open_to, lambda: 0)
+            return await cluster_topology.check_reported_topology(
+                ["n1"], ["k"], OneNodeCluster(address).open_to, lambda: 0
+            )
 
     assert any("malformed redirection" in each for each in asyncio.run(main()).wrong)
 
@@ -152,7 +154,7 @@ def test_discovery_reports_the_error() -> None:
     def ask_all(address: Address) -> None:
         for i in range(len(errors)):
             with pytest.raises((UsageError, Unreachable)):
-                asker(address, Credentials())("ROLE", i)
+                make_query_function(address, Credentials())("ROLE", i)
             with docker._client(address, Credentials()) as client, pytest.raises(docker._NO_REPLY):
                 client.execute_command("ROLE", i)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.history.columns import freeze
-from harness.redis.application.recording.replies import shaped
+from harness.redis.application.recording.replies import to_resp2_shape
 from harness.redis.resp import decode
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.live import Redis, redis_server
@@ -74,7 +74,7 @@ class Both:
     def say(self, words, *, told=True):
         reply = decode(self.redis.call(*words))
         if told:
-            seen = freeze(MODEL.reply_to("write", words, shaped(words[0].encode(), reply)))
+            seen = freeze(MODEL.reply_to("write", words, to_resp2_shape(words[0].encode(), reply)))
             value = freeze(words), seen, NOW, NOW + 1
             assert self.keyspace.execute("write", value, True), (words, seen)
         return reply

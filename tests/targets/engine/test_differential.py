@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.command_shapes import KEYS, LEFT_OUT, SHAPES, Shapes
+from tests.support.command_shapes import KEYS, LEFT_OUT, SHAPES, RandomCommands
 from tests.support.exploration import seeds
 from tests.support.live import redis_server
 from tests.targets.engine.test_engine_beside_redis import Comparison
@@ -38,7 +38,7 @@ HELP = {name for name in LEFT_OUT if name.endswith("|HELP")}
 EXACTLY = LEFT_OUT - set(ROUGHLY) - HELP
 
 
-class Wider(Shapes):
+class Wider(RandomCommands):
     """Generates every command of the table. `dumped` returns a payload of DUMP, for RESTORE."""
 
     def __init__(

@@ -18,7 +18,7 @@ from targets.engine.commands import COMMANDS as TABLE
 from targets.engine.introspection.documentation import arguments, synopses
 from targets.engine.serialization.digest import digest
 from targets.engine.state import State
-from tests.support.command_shapes import LEFT_OUT, SHAPES, Shapes
+from tests.support.command_shapes import LEFT_OUT, SHAPES, RandomCommands
 from tests.support.engine import execute
 from tests.support.exploration import seeds
 from tests.support.live import Redis, redis_server
@@ -240,7 +240,7 @@ class Comparison:
 def test_replies_effects_and_state_match_redis(port: int, seed: int) -> None:
     """The engine's effects are what Redis puts on its replication stream."""
     both = Comparison(port, seed)
-    shapes = Shapes(random.Random(f"{seed}/shapes"), both.now_ms)
+    shapes = RandomCommands(random.Random(f"{seed}/shapes"), both.now_ms)
     for _ in range(COMMANDS):
         both.step(shapes.draw())
     both.end()

@@ -11,7 +11,7 @@ import pytest
 from targets.engine.encodings import DEFAULT
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from tests.support.command_shapes import SHAPES, Shapes
+from tests.support.command_shapes import SHAPES, RandomCommands
 from tests.support.live import Redis, redis_server
 
 
@@ -35,7 +35,7 @@ def test_commands_cause_the_same_events_as_in_redis(tmp_path):
     rng, engine, wrong, seen = random.Random(1), PythonEngine(), {}, set()
     engine.adjust(DEFAULT, events=True)
     now_ms = time.time_ns() // 10**6
-    shapes = Shapes(rng, lambda: now_ms + 10**7)
+    shapes = RandomCommands(rng, lambda: now_ms + 10**7)
     with redis_server(tmp_path, "--notify-keyspace-events", "EAn") as port:
         redis, listener = Redis(port), Redis(port)
         listener.call("PSUBSCRIBE", "__keyevent@0__:*")

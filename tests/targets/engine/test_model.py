@@ -270,7 +270,7 @@ def test_a_geo_search_lists_equidistant_members_in_any_order(
 def test_a_group_may_be_given_entries() -> None:
     """Otherwise a correct reply would count as unexplained, and be left out."""
     words = ("XREADGROUP", "GROUP", "g", "bob", "STREAMS", "k", ">")
-    assert CommandModel().could_answer(words, (("k", (("1-1", ("a", "1")),)),))
+    assert CommandModel().is_possible_reply_kind(words, (("k", (("1-1", ("a", "1")),)),))
 
 
 def test_group_state_that_a_restart_loses_is_not_compared() -> None:
@@ -293,4 +293,4 @@ def test_a_bitfield_of_which_everything_may_fail_is_not_sent() -> None:
     model = CommandModel()
     for overflow, followed in (("WRAP", True), ("SAT", True), ("FAIL", False), ("fail", False)):
         words = ("BITFIELD", "k", "OVERFLOW", overflow, "SET", "u8", "8", "300")
-        assert model.may_follow(words, ["k"]) is followed
+        assert model.may_support(words, ["k"]) is followed

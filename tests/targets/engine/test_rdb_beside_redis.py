@@ -15,7 +15,7 @@ from targets.engine.serialization import rdb_file
 from targets.engine.serialization.digest import digest
 from targets.engine.serialization.rdb import crc64
 from targets.engine.state import State
-from tests.support.command_shapes import Shapes
+from tests.support.command_shapes import RandomCommands
 from tests.support.engine import execute
 from tests.support.exploration import amount, seeds
 from tests.support.live import Redis, redis_server
@@ -51,7 +51,7 @@ def ours(state: State) -> Ask:
 
 def fill(ask: Ask, seed: int) -> None:
     """Create keys of every type, small and large, with and without a time to live."""
-    shapes = Shapes(random.Random(seed), now_ms)
+    shapes = RandomCommands(random.Random(seed), now_ms)
     for _ in range(1500):
         command = shapes.draw()
         if not command[0].upper().startswith(("FLUSH", "DUMP")):

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from harness.history.columns import freeze
-from harness.redis.application.recording.replies import shaped
+from harness.redis.application.recording.replies import to_resp2_shape
 from harness.redis.resp import decode
 from targets.engine.frozen_state import Frozen, copied
 from targets.engine.models.recorded import RecordedCommands
@@ -150,7 +150,9 @@ class Recording:
         if data.startswith(b"-ERR"):
             return True
         self.ids += re.findall(r"\d+-\d+", data.decode("latin-1"))[-3:]
-        seen = freeze(self.model.reply_to("write", words, shaped(words[0].encode(), decode(data))))
+        seen = freeze(
+            self.model.reply_to("write", words, to_resp2_shape(words[0].encode(), decode(data)))
+        )
         self.log.append(f"{' '.join(words)} -> {seen}{'' if answered else ' (not seen)'}")
         value = words, seen if answered else None, called, returned
         return self.keyspace.execute("write", value, answered)
@@ -178,7 +180,7 @@ def test_correct_replies_are_accepted(server, templates):
             command = both.generate(rng.choice(templates), rng)
             if command.startswith("ZREMRANGEBYLEX"):
                 may_diverge |= both.redis.call("ZCOUNT", "k", "(0", "+inf") != b":0\r\n"
-            writes, _ = both.model.use_of(command.encode().split()) or (True, ())
+            writes, _ = both.model.key_access_of(command.encode().split()) or (True, ())
             held = {} if writes else dict(both.keyspace.state.values)
             before = {key: Frozen(copied(value)) for key, value in held.items()}
             right = both.send(command, answered=rng.random() >= unanswered)

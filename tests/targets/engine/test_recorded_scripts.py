@@ -65,7 +65,7 @@ def test_keys_flushed_by_a_script_can_be_restored():
     assert fits(keyspace, "write", ("SET", "k", "1"), "OK")
     assert fits(keyspace, "script", ("EVAL", "redis.call('flushdb')", "0"), None)
     assert not fits(keyspace, "read", ("GET", "k"), "1")
-    keyspace.put_back(keyspace.used)
+    keyspace.restore_keys(keyspace.used)
     assert fits(keyspace, "read", ("GET", "k"), "1")
 
 

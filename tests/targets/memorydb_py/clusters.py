@@ -13,10 +13,10 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.slots.ownership import slot_of
 from tests.targets.memorydb_py.logs import AZS
-from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, Shards, Talk
+from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, NodeConnection, Shards
 
 
-class Lost(Exception):
+class ReplyLost(Exception):
     """No reply came: the outcome of the command is not known."""
 
 
@@ -27,11 +27,11 @@ class Client:
         """`patience_s`: how long it waits for a reply."""
         self._cluster = cluster
         self._patience_s = patience_s
-        self._talks: dict[str, Talk] = {}
+        self._talks: dict[str, NodeConnection] = {}
         self._node = cluster.names[0]
 
     async def ask(self, command: str | tuple[Any, ...]) -> Any:
-        """Return the reply of the node that serves the command's slot. Raises `Lost`."""
+        """Return the reply of the node that serves the command's slot. Raises `ReplyLost`."""
         for _ in range(3000):
             try:
                 if self._node not in self._talks:
@@ -44,7 +44,7 @@ class Client:
             if reply in (CLOSED, QUIET):
                 self._talks.pop(self._node).close()
                 await self._try_another()
-                raise Lost
+                raise ReplyLost
             if not isinstance(reply, Exception):
                 return reply
             word, *rest = str(reply).split()
@@ -61,7 +61,7 @@ class Client:
         while True:
             try:
                 return await self.ask(command)
-            except Lost:
+            except ReplyLost:
                 continue
 
     async def _try_another(self) -> None:
@@ -157,7 +157,7 @@ class Cluster(Shards):
             ):
                 await asyncio.sleep(0.01)
 
-    async def agreed(self, first: int, last: int, within: float = 30.0) -> str:
+    async def wait_for_agreed_owner(self, first: int, last: int, within: float = 30.0) -> str:
         """Wait until every running node names the same one owner of some slots, and no move is
         under way; return the owner."""
         async with asyncio.timeout(within):

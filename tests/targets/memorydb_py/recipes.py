@@ -1,4 +1,5 @@
-"""The anomaly scenarios of vanilla Redis (tests/support/stories.py), played on the reference.
+"""The anomaly scenarios of vanilla Redis (tests/support/anomaly_scenarios.py), played on the
+reference.
 
 Each ends with the same check: every acknowledged write is present, and no value that was read is
 lost.
@@ -19,7 +20,7 @@ NOTHING = "no answer"
 GONE = (rx.ConnectionError, OSError)
 
 
-class Stage:
+class ScenarioDriver:
     """A shard, and operations on it. `acknowledged`, `seen`: the largest number at key A that was
     acknowledged, or read."""
 
@@ -94,7 +95,7 @@ class Stage:
                 await asyncio.sleep(0.01)
         return count
 
-    async def ends_well(self) -> None:
+    async def heal_and_check_final_state(self) -> None:
         await self.env.network.heal()
         for node in self.env.nodes:
             if await self.env.state(node) == "dead":
@@ -113,26 +114,26 @@ class Stage:
                     await asyncio.sleep(0.02)
 
 
-Recipe = Callable[[Stage], Awaitable[None]]
+Recipe = Callable[[ScenarioDriver], Awaitable[None]]
 
 
 async def play(env: Any, target: Any, recipe: Recipe) -> None:
     """Start the target, write 1, play the recipe, check the final state, stop the target."""
-    stage = Stage(env, target)
+    stage = ScenarioDriver(env, target)
     try:
         await env.open()
         await target.start()
         connection = await stage.open(await stage.primary())
         assert await stage.ask(connection, "SET", "A", 1) == "OK"
         await recipe(stage)
-        await stage.ends_well()
+        await stage.heal_and_check_final_state()
     finally:
         await stage.close()
         await target.close()
         await env.close()
 
 
-async def an_uncommitted_write_is_not_visible(w: Stage) -> None:
+async def an_uncommitted_write_is_not_visible(w: ScenarioDriver) -> None:
     """A read of a write that is not in the log waits with it; the primary dies, and neither gets a
     reply."""
     primary = await w.primary()
@@ -149,7 +150,7 @@ async def an_uncommitted_write_is_not_visible(w: Stage) -> None:
     assert await (await w.open(now)).call("GET", "A") == "1"
 
 
-async def a_write_whose_acknowledgement_is_lost_is_not_answered(w: Stage) -> None:
+async def a_write_whose_acknowledgement_is_lost_is_not_answered(w: ScenarioDriver) -> None:
     """The same, but the log has the write and its acknowledgement is lost: both clients are
     disconnected, and the write is found afterwards."""
     primary = await w.primary()
@@ -166,7 +167,7 @@ async def a_write_whose_acknowledgement_is_lost_is_not_answered(w: Stage) -> Non
     assert await (await w.open(now)).call("GET", "A") == "2"
 
 
-async def a_paused_log_blocks_reads_and_writes(w: Stage) -> None:
+async def a_paused_log_blocks_reads_and_writes(w: ScenarioDriver) -> None:
     """Two AZs are paused instead of cut off, so what is in their sockets may still be appended."""
     primary = await w.primary()
     a, b = await w.open(primary), await w.open(primary, "c2")
@@ -184,7 +185,7 @@ async def a_paused_log_blocks_reads_and_writes(w: Stage) -> None:
     assert [await task for task in asked] == [NOTHING, NOTHING]
 
 
-async def a_lagging_replica_does_not_lead(w: Stage) -> None:
+async def a_lagging_replica_does_not_lead(w: ScenarioDriver) -> None:
     """A lagging replica does not lead before it has applied the whole log, even if it is the only
     node left."""
     primary = await w.primary()
@@ -203,7 +204,7 @@ async def a_lagging_replica_does_not_lead(w: Stage) -> None:
     assert await (await w.open(lags)).call("GET", "A") == "2"
 
 
-async def a_partitioned_primary_stops_serving(w: Stage) -> None:
+async def a_partitioned_primary_stops_serving(w: ScenarioDriver) -> None:
     """Split brain: the primary is cut off with its AZ and a client for seconds, while the others
     elect a new primary."""
     primary = await w.primary()
@@ -225,7 +226,7 @@ async def a_partitioned_primary_stops_serving(w: Stage) -> None:
     assert await there is NOTHING
 
 
-async def a_failover_without_a_fault_loses_nothing(w: Stage) -> None:
+async def a_failover_without_a_fault_loses_nothing(w: ScenarioDriver) -> None:
     """Hand-overs while a client writes."""
     writing = asyncio.get_running_loop().create_task(w.write_for(4))
     for _ in range(3):
@@ -236,7 +237,7 @@ async def a_failover_without_a_fault_loses_nothing(w: Stage) -> None:
     assert await writing > 100
 
 
-async def replicas_may_differ_and_the_primary_does_not(w: Stage) -> None:
+async def replicas_may_differ_and_the_primary_does_not(w: ScenarioDriver) -> None:
     """Reads spread over two replicas are only eventually consistent and may go back in time; reads
     at the primary do not."""
     primary = await w.primary()
@@ -252,7 +253,7 @@ async def replicas_may_differ_and_the_primary_does_not(w: Stage) -> None:
     assert await a.call("GET", "A") == "2"
 
 
-async def a_wait_that_times_out_loses_no_write(w: Stage) -> None:
+async def a_wait_that_times_out_loses_no_write(w: ScenarioDriver) -> None:
     """WAIT times out while both replicas are cut off; the write is committed all the same."""
     primary = await w.primary()
     replicas = [n for n in w.env.nodes if n != primary]
@@ -263,7 +264,7 @@ async def a_wait_that_times_out_loses_no_write(w: Stage) -> None:
     assert await a.call("GET", "A") == "9"
 
 
-async def a_restarted_node_recovers_every_acknowledged_write(w: Stage) -> None:
+async def a_restarted_node_recovers_every_acknowledged_write(w: ScenarioDriver) -> None:
     """All nodes are killed; one that is restarted recovers every acknowledged write."""
     assert await w.write_for(1) > 10
     for node in w.env.nodes:
@@ -272,7 +273,7 @@ async def a_restarted_node_recovers_every_acknowledged_write(w: Stage) -> None:
     assert int(await (await w.open(await w.primary())).call("GET", "A")) == w.acknowledged
 
 
-async def a_resumed_primary_executes_no_queued_request(w: Stage) -> None:
+async def a_resumed_primary_executes_no_queued_request(w: ScenarioDriver) -> None:
     """Requests queue on the sockets of a paused primary while another takes over; it must not
     execute them."""
     primary = await w.primary()

@@ -30,7 +30,7 @@ QUIET = "nothing came"
 CLOSED = "the connection was closed"
 
 
-class Talk(asyncio.Protocol):
+class NodeConnection(asyncio.Protocol):
     """A connection to a node. Replies are hiredis' values; error replies are returned, not
     raised."""
 
@@ -200,18 +200,18 @@ class Shards(Logs):
                     return
                 await asyncio.sleep(0.01)
 
-    async def connect(self, name: str, *first: str) -> Talk:
+    async def connect(self, name: str, *first: str) -> NodeConnection:
         """Connect as an outside client. `first`: commands that must be answered OK."""
         loop = asyncio.get_running_loop()
-        _, talk = await loop.create_connection(Talk, f"{name}@operator", 6379)
+        _, talk = await loop.create_connection(NodeConnection, f"{name}@operator", 6379)
         for command in first:
             assert await talk.ask(command) == b"OK"
         return talk
 
-    async def to_primary(self) -> Talk:
+    async def to_primary(self) -> NodeConnection:
         return await self.connect(await self.primary())
 
-    async def to_replica(self) -> Talk:
+    async def to_replica(self) -> NodeConnection:
         return await self.connect((await self.replicas())[0], "READONLY")
 
     # --- the log
@@ -256,4 +256,4 @@ class Shards(Logs):
         return [line for line in self.lines if f"role: {what}" in line and line[0] == "n"]
 
 
-__all__ = ["AZS", "CLOSED", "LONG", "QUIET", "ROUNDS", "SHORT", "Shards", "Talk"]
+__all__ = ["AZS", "CLOSED", "LONG", "QUIET", "ROUNDS", "SHORT", "NodeConnection", "Shards"]

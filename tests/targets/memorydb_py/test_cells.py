@@ -29,7 +29,7 @@ OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "60"}
 SETTLE_MS = 5000  # bound on the time until the shard has recovered, in any seed's network
 
 
-def check(folder: Path, spec: Spec, plan: Plan | None = None) -> pipeline.Judged:
+def check(folder: Path, spec: Spec, plan: Plan | None = None) -> pipeline.CheckedRun:
     """Run a cell, which must be valid and recover in time."""
     made = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, made, plan=plan)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from harness.environments.ports import Ports
-from targets.memorydb_py.arguments import parsed
+from targets.memorydb_py.arguments import parse_arguments
 from tests.support.exploration import soak
 
 
@@ -28,7 +28,7 @@ def started(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
 def refusal(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
     """Return the last line of the usage error that the arguments cause."""
     with pytest.raises(SystemExit) as exited:
-        parsed(argv)
+        parse_arguments(argv)
     assert exited.value.code == 2
     return capsys.readouterr().err.splitlines()[-1]
 

@@ -15,7 +15,7 @@ import pytest
 from targets.memorydb_py.log import inspect
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.log.test_interface import lead
-from tests.targets.memorydb_py.log.test_protocol import appended
+from tests.targets.memorydb_py.log.test_protocol import append_one_entry
 from tests.targets.memorydb_py.logs import AZS, Logs
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
@@ -35,7 +35,7 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
         nonlocal size, seen
         last = await lead(logs.clients["u1"])
         for i in range(ENTRIES):
-            last = await appended(logs, last, b"entry %d" % i)
+            last = await append_one_entry(logs, last, b"entry %d" % i)
         az = AZS[seed % 3]
         disk = logs.world.disk(az)
         await asyncio.sleep(0.5)  # a quorum has synced the entries, but this AZ may lag behind

@@ -49,7 +49,7 @@ def test_version_1_did_not_say_how_long_a_lease_is() -> None:
     ],
 )
 def test_malformed_entry_is_rejected(payload: bytes) -> None:
-    with pytest.raises(entries.Undecodable, match="cannot decode a log entry"):
+    with pytest.raises(entries.UndecodableBatch, match="cannot decode a log entry"):
         entries.decode(payload)
 
 

@@ -13,8 +13,8 @@ import pytest
 
 from harness.redis.bench import servers
 from harness.redis.resp import pack
-from targets.servers.front import AVAILABLE
-from tests.support.command_shapes import KEYS, SHAPES, Shapes
+from targets.servers.fast_path import AVAILABLE
+from tests.support.command_shapes import KEYS, SHAPES, RandomCommands
 from tests.support.conditions import wait_until
 from tests.support.exploration import amount
 from tests.support.live import Redis
@@ -38,7 +38,7 @@ def node(folder, *options):
 def requests(seed, count):
     """Yield bytes as a client may send them: single commands, pipelines, and parts of both."""
     rng = random.Random(seed)
-    shapes = Shapes(rng, lambda: 10**12)
+    shapes = RandomCommands(rng, lambda: 10**12)
 
     def command():
         key, kind = rng.choice(KEYS["string"]), rng.random()

@@ -3,7 +3,7 @@ so it does not depend on what the seed draws today.
 
 Found by other seeds and tested elsewhere: 1004 of `register, all` in
 `test_protocol::test_azs_that_are_far_apart_keep_their_leader`; 1018 of `set, all` in
-`nemesis/test_faults::test_nobody_is_to_take_over_while_nobody_runs`.
+`nemesis/test_faults::test_failover_is_not_combined_with_total_power_loss`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.target import MemoryDB
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.log.test_interface import lead
-from tests.targets.memorydb_py.log.test_store import check, grown, with_a_store
+from tests.targets.memorydb_py.log.test_store import append_up_to, check, with_a_store
 from tests.targets.memorydb_py.logs import AZS, MS, Logs
 from tests.targets.memorydb_py.snapshots.test_trimming import grow, kept_after
 
@@ -46,7 +46,7 @@ def fault(at_s: float, kind: str, until_s: float, **arguments: Any) -> PlannedFa
 
 def played(
     folder: Path, nodes: int, *faults: PlannedFault, time_limit_s: float = 5.0, **options: str
-) -> pipeline.Judged:
+) -> pipeline.CheckedRun:
     spec = Spec(
         target="memorydb", workload="set", environment="simulated", nodes=nodes, rate=50.0,
         time_limit_s=time_limit_s, options=OPTIONS | options,
@@ -188,7 +188,7 @@ def test_a_trim_that_another_overtakes(monkeypatch: pytest.MonkeyPatch, other: s
     """
 
     async def scenario(logs: Logs, store: Store) -> None:
-        await grown(store, 21)
+        await append_up_to(store, 21)
         logs.world.disk("az1").fsync_ns = (20 * MS, 20 * MS)
         first = asyncio.ensure_future(store.trim(5, 21))
         await asyncio.sleep(0.01)
@@ -224,14 +224,14 @@ def test_a_trim_after_the_last_segment_was_emptied(monkeypatch: pytest.MonkeyPat
     """
 
     async def scenario(logs: Logs, store: Store) -> None:
-        await grown(store, 21)
+        await append_up_to(store, 21)
         emptied = store._segments[-1]
         before = int(emptied.rpartition("-")[2]) - 1
         assert before < 21
         await store.trim(before, before)
         assert store.base.index == before
         await store.truncate(before)
-        await grown(store, before + 10, term=2)
+        await append_up_to(store, before + 10, term=2)
         assert store._segments[0] == emptied
         assert len(store._segments) == len(set(store._segments)) > 2
         await store.trim(before + 9, before + 9)

@@ -41,7 +41,7 @@ class Valkey(Redis):
         return its if command[1] == "GETSLOTMIGRATIONS" else "OK"
 
 
-def moved(server: Redis) -> list[str]:
+def start_test_migration(server: Redis) -> list[str]:
     """Begin to move slots from n1 to n2; return what is under way."""
 
     async def scenario() -> list[str]:
@@ -55,7 +55,7 @@ def moved(server: Redis) -> list[str]:
 
 def test_migration_starts_at_the_target_in_redis_and_the_source_in_valkey() -> None:
     redis, valkey = Redis("connecting"), Valkey("snapshotting")
-    assert moved(redis) == moved(valkey) == ["5-9 at n1", "5-9 at n2"]
+    assert start_test_migration(redis) == start_test_migration(valkey) == ["5-9 at n1", "5-9 at n2"]
     assert redis.told[0] == ("n2", "CLUSTER", "MIGRATION", "IMPORT", 5, 9)
     ranged = ("SLOTSRANGE", 5, 9, "NODE", "id2")
     assert valkey.told[0] == ("n1", "CLUSTER", "MIGRATESLOTS", *ranged)
@@ -75,4 +75,4 @@ def test_migration_starts_at_the_target_in_redis_and_the_source_in_valkey() -> N
 def test_migration_state_determines_whether_it_is_pending(
     server: type[Redis], state: str, under_way: list[str]
 ) -> None:
-    assert moved(server(state)) == under_way
+    assert start_test_migration(server(state)) == under_way

@@ -16,7 +16,12 @@ from harness.errors import Unreachable, UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from targets.replicated import discovery
-from targets.replicated.discovery import cluster_nodes, members, watched, watched_nodes
+from targets.replicated.discovery import (
+    cluster_nodes,
+    find_monitored_primary,
+    members,
+    watched_nodes,
+)
 from tests.conftest import server
 
 DOWN_AFTER = {"down-after-milliseconds": "30000"}
@@ -35,7 +40,7 @@ def said(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     def answering(given: Any, credentials: Credentials) -> Any:
         return given[0], credentials, lambda *command: replies[" ".join(command[:2])]
 
-    monkeypatch.setattr(discovery, "_answering", answering)
+    monkeypatch.setattr(discovery, "_first_responsive_seed", answering)
     return replies
 
 
@@ -62,7 +67,7 @@ def at(monkeypatch: pytest.MonkeyPatch) -> dict[Address, Any]:
 
         return ask
 
-    monkeypatch.setattr(discovery, "asker", asker)
+    monkeypatch.setattr(discovery, "make_query_function", asker)
     return replies
 
 
@@ -121,7 +126,7 @@ def test_sentinels_of_two_primaries_are_refused(
         assert watched_nodes([A, B], Credentials()) == [("10.0.0.1", 1)]
     at[B] = [flat(name="shop", port="2", runid="b")]
     with pytest.raises(UsageError, match="do not monitor the same primary"):
-        watched([A, B], Credentials())
+        find_monitored_primary([A, B], Credentials())
 
 
 @pytest.fixture(params=["redis-7.0", "valkey-9.1"])
@@ -140,7 +145,7 @@ def sentinel(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[A
         while True:
             assert all(each.poll() is None for each in processes), (tmp_path / "log").read_text()
             try:
-                watched([(LOOPBACK, own)], Credentials())
+                find_monitored_primary([(LOOPBACK, own)], Credentials())
                 break
             except Unreachable:
                 time.sleep(0.05)
@@ -159,6 +164,6 @@ def test_sentinels_of_both_vendors_are_known(
 ) -> None:
     own, primary = sentinel
     assert watched_nodes([own], Credentials()) == [primary]
-    assert watched([own], Credentials()).down_after_ms == 30_000
+    assert find_monitored_primary([own], Credentials()).down_after_ms == 30_000
     code = run_command(["run", "--nodes", f"{own[0]}:{own[1]}", "--results", str(tmp_path)])
     assert (code, "use --target sentinel" in capfd.readouterr().err) == (254, True)

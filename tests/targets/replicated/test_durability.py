@@ -9,7 +9,11 @@ import pytest
 
 from harness.errors import EnvironmentFailed
 from targets.control import ControlPath
-from targets.replicated.promises import ask_settings, weakness, weakness_of_nodes
+from targets.replicated.promises import (
+    data_loss_reason,
+    data_loss_reason_of_nodes,
+    query_persistence_settings,
+)
 
 
 @pytest.mark.parametrize(
@@ -25,7 +29,7 @@ from targets.replicated.promises import ask_settings, weakness, weakness_of_node
 def test_weak_persistence_settings_are_described(
     appendonly: str, appendfsync: str, save: str, said: str | None
 ) -> None:
-    why = weakness({"appendonly": appendonly, "appendfsync": appendfsync, "save": save})
+    why = data_loss_reason({"appendonly": appendonly, "appendfsync": appendfsync, "save": save})
     assert why is None if said is None else said in str(why)
 
 
@@ -42,7 +46,7 @@ class Servers:
 
 def test_servers_that_hide_their_persistence_settings_are_skipped() -> None:
     nodes = ["silent", "none", "polite", "counts", "n1", "n2"]
-    found = asyncio.run(ask_settings(cast(ControlPath, Servers()), nodes))
+    found = asyncio.run(query_persistence_settings(cast(ControlPath, Servers()), nodes))
     assert [*found] == ["n1", "n2"]
-    assert str(weakness_of_nodes(found)).startswith("n1, n2 run without persistence ")
-    assert weakness_of_nodes({}) is None
+    assert str(data_loss_reason_of_nodes(found)).startswith("n1, n2 run without persistence ")
+    assert data_loss_reason_of_nodes({}) is None

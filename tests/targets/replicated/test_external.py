@@ -16,7 +16,7 @@ from harness.environments.ports import LOOPBACK, Ports
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import EnvironmentFailed
 from harness.redis.client import Credentials
-from targets.control import Refreshed
+from targets.control import PolledValue
 from targets.replicated.vanilla import Redis
 from tests.simulation.worlds import world
 from tests.support.daemon import Daemon, redis_process
@@ -36,7 +36,7 @@ async def attached(ports: list[int], folder: Path) -> AsyncIterator[Redis]:
     target = Redis(env, TargetOptions(credentials=Credentials()))
     try:
         for node in env.nodes:
-            await target.control.wait(node, target.control.answers, "does not answer", 10)
+            await target.control.wait(node, target.control.is_responsive, "does not answer", 10)
         await target.start()
         yield target
     finally:
@@ -94,7 +94,7 @@ def test_replicas_are_waited_for_while_their_primary_begins_another_history(
             # The replica comes back after the wait has begun.
             rights = ("on", "nopass", "~*", "&*", "+@all", "-psync")
             primary = server(primary_port, "--user", "default", *rights)
-            await target.control.wait("n1", target.control.answers, "does not answer", 10)
+            await target.control.wait("n1", target.control.is_responsive, "does not answer", 10)
             settling = asyncio.create_task(target.settle(10))
             await asyncio.sleep(0.3)
             assert not settling.done()
@@ -155,11 +155,11 @@ def test_stale_role_query_does_not_undo_a_promotion(tmp_path: Path) -> None:
 
     async def scenario() -> str:
         nonlocal primary
-        refreshed = Refreshed(env, ask, 1)
+        refreshed = PolledValue(env, ask, 1)
         asking = asyncio.create_task(refreshed.now())
         await asyncio.sleep(0)
         primary = "n2"
-        refreshed.outdate()
+        refreshed.invalidate()
         return await asking
 
     assert world().run(scenario()) == "n2"

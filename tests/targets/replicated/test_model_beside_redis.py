@@ -70,7 +70,7 @@ PLAIN = ["APPEND", "DBSIZE", "DECR", "DEL", "ECHO", "EXISTS", "EXPIRE", "FLUSHAL
          "TYPE", "UNLINK"]  # fmt: skip
 
 
-def draw(rng: random.Random) -> list[str]:
+def random_command(rng: random.Random) -> list[str]:
     """Return a random command whose arguments are often, but not always, valid."""
     kind = rng.random()
     if kind < 0.1:
@@ -95,7 +95,7 @@ def draw(rng: random.Random) -> list[str]:
     return [name, *args[:count]]
 
 
-def close_enough(command: list[str], one: Any, other: Any) -> bool:
+def replies_match(command: list[str], one: Any, other: Any) -> bool:
     if command[0] in ANY_ORDER and isinstance(one, list) and isinstance(other, list):
         return sorted(one) == sorted(other)
     if command[0] == "TTL" and isinstance(one, int) and one > 0:
@@ -125,7 +125,7 @@ def test_the_same_commands_get_the_same_replies(nothing_left: Path, seed: int) -
             await other.open()
             queued: list[list[str]] | None = None
             for _ in range(2500):
-                command = draw(rng)
+                command = random_command(rng)
                 if rng.random() < 0.05:
                     command = [rng.choice(["MULTI", "EXEC", "DISCARD"])]
                 if rng.random() < 0.02:
@@ -134,9 +134,9 @@ def test_the_same_commands_get_the_same_replies(nothing_left: Path, seed: int) -
                 if command[0] == "EXEC" and isinstance(expected, list) and queued is not None:
                     assert len(expected) == len(got)
                     for each, a, b in zip(queued, expected, got, strict=True):
-                        assert close_enough(each, a, b), (each, a, b)
+                        assert replies_match(each, a, b), (each, a, b)
                 else:
-                    assert close_enough(command, expected, got), (command, expected, got)
+                    assert replies_match(command, expected, got), (command, expected, got)
                 if command[0] in ("EXEC", "DISCARD"):
                     queued = None
                 elif command[0] == "MULTI" and queued is None:
@@ -181,7 +181,7 @@ def test_killed_processes_lose_no_write_in_the_append_only_file(nothing_left: Pa
     assert results.valid is True, results.why
 
 
-def raw(address: tuple[str, int], data: bytes) -> bytes:
+def exchange_raw_bytes(address: tuple[str, int], data: bytes) -> bytes:
     """Send bytes to a server and close the sending side; return everything that it replies."""
     with socket.create_connection(address, timeout=30) as s, s.makefile("rb") as replies:
         s.sendall(data)
@@ -217,8 +217,12 @@ def test_the_same_request_bytes_get_the_same_reply_bytes(nothing_left: Path) -> 
                 await env.open()
                 await target.start()
             for data in BYTES:
-                one = await asyncio.to_thread(raw, real_env.control_address("n1"), data)
-                other = await asyncio.to_thread(raw, model_env.control_address("n1"), data)
+                one = await asyncio.to_thread(
+                    exchange_raw_bytes, real_env.control_address("n1"), data
+                )
+                other = await asyncio.to_thread(
+                    exchange_raw_bytes, model_env.control_address("n1"), data
+                )
                 assert one, data
                 assert one == other, data
         finally:

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from harness.redis.client import Credentials
 from targets.control import ControlPath
-from targets.replicated.cluster.moves import SLOTS_AT_ONCE, SLOTS_FIRST, Moves
+from targets.replicated.cluster.moves import FIRST_BATCH_SLOTS, SLOTS_AT_ONCE, Moves
 
 NODES = (
     "id1 h:1@1 master - 0 0 1 connected 0-16383\n"
@@ -48,5 +48,9 @@ def test_migration_starts_with_a_small_batch_and_updates_the_target_first() -> N
     states = [("n2", "IMPORTING"), ("n1", "MIGRATING"), ("n2", "NODE"), ("n1", "NODE")]
     assert [step[:2] for step in steps] == 3 * states
     moved = [sorted(slots) for _, _, slots in steps[::4]]
-    assert list(map(len, moved)) == [SLOTS_FIRST, SLOTS_AT_ONCE, 900 - SLOTS_FIRST - SLOTS_AT_ONCE]
+    assert list(map(len, moved)) == [
+        FIRST_BATCH_SLOTS,
+        SLOTS_AT_ONCE,
+        900 - FIRST_BATCH_SLOTS - SLOTS_AT_ONCE,
+    ]
     assert [slot for some in moved for slot in some] == list(range(100, 1000))

@@ -20,7 +20,9 @@ from tests.conftest import server
 def run(folder: Path, target: str, fault: str, **given) -> tuple[Results, list[str | None]]:
     """Run with one fault on a replica; return the results and the primaries, in turn."""
     planned = PlannedFault(at_s=1.5, fault=fault, arguments={"to": "n2"}, until_s=4.0)
-    spec = Spec(target=f"tests.extensions.late:{target}", rate=100, keys=0, seed=1, **given)
+    spec = Spec(
+        target=f"tests.extensions.delayed_replies:{target}", rate=100, keys=0, seed=1, **given
+    )
     made = plan_run(folder / "results", spec.directory_name)
     execute(spec, made, plan=Plan(faults=(planned,)))
     changes = Recorded(read_history(made.history)[0]).events.of(Primaries)

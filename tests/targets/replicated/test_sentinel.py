@@ -18,7 +18,7 @@ def report(epoch: int, node: str, flags: str = "master") -> Report:
     return {"config-epoch": str(epoch), "ip": node, "port": "6379", "flags": flags}
 
 
-def followed(rounds: list[list[Report]]) -> list[str | None]:
+def primaries_per_round(rounds: list[list[Report]]) -> list[str | None]:
     """Return the primary after each round of replies; None stands for a timeout."""
     target: Any = Sentinel.__new__(Sentinel)
     target._known = KnownTopology(
@@ -29,7 +29,7 @@ def followed(rounds: list[list[Report]]) -> list[str | None]:
     target.sentinels = [0, 1]
 
     async def query(replies: list[Report]) -> str | None:
-        target._seen_by = lambda sentinel: asyncio.sleep(0, replies[sentinel])
+        target._query_sentinel_master = lambda sentinel: asyncio.sleep(0, replies[sentinel])
         (await target._ask_sentinels())()
         return target._known.current.shards[0].primary
 
@@ -55,5 +55,5 @@ CASES = {
 @pytest.mark.parametrize("case", CASES)
 def test_the_newest_report_names_the_primary(case: str) -> None:
     rounds, primaries = CASES[case]
-    assert followed(rounds) == primaries
-    assert followed([replies[::-1] for replies in rounds]) == primaries
+    assert primaries_per_round(rounds) == primaries
+    assert primaries_per_round([replies[::-1] for replies in rounds]) == primaries

@@ -27,7 +27,7 @@ from targets.replicated.sentinel import Sentinel
 from tests.conftest import require, server
 from tests.environments.whole_plan import interpret_whole_plan
 from tests.support import external_servers
-from tests.support.external_servers import addresses, ask
+from tests.support.external_servers import addresses, send_command
 from tests.test_runs import DURABLE, run
 
 pytestmark = pytest.mark.real
@@ -79,7 +79,7 @@ def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
 
     monkeypatch.setattr(Nemesis, "_inject", inject_until_failover)
     monkeypatch.setattr(driving, "_interpret", interpret_whole_plan)
-    monkeypatch.setattr("targets.replicated.sentinel.ASK_S", 5.0)
+    monkeypatch.setattr("targets.replicated.sentinel.QUERY_TIMEOUT_S", 5.0)
     return LONG_TIMEOUT
 
 
@@ -225,7 +225,7 @@ def test_wrong_options_are_refused(
 def test_sentinels_that_run_already_are_followed(nothing_left: Path) -> None:
     with external_servers.sentinels(nothing_left, server("redis-7.0")) as ports:
         for port in ports:
-            ask(port, "SENTINEL", "SET", "own", DOWN_AFTER, LONG_TIMEOUT[DOWN_AFTER])
+            send_command(port, "SENTINEL", "SET", "own", DOWN_AFTER, LONG_TIMEOUT[DOWN_AFTER])
         results, recorded = with_fault(
             nothing_left, "server-failover", {"to": "replica 1"}, 4, target="sentinel",
             time_limit_s=5, environment="external", addresses=addresses(ports),
@@ -250,7 +250,7 @@ def test_a_cluster_that_runs_already_is_followed(nothing_left: Path) -> None:
         pipeline.execute(spec, made, plan=Plan(faults=(failover,)))
         results = pipeline.judge(made).results
         recorded = Recorded(read_history(made.history)[0])
-        assert [ask(port, "DBSIZE") for port in ports] == [0] * 6
+        assert [send_command(port, "DBSIZE") for port in ports] == [0] * 6
     assert results.valid is True, results.why
     assert len(primaries(recorded)) == 2
     assert {p.done.redirected for p in recorded.pairs if p.done is not None} == {None, "MOVED"}
@@ -269,17 +269,19 @@ def test_a_replica_of_a_cluster_that_runs_already_may_change_its_shard(nothing_l
         other, mover = ports[1], ports[3]
 
         def change() -> None:
-            until(lambda: any(ask(p, "DBSIZE") for p in ports), "no client has written")
-            ask(mover, "CLUSTER", "REPLICATE", ask(other, "CLUSTER", "MYID"))
+            until(lambda: any(send_command(p, "DBSIZE") for p in ports), "no client has written")
+            send_command(mover, "CLUSTER", "REPLICATE", send_command(other, "CLUSTER", "MYID"))
             following = ["slave", LOOPBACK, other, "connected"]
-            until(lambda: ask(mover, "ROLE")[:4] == following, "the replica does not follow")
-            announced = f"slave {ask(other, 'CLUSTER', 'MYID')}"
+            until(
+                lambda: send_command(mover, "ROLE")[:4] == following, "the replica does not follow"
+            )
+            announced = f"slave {send_command(other, 'CLUSTER', 'MYID')}"
             for port in ports[:3]:  # a primary votes only for a replica that it knows in that shard
                 until(
-                    lambda port=port: ask(port, "CLUSTER", "NODES").count(announced) == 2,
+                    lambda port=port: send_command(port, "CLUSTER", "NODES").count(announced) == 2,
                     "a primary does not know of the change",
                 )
-            ask(mover, "CLUSTER", "FAILOVER")
+            send_command(mover, "CLUSTER", "FAILOVER")
 
         with ThreadPoolExecutor() as pool:
             changed = pool.submit(change)

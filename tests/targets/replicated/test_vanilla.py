@@ -17,12 +17,12 @@ pytestmark = pytest.mark.real
 FLIPS = 6
 
 
-def said_of(binary: Path, folder: Path, port: int, *options: str) -> str:
+def server_output(binary: Path, folder: Path, port: int, *options: str) -> str:
     """Run a server until it exits, and return its output."""
     made = Daemon([binary, "--port", str(port), "--dir", folder, *options], cwd=folder)
     try:
         made.process.wait(20)
-        return made.all_said()
+        return made.full_output()
     finally:
         made.stop()
 
@@ -44,7 +44,7 @@ def test_a_damaged_snapshot_is_noticed(version: str, tmp_path: Path) -> None:
         damaged = bytearray(whole)
         damaged[drawn.randrange(200, len(whole) - 20)] ^= 1 << drawn.randrange(8)
         file.write_bytes(damaged)
-        said = said_of(binary, tmp_path, port)
+        said = server_output(binary, tmp_path, port)
         assert any(text in said for text in Vanilla.damage), said
     reserved.close()
 
@@ -65,6 +65,6 @@ def test_a_damaged_command_in_the_log_is_noticed(version: str, tmp_path: Path) -
     name = next(name for name in (b"SET", b"set") if name in whole)
     for text, other in ((name, b"SED"), (b"$5", b"?5")):
         file.write_bytes(whole.replace(text, other, 1))
-        said = said_of(binary, tmp_path, port, "--appendonly", "yes")
+        said = server_output(binary, tmp_path, port, "--appendonly", "yes")
         assert any(text in said for text in Vanilla.damage), said
     reserved.close()

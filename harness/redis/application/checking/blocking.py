@@ -12,21 +12,21 @@ from collections.abc import Iterable, Sequence
 from itertools import accumulate
 
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 
 
-def narrow_blocking(operations: Sequence[Done], model: ServerModel) -> None:
+def narrow_blocking(operations: Sequence[AppOperation], model: ServerModel) -> None:
     """Rewrite each command that may have waited as a command on the key that served it.
     `operations`: those on one database, in order of invocation."""
     narrowed = {
         op.call: args
         for op in operations
-        if op.known and (args := model.served(op.f, *op.value[:2])) is not None
+        if op.known and (args := model.narrow_to_served_key(op.f, *op.value[:2])) is not None
     }
     if not narrowed:
         return
     # Writes by key. The entry None holds the operations that may write any key.
-    writes: dict[bytes | None, list[Done]] = {}
+    writes: dict[bytes | None, list[AppOperation]] = {}
     for op in operations:
         if op.call not in narrowed and _may_unblock(op):
             anywhere = op.f == "other" or op.is_scripted
@@ -44,17 +44,17 @@ def narrow_blocking(operations: Sequence[Done], model: ServerModel) -> None:
 class _Intervals:
     """The intervals in which some operations were in flight."""
 
-    def __init__(self, operations: Iterable[Done]) -> None:
+    def __init__(self, operations: Iterable[AppOperation]) -> None:
         intervals = [(op.call, op.ret) for op in operations]
         self._calls = [call for call, _ in intervals]
         self._ends = list(accumulate((ret for _, ret in intervals), max))
 
-    def overlap(self, op: Done) -> bool:
+    def overlap(self, op: AppOperation) -> bool:
         """Return whether one of the intervals overlaps an operation."""
         before = bisect_left(self._calls, op.ret)
         return before > 0 and self._ends[before - 1] > op.call
 
 
-def _may_unblock(op: Done) -> bool:
+def _may_unblock(op: AppOperation) -> bool:
     """Return whether an operation may have added data. A pop that returned nil has not."""
     return not op.is_read and not (op.f == "write" and op.known and op.value[1] is None)

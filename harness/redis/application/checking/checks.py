@@ -26,42 +26,42 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import format_count
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.blocking import narrow_blocking
-from harness.redis.application.checking.confirmed import without_model_defects
-from harness.redis.application.checking.effects import Lost
+from harness.redis.application.checking.confirmation_results import without_model_defects
 from harness.redis.application.checking.expectations import Expectation, expectations
-from harness.redis.application.checking.failovers import Failovers
+from harness.redis.application.checking.failovers import FailoverExplainer
 from harness.redis.application.checking.formatting import (
     command_name,
-    connection,
+    connection_label,
     describe_command,
     describe_reply,
     key_text,
 )
 from harness.redis.application.checking.guessing import improved_coverage
+from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_summary import (
     key_groups,
-    longevity,
-    successor,
-    terms,
+    key_lifetime_rank,
+    losses_by_term,
+    next_primary,
 )
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done, as_delivered, by_database
+from harness.redis.application.checking.operations import AppOperation, as_delivered, by_database
 from harness.redis.application.checking.replay import Replay
-from harness.redis.application.checking.search import Found, Search
+from harness.redis.application.checking.search import Search, SearchViolations
 from harness.redis.application.checking.transfers import follow_transfers
-from harness.redis.application.checking.unnamed_keys import widen
+from harness.redis.application.checking.unnamed_keys import mark_unbounded_scripts
 from harness.redis.application.checking.write_coverage import (
     TrackingReplay,
     WriteCoverage,
 )
 from harness.violations import TYPES
 
-LOST: Final = TYPES["application-write-lost"]
-WRONG: Final = TYPES["application-wrong-reply"]
-STALE: Final = TYPES["application-stale-primary"]
+WRITE_LOST: Final = TYPES["application-write-lost"]
+WRONG_REPLY: Final = TYPES["application-wrong-reply"]
+STALE_PRIMARY_READ: Final = TYPES["application-stale-primary"]
 # Commands that name no keys although their replies depend on keys. Not checked in transactions.
 KEYLESS_READS: Final = "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WAIT", "WAITAOF"
 MAX_GROUPS_IN_HEADLINE: Final = 2
@@ -80,12 +80,12 @@ class Analysis(msgspec.Struct):
         expected: What the model expected of the first wrong replies.
     """
 
-    found: Found
+    found: SearchViolations
     coverage: WriteCoverage
     verified: Verified
     operations: int = 0
     observed: bool = False
-    expected: dict[Done, Expectation] = {}
+    expected: dict[AppOperation, Expectation] = {}
 
     @property
     def written_keys(self) -> int:
@@ -97,12 +97,12 @@ class Analyzer:
 
     def __init__(self, model: ServerModel) -> None:
         self._model = model
-        self._of: tuple[Recorded, Analysis] | None = None
+        self._cached: tuple[Recorded, Analysis] | None = None
 
     def of(self, recorded: Recorded) -> Analysis:
-        if self._of is None or self._of[0] is not recorded:
-            self._of = recorded, self._analyze(recorded)
-        return self._of[1]
+        if self._cached is None or self._cached[0] is not recorded:
+            self._cached = recorded, self._analyze(recorded)
+        return self._cached[1]
 
     def describe(self, pair: Pair) -> str:
         """Return the command of an operation in short, with the writes that its scripts made."""
@@ -110,7 +110,9 @@ class Analyzer:
 
     def _writes_of(self, call: Sequence[Any]) -> list[Sequence[Any]]:
         trace = self._model.trace_of(call) or ()
-        uses = (self._model.use_of([str(word).encode() for word in each[:2]]) for each in trace)
+        uses = (
+            self._model.key_access_of([str(word).encode() for word in each[:2]]) for each in trace
+        )
         return [each for each, use in zip(trace, uses, strict=True) if use is None or use[0]]
 
     def _analyze(self, recorded: Recorded) -> Analysis:
@@ -127,13 +129,13 @@ class Analyzer:
         model.clustered = len({shard for _, shard, _ in changes}) > 1
         nemesis_ops = recorded.history.nemesis_pairs()
         faults = [p.invoke.time for p in nemesis_ops if p.invoke.f.startswith("start-")]
-        failovers = Failovers(model, changes, faults)
+        failovers = FailoverExplainer(model, changes, faults)
         search = Search(model)
         windows = risk_windows(recorded, {"read"})
         coverage = WriteCoverage(model, windows)
         streamed = verified or Verified()
         analysis = Analysis(search.found, coverage, streamed, streamed.commands, streamed.observed)
-        for operations, unknown in _prepared(recorded, model, traffic):
+        for operations, unknown in _prepare_databases(recorded, model, traffic):
             replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts
@@ -152,16 +154,18 @@ class Analyzer:
                     self._search(search, delivered, delivered_replay, unknown, failovers)
                 replay.ignore_scripts_after_loss(operations)
             coverage.add(operations, replay)
-            self._explain(analysis, operations, unknown)
+            self._add_expected_replies(analysis, operations, unknown)
             analysis.operations += len(operations)
-            analysis.observed = analysis.observed or _observed(operations, model)
+            analysis.observed = analysis.observed or _any_reply_depends_on_data(operations, model)
         if not search.found.count:
-            prepare = partial(_prepared, recorded, model, traffic)
+            prepare = partial(_prepare_databases, recorded, model, traffic)
             size = len(recorded.primary_pairs)
             analysis.coverage = improved_coverage(coverage, model, prepare, windows, size)
         return analysis
 
-    def _explain(self, analysis: Analysis, operations: list[Done], unknown: set[bytes]) -> None:
+    def _add_expected_replies(
+        self, analysis: Analysis, operations: list[AppOperation], unknown: set[bytes]
+    ) -> None:
         """Find the expected replies for the violations in a database that a verdict describes."""
         found = analysis.found
         if wrong := [*found.wrong[:MAX_DETAILED_FINDINGS], *found.stale[:MAX_DETAILED_FINDINGS]]:
@@ -175,10 +179,10 @@ class Analyzer:
     def _search(
         self,
         search: Search,
-        operations: list[Done],
+        operations: list[AppOperation],
         replay: Replay,
         unknown: Collection[bytes],
-        failovers: Failovers,
+        failovers: FailoverExplainer,
     ) -> None:
         """Search for an order, or for lost writes, that explains the replies on which the replay
         failed.
@@ -195,10 +199,10 @@ class Analyzer:
     def _explained_by_failovers(
         self,
         search: Search,
-        operations: list[Done],
-        unexplained: list[Done],
+        operations: list[AppOperation],
+        unexplained: list[AppOperation],
         unknown: Collection[bytes],
-        failovers: Failovers,
+        failovers: FailoverExplainer,
     ) -> bool:
         """Find the writes that failovers lost; return whether that explains the replies."""
         if not failovers.occurred(operations):
@@ -217,22 +221,24 @@ class Analyzer:
         return proven is not False
 
 
-def _prepared(
+def _prepare_databases(
     recorded: Recorded, model: ServerModel, traffic: Sequence[TrafficSeen]
-) -> list[tuple[list[Done], set[bytes]]]:
+) -> list[tuple[list[AppOperation], set[bytes]]]:
     """Return the operations of each database, and the keys that had unknown values before them."""
     databases, unknown = by_database(recorded.primary_pairs, model), {}
     for database, operations in databases.items():
         narrow_blocking(operations, model)
         operations[:] = without_model_defects(operations, recorded)
         keys = {key for op in operations for key in op.keys}
-        unknown[database] = _unknown_before(keys, database, traffic)
-        widen(operations, model, unknown[database])
+        unknown[database] = _initially_unknown_keys(keys, database, traffic)
+        mark_unbounded_scripts(operations, model, unknown[database])
     follow_transfers(databases, model)
     return [(operations, unknown.get(name, set())) for name, operations in databases.items()]
 
 
-def _impossible_waits(recorded: Recorded, operations: Iterable[Done]) -> Iterator[Done]:
+def _impossible_waits(
+    recorded: Recorded, operations: Iterable[AppOperation]
+) -> Iterator[AppOperation]:
     """Yield the WAITs that report more replicas than exist."""
     found = None if recorded.record is None else recorded.record.found
     replicas = {node: len(shard.nodes) - 1 for shard in found.shards for node in shard.nodes
@@ -244,7 +250,9 @@ def _impossible_waits(recorded: Recorded, operations: Iterable[Done]) -> Iterato
                 yield op
 
 
-def _unknown_before(keys: set[bytes], database: str, traffic: Iterable[TrafficSeen]) -> set[bytes]:
+def _initially_unknown_keys(
+    keys: set[bytes], database: str, traffic: Iterable[TrafficSeen]
+) -> set[bytes]:
     """Return the keys of a database whose initial value is unknown."""
     unknown_keys: set[bytes] = set()
     for each in traffic:
@@ -256,7 +264,7 @@ def _unknown_before(keys: set[bytes], database: str, traffic: Iterable[TrafficSe
     return unknown_keys
 
 
-def _observed(operations: list[Done], model: ServerModel) -> bool:
+def _any_reply_depends_on_data(operations: list[AppOperation], model: ServerModel) -> bool:
     """Return whether some reply differs from that of an empty database."""
     begin = model.init()
     return any(
@@ -264,7 +272,7 @@ def _observed(operations: list[Done], model: ServerModel) -> bool:
     )
 
 
-class KeptWrites:
+class AcknowledgedWritesChecker:
     """Checks that no write is lost whose acknowledgement the application received."""
 
     def __init__(self, analyzer: Analyzer) -> None:
@@ -272,52 +280,64 @@ class KeptWrites:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis = self._analyzer.of(recorded)
-        all_lost = _merged(analysis.found.lost)
+        all_lost = _merge_duplicate_losses(analysis.found.lost)
         lost = [each for each in all_lost if not each.write.is_undelivered]
         undelivered = len(all_lost) - len(lost)
         evidence: dict[str, Any] = {
             "written_keys": analysis.written_keys, "lost_unheard": undelivered,
         }  # fmt: skip
         if lost:
-            return self._invalid(recorded, lost, evidence)
+            return self._loss_verdict(recorded, lost, evidence)
         if (why_unknown := _why_unknown(analysis)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
-        keys = counted(analysis.written_keys, "written key")
+        keys = format_count(analysis.written_keys, "written key")
         why = f"no lost acknowledged write was found on {keys}"
         if undelivered:
             why += (
-                f"; {counted(undelivered, 'write was', 'writes were')} lost, but the application "
+                f"; {format_count(undelivered, 'write was', 'writes were')} lost, but "
+                "the application "
                 "had received no acknowledgement"
             )
         return Verdict(valid=True, why=why, evidence=evidence)
 
-    def _invalid(self, recorded: Recorded, lost: list[Lost], evidence: dict[str, Any]) -> Verdict:
+    def _loss_verdict(
+        self, recorded: Recorded, lost: list[LostWrite], evidence: dict[str, Any]
+    ) -> Verdict:
         findings, promotions = Findings(recorded), Promotions(recorded)
         describe = self._analyzer.describe
         effects = describe_groups(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
-        for each in sorted(lost, key=longevity, reverse=True):
+        for each in sorted(lost, key=key_lifetime_rank, reverse=True):
             write, revealing_read = each.write.pair, each.shown.pair
             rows = [
                 (write, describe(write)),
-                (revealing_read, _with_reply(revealing_read, describe, recorded)),
+                (revealing_read, _describe_with_reply(revealing_read, describe, recorded)),
             ]
             node = (write.done or write.invoke).node or ""
             revealed_at = (revealing_read.done or revealing_read.invoke).time
-            promotion = successor(promotions, node, write.invoke.time, revealed_at)
+            promotion = next_primary(promotions, node, write.invoke.time, revealed_at)
             # The counterexample of a stale primary's write begins with the promotion.
             start = (
                 promotion[0] if promotion is not None and promotion[0] < write.invoke.time else None
             )
             findings.report(
-                LOST, rows, first=write, wrong=revealing_read, lost=[write], command=rows[0][1],
-                promotion="" if promotion is None
+                WRITE_LOST,
+                rows,
+                first=write,
+                wrong=revealing_read,
+                lost=[write],
+                command=rows[0][1],
+                promotion=""
+                if promotion is None
                 else promotion_clause(node, promotion[1], promotion[0] / 1e9),
-                time=start, effects=effects, total=len(lost), keys=_named_keys(each.keys),
-            )  # fmt: skip
-        evidence["lost_commands"] = _by_command(lost)
-        evidence["terms"] = msgspec.to_builtins(terms(recorded, lost, describe))
+                time=start,
+                effects=effects,
+                total=len(lost),
+                keys=_named_keys(each.keys),
+            )
+        evidence["lost_commands"] = _losses_by_command(lost)
+        evidence["terms"] = msgspec.to_builtins(losses_by_term(recorded, lost, describe))
         example = "for example, " * (len(lost) > 1) + findings.detailed[0].sentence
-        why = f"{LOST.counted(len(lost))}: {effects}; {example}"
+        why = f"{WRITE_LOST.counted(len(lost))}: {effects}; {example}"
         return replace(findings.verdict(evidence), why=why)
 
 
@@ -330,26 +350,35 @@ class LinearizableReplies:
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis, describe = self._analyzer.of(recorded), self._analyzer.describe
         findings = Findings(recorded)
-        for kind, wrong in ((WRONG, analysis.found.wrong), (STALE, analysis.found.stale)):
+        for kind, wrong in (
+            (WRONG_REPLY, analysis.found.wrong),
+            (STALE_PRIMARY_READ, analysis.found.stale),
+        ):
             for op in wrong:
                 pair, expected = op.pair, analysis.expected.get(op)
-                rows = [(pair, _with_reply(pair, describe, recorded))]
+                rows = [(pair, _describe_with_reply(pair, describe, recorded))]
                 if expected is not None and expected.last_write is not None:
                     rows.insert(0, (write := expected.last_write.pair, describe(write)))
                 findings.report(
-                    kind, rows, wrong=pair, command=describe(pair), connection=connection(pair),
-                    reply=describe_reply(pair), expected=expected and expected.reply,
-                    reason=expected and expected.reason(describe), keys=_named_keys(op.keys),
-                )  # fmt: skip
-        lost = len(_merged(analysis.found.lost))
+                    kind,
+                    rows,
+                    wrong=pair,
+                    command=describe(pair),
+                    connection=connection_label(pair),
+                    reply=describe_reply(pair),
+                    expected=expected and expected.reply,
+                    reason=expected and expected.reason(describe),
+                    keys=_named_keys(op.keys),
+                )
+        lost = len(_merge_duplicate_losses(analysis.found.lost))
         evidence: dict[str, Any] = {"operations": analysis.operations, "lost": lost}
         if findings:
             return findings.verdict(evidence)
         if (why_unknown := _why_unknown(analysis)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
-        why = f"the replies to {counted(analysis.operations, 'command')} are linearizable"
+        why = f"the replies to {format_count(analysis.operations, 'command')} are linearizable"
         if lost:
-            why += f", apart from {counted(lost, 'lost write')}"
+            why += f", apart from {format_count(lost, 'lost write')}"
         sent = keyless_commands(recorded)
         if unchecked_commands := ", ".join(
             f"{name} ({sent[name]})" for name in KEYLESS_READS if sent[name]
@@ -359,12 +388,14 @@ class LinearizableReplies:
         if replica_reads := sum(
             p.type == "ok" and not recorded.on_primary(p) for p in recorded.pairs
         ):
-            why += f"; this excludes {counted(replica_reads, 'replica read')}, which may be stale"
+            why += (
+                f"; this excludes {format_count(replica_reads, 'replica read')}, which may be stale"
+            )
             evidence["of_replicas"] = replica_reads
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-def _with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:
+def _describe_with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:
     is_final = recorded.final_index is not None and pair.invoke.index > recorded.final_index
     return f"{'the final read ' * is_final}{describe(pair)} returned {describe_reply(pair)}"
 
@@ -374,9 +405,9 @@ def _named_keys(keys: Iterable[bytes]) -> list[str]:
     return sorted(map(key_text, keys))[:MAX_KEYS_IN_COUNTEREXAMPLE]
 
 
-def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
+def _losses_by_command(lost: Iterable[LostWrite]) -> list[dict[str, Any]]:
     """Return the number of lost writes of each command, and all their keys."""
-    writes: dict[str, list[Lost]] = {}
+    writes: dict[str, list[LostWrite]] = {}
     for each in lost:
         writes.setdefault(command_name(each.write.pair), []).append(each)
     return [
@@ -389,16 +420,16 @@ def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
     ]
 
 
-def _merged(lost: Iterable[Lost]) -> list[Lost]:
+def _merge_duplicate_losses(lost: Iterable[LostWrite]) -> list[LostWrite]:
     """Return each lost write once, in order of invocation. A transaction may be found lost on each
     of its keys."""
-    by_invocation: dict[int, Lost] = {}
+    by_invocation: dict[int, LostWrite] = {}
     for each in lost:
         first = by_invocation.setdefault(each.write.call, each)
         if first is not each:
             write = replace(first.write, keys=first.write.keys.union(first.keys, each.keys))
             losses = {**each.losses, **first.losses} if first.losses and each.losses else {}
-            by_invocation[write.call] = Lost(write, first.shown, losses)
+            by_invocation[write.call] = LostWrite(write, first.shown, losses)
     return [by_invocation[call] for call in sorted(by_invocation)]
 
 
@@ -411,7 +442,7 @@ def _why_unknown(analysis: Analysis) -> str | None:
             else "too many commands were in flight at once"
         )
         return (
-            f"the search could not decide {counted(len(undecided), 'group')} of related keys, "
+            f"the search could not decide {format_count(len(undecided), 'group')} of related keys, "
             f"including the key {key_text(min(map(min, undecided)))}: {why}"
         )
     if not analysis.observed:

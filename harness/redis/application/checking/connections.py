@@ -19,17 +19,17 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.script_events import as_sent
-from harness.history.sentences import counted
+from harness.history.script_events import strip_call_numbers
+from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import (
-    connection,
+    connection_label,
     connection_of,
     describe_command,
 )
 from harness.violations import TYPES
 
-SLOW_NS: Final = 500_000_000  # a write that takes so long counts as an interruption
-AGAIN: Final = TYPES["write-perhaps-resent"]
+SLOW_WRITE_NS: Final = 500_000_000  # a write that takes so long counts as an interruption
+WRITE_RESENT: Final = TYPES["write-perhaps-resent"]
 
 
 class Interruption(msgspec.Struct, kw_only=True):
@@ -54,7 +54,7 @@ def interruptions(writes: Sequence[Pair]) -> list[Interruption]:
     for p in writes:
         done = p.done.time if p.done is not None else p.invoke.time
         last = max(last, done)
-        if began is None and (p.type != "ok" or done - p.invoke.time >= SLOW_NS):
+        if began is None and (p.type != "ok" or done - p.invoke.time >= SLOW_WRITE_NS):
             began = p
         if began is not None and p.type == "ok":
             found.append(_interruption(began, done, done))
@@ -82,14 +82,14 @@ def _success_times(writes: Mapping[int, Sequence[Pair]]) -> Iterator[float]:
 
 def _is_hung(unrecovered: Interruption, success_times: Sequence[float]) -> bool:
     """Return whether a connection kept waiting long after others received replies again."""
-    first = bisect_left(success_times, unrecovered.from_s + SLOW_NS / 1e9)
+    first = bisect_left(success_times, unrecovered.from_s + SLOW_WRITE_NS / 1e9)
     return (
         first < len(success_times)
-        and success_times[first] + SLOW_NS / 1e9 < unrecovered.from_s + unrecovered.waited_s
+        and success_times[first] + SLOW_WRITE_NS / 1e9 < unrecovered.from_s + unrecovered.waited_s
     )
 
 
-class Interrupted:
+class InterruptionChecker:
     """Measures how long each connection could not write, and which connections never
     recovered. A driver should replace such a connection instead of waiting on it."""
 
@@ -116,14 +116,15 @@ class Interrupted:
         hung = [each for each in unrecovered if _is_hung(each, success_times)]
         if hung:
             parts.append(
-                f"{counted(len(hung), 'connection')} hung while others received replies "
+                f"{format_count(len(hung), 'connection')} hung while others received replies "
                 f"(connection {hung[0].connection} waited {hung[0].waited_s:.3f} s)"
             )
         if closed := len(unrecovered) - len(hung):
             last = max(each.from_s for each in unrecovered)
             writes_continued = success_times and success_times[-1] > last
             parts.append(
-                f"{counted(closed, 'connection')} ended after a failed or unanswered write, and "
+                f"{format_count(closed, 'connection')} ended after a failed or "
+                "unanswered write, and "
                 + (
                     "other connections continued writing"
                     if writes_continued
@@ -132,17 +133,17 @@ class Interrupted:
             )
         why = (
             "; ".join(parts)
-            or f"every write on {counted(len(writes), 'connection')} succeeded within 0.5 s"
+            or f"every write on {format_count(len(writes), 'connection')} succeeded within 0.5 s"
         )
         evidence = {"interruptions": msgspec.to_builtins(found[:100])}
         return Verdict(valid=bool(writes) or UNKNOWN, judged=False, why=why, evidence=evidence)
 
 
-def _command(write: Pair) -> Hashable:
+def _command_identity(write: Pair) -> Hashable:
     """Return a write as the application sent it, without the numbers that the recording adds."""
     group, (recorded, *_) = write.invoke.value
     database = group[0] if type(group) in (list, tuple) else 0
-    args = as_sent(recorded)
+    args = strip_call_numbers(recorded)
     return database, freeze(args[2] if args[0] == "EXEC" else args)
 
 
@@ -170,12 +171,12 @@ def retries(writes: Sequence[Pair]) -> Iterator[tuple[Pair, Pair]]:
     one. So connections that all keep sending the same write, as to a counter, do not count.
     """
     waiting: dict[Hashable, deque[Pair]] = {
-        _command(p): deque() for p in writes if _is_unanswered(p)
+        _command_identity(p): deque() for p in writes if _is_unanswered(p)
     }
     # The history index at which each (command, connection) pair first occurs.
     first_sent: dict[tuple[Hashable, int], int] = {}
     for p in _once_per_command(writes) if waiting else ():
-        command = _command(p)
+        command = _command_identity(p)
         unanswered = waiting.get(command)
         if unanswered is None:
             continue
@@ -186,7 +187,7 @@ def retries(writes: Sequence[Pair]) -> Iterator[tuple[Pair, Pair]]:
             unanswered.append(p)
 
 
-class SentAgain:
+class RetriedWritesChecker:
     """Measures which unanswered writes were sent again on a new connection."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -195,9 +196,9 @@ class SentAgain:
         for first, retry in retries(writes):
             rows = [(pair, describe_command(pair)) for pair in (first, retry)]
             findings.report(
-                AGAIN, rows, first=first, wrong=retry,
-                command=describe_command(first), connection=connection(first),
-                other_connection=connection(retry),
+                WRITE_RESENT, rows, first=first, wrong=retry,
+                command=describe_command(first), connection=connection_label(first),
+                other_connection=connection_label(retry),
             )  # fmt: skip
         if findings:
             verdict = findings.verdict({})

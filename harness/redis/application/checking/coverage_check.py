@@ -10,13 +10,15 @@ import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, listed
+from harness.history.sentences import format_count, join_with_and
 from harness.redis.application.checking.checks import KEYLESS_READS, Analyzer, keyless_commands
 from harness.redis.application.checking.write_coverage import UncheckedWrites, WriteCoverage
 from harness.violations.wording import MAX_NAME_CHARS, brief
 
 PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "SUBSCRIBE"})
-MIN_CHECKED: Final = 0.5  # the fraction of all acknowledged writes that a valid verdict needs
+MIN_CHECKED_FRACTION: Final = (
+    0.5  # the fraction of all acknowledged writes that a valid verdict needs
+)
 MAX_NAMED: Final = 3  # commands, keys or reasons in a sentence
 
 
@@ -31,68 +33,80 @@ class EnoughWritesChecked:
         analysis = self._analyzer.of(recorded)
         coverage, unchecked = analysis.coverage, analysis.coverage.unchecked(analysis.found.lost)
         at_risk = [each for each in unchecked if each.at_risk]
-        total, missed = coverage.writes + analysis.verified.writes, _writes(unchecked)
-        not_checked = [*_not_checked(recorded, coverage)]
+        total, missed = coverage.writes + analysis.verified.writes, _count_writes(unchecked)
+        not_checked = [*_unchecked_features(recorded, coverage)]
         evidence: dict[str, Any] = {
             "acknowledged_writes": total,
             "at_risk_writes": coverage.writes_at_risk,
             "unchecked_writes": missed,
-            "unchecked_at_risk": _writes(at_risk),
+            "unchecked_at_risk": _count_writes(at_risk),
             "unchecked": msgspec.to_builtins(unchecked),
             "not_checked": not_checked,
             "written_keys": analysis.written_keys,
             "unjudged": coverage.unchecked_keys,
         }
-        all_writes = counted(total, "acknowledged write")
+        all_writes = format_count(total, "acknowledged write")
         if at_risk:
-            writes = counted(_writes(at_risk), "acknowledged write")
-            why = f"a fault may have lost {writes} that could not be checked: {_named(at_risk)}"
-        elif total - missed < MIN_CHECKED * total:
-            why = f"{missed:,} of {all_writes} could not be checked: {_named(unchecked)}"
+            writes = format_count(_count_writes(at_risk), "acknowledged write")
+            why = (
+                f"a fault may have lost {writes} that could not be checked: "
+                f"{_describe_unchecked(at_risk)}"
+            )
+        elif total - missed < MIN_CHECKED_FRACTION * total:
+            why = (
+                f"{missed:,} of {all_writes} could not be checked: {_describe_unchecked(unchecked)}"
+            )
         else:
             why = f"{total - missed:,} of {all_writes} were checked or later overwritten"
             if coverage.writes_at_risk:
                 why += ", including every write that a fault could have lost"
             if unchecked:
-                why += f"; no fault could have lost the other {missed:,}: {_named(unchecked)}"
+                why += (
+                    f"; no fault could have lost the other {missed:,}: "
+                    f"{_describe_unchecked(unchecked)}"
+                )
         if not_checked:
             why += f"; not checked: {'; '.join(not_checked)}"
-        enough = not at_risk and total - missed >= MIN_CHECKED * total
+        enough = not at_risk and total - missed >= MIN_CHECKED_FRACTION * total
         return Verdict(valid=True if enough else UNKNOWN, why=why, evidence=evidence)
 
 
-def _writes(groups: Iterable[UncheckedWrites]) -> int:
+def _count_writes(groups: Iterable[UncheckedWrites]) -> int:
     return sum(each.writes for each in groups)
 
 
-def _named(groups: Sequence[UncheckedWrites]) -> str:
+def _describe_unchecked(groups: Sequence[UncheckedWrites]) -> str:
     """Describe unchecked writes, as in `XADD (399) and MOVE (1) on orders, because of MOVE`."""
     commands = Counter[str]()
     for each in groups:
         commands[each.command] += each.writes
     keys = [*dict.fromkeys(key for each in groups for key in each.keys)]
     reasons = [*dict.fromkeys(each.reason for each in groups)]
-    names = listed([brief(key, MAX_NAME_CHARS) for key in keys], MAX_NAMED)
+    names = join_with_and([brief(key, MAX_NAME_CHARS) for key in keys], MAX_NAMED)
     where = f" on the key{'s' * (len(keys) > 1)} {names}" if keys else ""
     if commands.keys() >= set(reasons) and len(commands) == len(reasons):
-        return f"{_counts(commands)}{where}, which the checker cannot model"
-    return f"{_counts(commands)}{where}, because of {listed(reasons, MAX_NAMED)}"
+        return f"{_format_command_counts(commands)}{where}, which the checker cannot model"
+    return (
+        f"{_format_command_counts(commands)}{where}, because of {join_with_and(reasons, MAX_NAMED)}"
+    )
 
 
-def _counts(commands: Counter[str]) -> str:
-    return listed([f"{name} ({count:,})" for name, count in commands.most_common()], MAX_NAMED)
+def _format_command_counts(commands: Counter[str]) -> str:
+    return join_with_and(
+        [f"{name} ({count:,})" for name, count in commands.most_common()], MAX_NAMED
+    )
 
 
-def _not_checked(recorded: Recorded, coverage: WriteCoverage) -> Iterator[str]:
+def _unchecked_features(recorded: Recorded, coverage: WriteCoverage) -> Iterator[str]:
     """Yield what the application did that no check covers."""
     keyless_counts = keyless_commands(recorded)
     if PUBSUB & keyless_counts.keys():
         yield "the delivery of pub/sub messages"
     if coverage.untraced_calls:
-        calls = counted(coverage.untraced_calls, "script call")
+        calls = format_count(coverage.untraced_calls, "script call")
         yield f"the commands that {calls} really executed, as MONITOR did not observe them"
     skipped = sorted(
         coverage.unchecked_replies | {name for name in KEYLESS_READS if keyless_counts[name]}
     )
     if skipped:
-        yield f"some replies to {listed([name.replace('|', ' ') for name in skipped])}"
+        yield f"some replies to {join_with_and([name.replace('|', ' ') for name in skipped])}"

@@ -7,7 +7,7 @@ from itertools import combinations
 from typing import Any, Final
 
 from harness.redis.application.checking.model import Keyspace
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 
 # Every subset of a command's expiring keys is tried as expired, so their number is limited.
 MAX_EXPIRING_KEYS: Final = 3
@@ -43,7 +43,7 @@ class Savepoint:
 
     def restore(self) -> None:
         """Restore the saved keys and all WATCHes."""
-        self._keyspace.put_back(self.saved)
+        self._keyspace.restore_keys(self.saved)
         self._keyspace.watches, self._keyspace.broken = dict(self.watches), set(self.broken)
 
     def undo_last(self) -> None:
@@ -52,44 +52,44 @@ class Savepoint:
         self.restore()
 
 
-class Span(Savepoint):
+class UndoSpan(Savepoint):
     """A savepoint with the operations that were executed since, in `done`."""
 
     __slots__ = ("done",)
 
     def __init__(self, keyspace: Keyspace) -> None:
         super().__init__(keyspace)
-        self.done: list[Done] = []
+        self.done: list[AppOperation] = []
 
-    def add(self, later: Span) -> None:
+    def add(self, later: UndoSpan) -> None:
         """Append the span that follows this span."""
         self.done += later.done
         for key, contents in later.saved.items():
             self.saved.setdefault(key, contents)
 
 
-def may_change(keyspace: Keyspace, op: Done) -> bool:
+def may_change(keyspace: Keyspace, op: AppOperation) -> bool:
     """Return whether an operation may change its keys. A read deletes expired keys."""
-    return not op.is_read or bool(keyspace.near(op.keys, 0, op.value[3]))
+    return not op.is_read or bool(keyspace.maybe_expired_keys(op.keys, 0, op.value[3]))
 
 
-def executed(keyspace: Keyspace, op: Done) -> bool:
+def execute_and_check(keyspace: Keyspace, op: AppOperation) -> bool:
     """Execute an operation; return whether its reply is correct."""
     keyspace.used.clear()
     return keyspace.execute(op.f, op.value, op.known)
 
 
-def tried(keyspace: Keyspace, op: Done) -> bool:
+def try_execute(keyspace: Keyspace, op: AppOperation) -> bool:
     """Execute an operation, with or without the keys that may have expired; return whether its
     reply is correct. If not, the keyspace is unchanged."""
     if not may_change(keyspace, op):
-        return executed(keyspace, op)  # avoids copying large values
+        return execute_and_check(keyspace, op)  # avoids copying large values
     savepoint = Savepoint(keyspace, op.keys)
-    expiring = keyspace.near(op.keys, *op.value[2:])[:MAX_EXPIRING_KEYS]
+    expiring = keyspace.maybe_expired_keys(op.keys, *op.value[2:])[:MAX_EXPIRING_KEYS]
     for count in range(len(expiring) + 1):
         for expired in combinations(expiring, count):
             keyspace.expire(expired)
-            if executed(keyspace, op):
+            if execute_and_check(keyspace, op):
                 return True
             savepoint.undo_last()
     return False

@@ -7,11 +7,11 @@ from typing import Any, NamedTuple
 
 from harness.checkers.findings import ended
 from harness.history.operations import Pair
-from harness.history.sentences import counted
-from harness.redis.application.checking.execution import Savepoint, executed
+from harness.history.sentences import format_count
+from harness.redis.application.checking.execution import Savepoint, execute_and_check
 from harness.redis.application.checking.formatting import command_text, key_text, reply_text
 from harness.redis.application.checking.model import Keyspace, ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 
 
@@ -25,7 +25,7 @@ class Expectation(NamedTuple):
     """
 
     reply: str
-    last_write: Done | None
+    last_write: AppOperation | None
     concurrent: int
 
     def reason(self, describe: Callable[[Pair], str]) -> str:
@@ -35,17 +35,17 @@ class Expectation(NamedTuple):
             write = self.last_write.pair
             reason = f"the last write was {describe(write)} at {ended(write)}"
         if self.concurrent:
-            reason += f", and {counted(self.concurrent, 'concurrent write')} cannot explain it"
+            reason += f", and {format_count(self.concurrent, 'concurrent write')} cannot explain it"
         return reason
 
 
 def expectations(
     model: ServerModel,
-    operations: Sequence[Done],
+    operations: Sequence[AppOperation],
     unknown: Collection[bytes],
-    wrong: Sequence[Done],
+    wrong: Sequence[AppOperation],
     lost: Container[int],
-) -> dict[Done, Expectation]:
+) -> dict[AppOperation, Expectation]:
     """Return what was expected of wrong replies, as far as a replay shows it.
 
     Args:
@@ -56,21 +56,23 @@ def expectations(
         lost: The calls of lost writes, which are left out.
     """
     end = max((op.ret for op in wrong), default=0)
-    replay = _Expecting(model, model.keyspace(unknown), wrong)
+    replay = _ExpectedReplyReplay(model, model.keyspace(unknown), wrong)
     replay.run([op for op in operations if op.call < end and op.call not in lost])
     return replay.found
 
 
-class _Expecting(Replay):
+class _ExpectedReplyReplay(Replay):
     """A replay that notes the model's reply to some operations."""
 
-    def __init__(self, model: ServerModel, keyspace: Keyspace, wrong: Sequence[Done]) -> None:
+    def __init__(
+        self, model: ServerModel, keyspace: Keyspace, wrong: Sequence[AppOperation]
+    ) -> None:
         super().__init__(model, keyspace)
-        self.found: dict[Done, Expectation] = {}
+        self.found: dict[AppOperation, Expectation] = {}
         self._wrong = wrong
-        self._last_write: dict[bytes, Done] = {}
+        self._last_write: dict[bytes, AppOperation] = {}
 
-    def _on_reply(self, op: Done) -> None:
+    def _on_reply(self, op: AppOperation) -> None:
         for wrong in self._wrong:
             if wrong.call == op.call and wrong.keys & op.keys and (reply := self._expected(op)):
                 writes = [self._last_write[key] for key in wrong.keys if key in self._last_write]
@@ -78,16 +80,16 @@ class _Expecting(Replay):
                 self.found[wrong] = Expectation(reply, last, len(self._state.concurrent_writes(op)))
         super()._on_reply(op)
 
-    def _replayed(self, op: Done) -> None:
+    def _after_reply(self, op: AppOperation) -> None:
         if op.f != "read":
             self._last_write.update(dict.fromkeys(self._last_write if op.whole else op.keys, op))
 
-    def _expected(self, op: Done) -> str | None:
+    def _expected(self, op: AppOperation) -> str | None:
         """Execute an operation and undo it. Return the model's reply, if it differs."""
         keyspace, (args, reply) = self._state.keyspace, op.value[:2]
         savepoint = Savepoint(keyspace, op.keys)
         keyspace.expected = None
-        correct = executed(keyspace, op)
+        correct = execute_and_check(keyspace, op)
         compared: Any = keyspace.expected
         savepoint.undo_last()
         if correct:

@@ -25,16 +25,22 @@ import msgspec
 
 from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.history.columns import OPEN
-from harness.redis.application.checking.effects import KeyLoss, Lost, effective, overwrites, visible
 from harness.redis.application.checking.execution import (
     Savepoint,
-    Span,
-    executed,
+    UndoSpan,
+    execute_and_check,
     may_change,
-    tried,
+    try_execute,
+)
+from harness.redis.application.checking.loss_effects import (
+    KeyLoss,
+    LostWrite,
+    effective_lost_writes,
+    overwrites,
+    visible_losses,
 )
 from harness.redis.application.checking.model import Keyspace, ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 
 EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
@@ -57,10 +63,10 @@ SEARCHES_PER_START: Final = 24
 MAX_ALTERNATIVES: Final = 3  # concurrent writes that are tried as the first lost write
 # Changes of primary, as (time in ns, shard, new primary).
 Changes = Sequence[tuple[int, str, str | None]]
-Groups = Mapping[bytes, tuple[set[bytes], list[Done]]]
+Groups = Mapping[bytes, tuple[set[bytes], list[AppOperation]]]
 
 
-class _Start(NamedTuple):
+class _CutSearchStart(NamedTuple):
     """Where a backward search for a cut begins, as indexes into the log.
 
     Attributes:
@@ -78,19 +84,19 @@ class Term(NamedTuple):
     """The operations that one primary received, in order of invocation. `until`: when the next
     primary was first seen, in ns."""
 
-    operations: list[Done]
+    operations: list[AppOperation]
     until: int
 
 
-class _Use(NamedTuple):
+class _KeyAccess(NamedTuple):
     """An operation of a new primary on a key, with the key's lifetime just before it."""
 
     ret: int
-    op: Done
+    op: AppOperation
     lifetime: int
 
 
-class Explained(msgspec.Struct):
+class FailoverExplanation(msgspec.Struct):
     """The explanation of a history by failovers.
 
     Attributes:
@@ -100,13 +106,13 @@ class Explained(msgspec.Struct):
         unexplained: Those of them whose replies remain unexplained.
     """
 
-    lost: list[Lost] = []
-    stale: list[Done] = []
-    left: list[Done] = []
-    unexplained: list[Done] = []
+    lost: list[LostWrite] = []
+    stale: list[AppOperation] = []
+    left: list[AppOperation] = []
+    unexplained: list[AppOperation] = []
 
 
-class _Trial(Replay):
+class _UndoableReplay(Replay):
     """A tentative replay that can be undone.
 
     It ignores the order of a connection's operations on different keys. Otherwise an unexplained
@@ -122,45 +128,45 @@ class _Trial(Replay):
         )
         self._former = former
         self._touched: set[bytes] = set()  # keys that the current primary has written
-        self._executed = Span(keyspace)
+        self._executed = UndoSpan(keyspace)
 
-    def _on_reply(self, op: Done) -> None:
+    def _on_reply(self, op: AppOperation) -> None:
         super()._on_reply(op)
         if not op.is_read:
             self._touched |= op.keys
 
-    def _may_execute(self, op: Done) -> bool:
+    def _may_execute(self, op: AppOperation) -> bool:
         """An old primary's write can only precede the current primary's writes to its keys."""
         return op.call not in self._former or self._touched.isdisjoint(op.keys)
 
-    def _finalize(self, spans: Sequence[Span]) -> None:
+    def _finalize(self, spans: Sequence[UndoSpan]) -> None:
         for span in spans:
             self._executed.add(span)
 
-    def roll_back(self) -> list[Done]:
+    def roll_back(self) -> list[AppOperation]:
         """Restore the keyspace, and return the executed operations in order."""
         self._finalize(self._state.spans)
         self._executed.restore()
         return self._executed.done
 
 
-class _Log:
+class _UndoLog:
     """The operations that the primaries of a shard executed, with the data to undo each."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.keyspace = keyspace
-        self.done: list[Done] = []
+        self.done: list[AppOperation] = []
         self._savepoints: list[Savepoint] = []
 
-    def execute(self, op: Done) -> bool:
+    def execute(self, op: AppOperation) -> bool:
         """Execute an operation; return whether its reply is correct. If not, its keys become
         unknown."""
         keyspace = self.keyspace
-        near = keyspace.near(op.keys, *op.value[2:])
+        near = keyspace.maybe_expired_keys(op.keys, *op.value[2:])
         changed = keyspace.keys if op.whole else op.keys if may_change(keyspace, op) else ()
         savepoint = Savepoint(keyspace, changed)
         keyspace.written.clear()
-        correct = (tried if near else executed)(keyspace, op)
+        correct = (try_execute if near else execute_and_check)(keyspace, op)
         if not correct:
             savepoint.save(op.keys)
             keyspace.forget(op.keys)
@@ -169,17 +175,17 @@ class _Log:
         self._savepoints.append(savepoint)
         return correct
 
-    def undo(self) -> Done:
+    def undo(self) -> AppOperation:
         self._savepoints.pop().restore()
         return self.done.pop()
 
-    def redo(self, undone: Sequence[Done]) -> None:
+    def redo(self, undone: Sequence[AppOperation]) -> None:
         """Re-execute undone operations. `undone` lists the newest operation first."""
         for op in reversed(undone):
             self.execute(op)
 
 
-class Failovers:
+class FailoverExplainer:
     """Explains the operations on a database by the writes that each new primary lacked."""
 
     def __init__(self, model: ServerModel, changes: Changes, faults: Sequence[int]) -> None:
@@ -188,17 +194,19 @@ class Failovers:
         self._changes = changes
         self._faults = faults
 
-    def occurred(self, operations: Sequence[Done]) -> bool:
+    def occurred(self, operations: Sequence[AppOperation]) -> bool:
         """Return whether some shard's operations were answered in more than one term."""
         return any(len(terms) > 1 for terms in terms_of(operations, self._changes))
 
-    def explain(self, operations: Sequence[Done], unknown: Iterable[bytes]) -> Explained:
+    def explain(
+        self, operations: Sequence[AppOperation], unknown: Iterable[bytes]
+    ) -> FailoverExplanation:
         """Explain operations, given in order of invocation. `unknown`: the keys whose initial value
         is unknown."""
-        found = Explained()
+        found = FailoverExplanation()
         discarded: set[int] = set()
         for terms in terms_of(operations, self._changes):
-            shard = _Shard(self._model, _Log(self._model.keyspace(unknown)), self._faults)
+            shard = _ShardReplay(self._model, _UndoLog(self._model.keyspace(unknown)), self._faults)
             for term in terms:
                 shard.add_term(term)
             found.lost += shard.lost
@@ -209,22 +217,22 @@ class Failovers:
         return found
 
 
-class _Shard:
+class _ShardReplay:
     """The successive primaries of a shard. `discarded`: the operations that failovers undid."""
 
-    def __init__(self, model: ServerModel, log: _Log, faults: Sequence[int]) -> None:
-        self.lost: list[Lost] = []
-        self.stale: list[Done] = []
-        self.unexplained: list[Done] = []
-        self.discarded: list[Done] = []
+    def __init__(self, model: ServerModel, log: _UndoLog, faults: Sequence[int]) -> None:
+        self.lost: list[LostWrite] = []
+        self.stale: list[AppOperation] = []
+        self.unexplained: list[AppOperation] = []
+        self.discarded: list[AppOperation] = []
         self._model = model
         self._log = log
         self._faults = faults
-        self._open: list[Done] = []  # the unanswered operations
+        self._open: list[AppOperation] = []  # the unanswered operations
         # The unanswered operations sent to old primaries, by invocation index.
         self._former: set[int] = set()
         # Lost writes that no read has revealed yet.
-        self._unseen: list[tuple[Done, dict[bytes, KeyLoss]]] = []
+        self._unseen: list[tuple[AppOperation, dict[bytes, KeyLoss]]] = []
         self._unexplainable: set[tuple[bool, int]] = set()  # calls that no rollback explains
         self._executed = 0  # The number of operations executed while looking for cuts.
         self._searched = 0  # The number of operations executed while reordering around cuts.
@@ -241,17 +249,19 @@ class _Shard:
         self._undo_after(min((op.ret for op in completed), default=OPEN))
         searches = False
         for _ in range(MAX_ROUNDS):
-            trial = _Trial(self._model, self._log.keyspace, self._former, searches=searches)
+            trial = _UndoableReplay(
+                self._model, self._log.keyspace, self._former, searches=searches
+            )
             operations = sorted([*completed, *self._unexecuted()], key=lambda op: op.call)
             trial.run(operations)
-            order = _in_real_time(trial.roll_back())
+            order = _sort_by_real_time(trial.roll_back())
             if not trial.unexplained:
                 break
             with_listings = [*operations, *trial.listing_reads]
             rolled_back = (
-                self._rolled_back(with_listings, trial.unexplained, whole=True)
-                or self._rolled_back(with_listings, trial.unexplained, whole=False)
-                or self._lost_all(with_listings)
+                self._try_rollback(with_listings, trial.unexplained, whole=True)
+                or self._try_rollback(with_listings, trial.unexplained, whole=False)
+                or self._try_total_loss(with_listings)
             )
             if searches and not rolled_back:
                 break
@@ -271,12 +281,16 @@ class _Shard:
         while len(done) > first:
             self.discarded.append(self._log.undo())
 
-    def _unexecuted(self) -> list[Done]:
+    def _unexecuted(self) -> list[AppOperation]:
         done = set(map(id, self._log.done))
         return [op for op in self._open if id(op) not in done]
 
-    def _rolled_back(
-        self, operations: Sequence[Done], unexplained: Sequence[Done], *, whole: bool
+    def _try_rollback(
+        self,
+        operations: Sequence[AppOperation],
+        unexplained: Sequence[AppOperation],
+        *,
+        whole: bool,
     ) -> bool:
         """Roll back the operations that contradict some replies; return whether the log changed.
 
@@ -290,21 +304,21 @@ class _Shard:
                 is impossible if two failovers have lost writes to the same keys.
         """
         log, before, reordered = self._log, len(self.discarded), self._reordered
-        groups = _groups(operations)
+        groups = _connected_key_groups(operations)
         # Try only the first unexplained reply of each key group, because its rollback may explain
         # the group's other replies.
-        first_by_group: dict[int, Done] = {}
+        first_by_group: dict[int, AppOperation] = {}
         for op in unexplained:
             if op.keys and (whole, op.call) not in self._unexplainable:
                 first_by_group.setdefault(id(groups[next(iter(op.keys))]), op)
         unexplained = list(first_by_group.values())
-        later_terms: list[tuple[int, list[Done]]] = []  # the terms of later primaries
+        later_terms: list[tuple[int, list[AppOperation]]] = []  # the terms of later primaries
         while unexplained and self._terms:
-            groups = _groups(
+            groups = _connected_key_groups(
                 [*chain.from_iterable(members for _, members in later_terms), *operations]
             )
             (start, until), still_unexplained = self._terms.pop(), []
-            starts = self._starts(start, until)
+            starts = self._cut_search_starts(start, until)
             discarded_count = len(self.discarded)
             # Try each key group once. Operations of later terms may have merged several suspects
             # into one group.
@@ -319,14 +333,19 @@ class _Shard:
                 members = [op for op in members if op.call < end]
                 undone = len(self.discarded)
                 is_explained[group] = (
-                    self._cut(starts, keys, members, end)
+                    self._roll_back_to_cut(starts, keys, members, end)
                     or (not later_terms and self._advance_cut(discarded_count, keys, members, end))
-                    or (whole and self._cut_with_search(self._starts(start, until), keys, members))
+                    or (
+                        whole
+                        and self._cut_with_search(
+                            self._cut_search_starts(start, until), keys, members
+                        )
+                    )
                 )
                 if not is_explained[group]:
                     still_unexplained.append(suspect)
                 if len(self.discarded) != undone:
-                    starts = self._starts(start, until)
+                    starts = self._cut_search_starts(start, until)
             unexplained = still_unexplained
             members = [log.undo() for _ in range(len(log.done) - start)]
             later_terms.insert(0, (until, members[::-1]))
@@ -337,7 +356,7 @@ class _Shard:
         self._unexplainable.update((whole, op.call) for op in unexplained)
         return len(self.discarded) > before or self._reordered > reordered
 
-    def _lost_all(self, operations: Sequence[Done]) -> bool:
+    def _try_total_loss(self, operations: Sequence[AppOperation]) -> bool:
         """Undo everything, if only an empty server explains the new primary's replies."""
         undone = [self._log.undo() for _ in range(len(self._log.done))]
         if undone and self._can_follow(operations, OPEN - 1):
@@ -347,7 +366,9 @@ class _Shard:
         self._log.redo(undone)
         return False
 
-    def _retain_concurrent(self, undone: list[Done], keys: set[bytes]) -> list[Done]:
+    def _retain_concurrent(
+        self, undone: list[AppOperation], keys: set[bytes]
+    ) -> list[AppOperation]:
         """Execute again the undone operations that may have preceded the first lost one.
 
         The replay orders concurrent operations on different keys arbitrarily, so the writes that a
@@ -361,7 +382,7 @@ class _Shard:
         Returns:
             The operations that remain lost, the last one first.
         """
-        lost, lost_keys = list[Done](), set(keys)
+        lost, lost_keys = list[AppOperation](), set(keys)
         first_reply, connections = OPEN, set[int]()
         for op in reversed(undone):
             follows = op.call > first_reply or op.connection in connections or op.whole
@@ -374,8 +395,12 @@ class _Shard:
             first_reply = -1 if op.whole else min(first_reply, op.ret)
         return lost[::-1]
 
-    def _cut(
-        self, starts: Iterable[_Start], keys: set[bytes], later: Sequence[Done], until: int
+    def _roll_back_to_cut(
+        self,
+        starts: Iterable[_CutSearchStart],
+        keys: set[bytes],
+        later: Sequence[AppOperation],
+        until: int,
     ) -> bool:
         """Undo logged operations until the replies of `later` on `keys` become valid.
 
@@ -387,8 +412,8 @@ class _Shard:
             return True
         for start in starts:
             limit = min(self._executed + MAX_EXECUTED_PER_START, MAX_EXECUTED)
-            undone: list[Done] = []
-            for _ in self._cuts(start, keys, undone) if self._executed <= limit else ():
+            undone: list[AppOperation] = []
+            for _ in self._iterate_cuts(start, keys, undone) if self._executed <= limit else ():
                 if self._can_follow(later, until):
                     self.discarded += self._retain_concurrent(undone, keys)
                     return True
@@ -399,7 +424,7 @@ class _Shard:
         return False
 
     def _cut_with_search(
-        self, starts: Iterable[_Start], keys: set[bytes], later: Sequence[Done]
+        self, starts: Iterable[_CutSearchStart], keys: set[bytes], later: Sequence[AppOperation]
     ) -> bool:
         """Like `_roll_back_to_cut`, but also try other orders of the operations around each cut.
 
@@ -407,10 +432,10 @@ class _Shard:
         new primary's replies show the real one.
         """
         for start in starts:
-            undone: list[Done] = []
-            cuts = self._cuts(start._replace(tries=SEARCHES_PER_START), keys, undone)
+            undone: list[AppOperation] = []
+            cuts = self._iterate_cuts(start._replace(tries=SEARCHES_PER_START), keys, undone)
             for _ in cuts if self._searched <= MAX_SEARCHED else ():
-                for also_lost in ([], *([op] for op in self._maybe_last(start, keys))):
+                for also_lost in ([], *([op] for op in self._possible_last_writes(start, keys))):
                     if self._reorder(later, also_lost):
                         self.discarded += self._retain_concurrent([*undone, *also_lost], keys)
                         return True
@@ -420,7 +445,9 @@ class _Shard:
             self._log.redo(undone)
         return False
 
-    def _cuts(self, start: _Start, keys: set[bytes], undone: list[Done]) -> Iterator[None]:
+    def _iterate_cuts(
+        self, start: _CutSearchStart, keys: set[bytes], undone: list[AppOperation]
+    ) -> Iterator[None]:
         """Step backwards through the log, yielding at each candidate rollback point.
 
         Each step undoes the log through the previous operation on `keys`. The undone operations are
@@ -438,11 +465,11 @@ class _Shard:
                 if undone[-1].whole or not keys.isdisjoint(undone[-1].keys):
                     break
 
-    def _maybe_last(self, start: _Start, keys: set[bytes]) -> list[Done]:
+    def _possible_last_writes(self, start: _CutSearchStart, keys: set[bytes]) -> list[AppOperation]:
         """Return the writes to `keys` that are concurrent with the last logged write, and so may
         really have been executed last.
         """
-        found: list[Done] = []
+        found: list[AppOperation] = []
         last_call, connections, is_last = -1, set[int](), True
         for op in reversed(self._log.done[max(start.term, len(self._log.done) - SEARCH_WINDOW) :]):
             if not op.is_read and not keys.isdisjoint(op.keys):
@@ -453,7 +480,7 @@ class _Shard:
             connections.add(op.connection)
         return found[:MAX_ALTERNATIVES]
 
-    def _reorder(self, later: Sequence[Done], without: Sequence[Done]) -> bool:
+    def _reorder(self, later: Sequence[AppOperation], without: Sequence[AppOperation]) -> bool:
         """Reorder the log's tail, omitting `without`, so that the replies of `later` become valid.
 
         Returns whether such an order exists. If not, the log is unchanged.
@@ -461,19 +488,21 @@ class _Shard:
         log = self._log
         window = [log.undo() for _ in range(min(len(log.done), SEARCH_WINDOW))][::-1]
         in_window = set(window).difference(without)
-        trial = _Trial(self._model, log.keyspace, (), searches=True)
+        trial = _UndoableReplay(self._model, log.keyspace, (), searches=True)
         trial.run(sorted({*in_window, *later}, key=lambda op: op.call), OPEN - 1)
         order = trial.roll_back()
         self._searched += len(order) + SCRIPT_COST * sum(op.f == "script" for op in order)
         self._reordered += not trial.unexplained
         for op in (
-            window if trial.unexplained else _in_real_time([op for op in order if op in in_window])
+            window
+            if trial.unexplained
+            else _sort_by_real_time([op for op in order if op in in_window])
         ):
             log.execute(op)
         return not trial.unexplained
 
     def _advance_cut(
-        self, known: int, keys: set[bytes], members: Sequence[Done], until: int
+        self, known: int, keys: set[bytes], members: Sequence[AppOperation], until: int
     ) -> bool:
         """Restore discarded operations one by one until the replies of `members` become valid.
 
@@ -481,7 +510,7 @@ class _Shard:
         writes that this group needs. Only the entries of `discarded` from index `known` on are
         restored. On failure, nothing changes and False is returned.
         """
-        log, restored = self._log, list[Done]()
+        log, restored = self._log, list[AppOperation]()
         while len(self.discarded) > known:
             restored.append(self.discarded.pop())
             log.execute(restored[-1])
@@ -493,20 +522,22 @@ class _Shard:
             self.discarded.append(restored.pop())
         return False
 
-    def _starts(self, start: int, until: int) -> list[_Start]:
+    def _cut_search_starts(self, start: int, until: int) -> list[_CutSearchStart]:
         """Return where to search for a term's cut: at each fault that may have interrupted
         replication, the last one first, and then at the end of the term."""
         done = self._log.done
-        times = [_time(op) for op in done[start:]]
+        times = [_completion_time(op) for op in done[start:]]
         faults = [fault for fault in self._faults if min(times, default=until) < fault < until]
         positions = [
             start + sum(t < fault + FAULT_DELAY_NS for t in times) for fault in reversed(faults)
         ]
-        near_faults = [_Start(start, position, CUTS_NEAR_FAULT) for position in positions]
-        return [*near_faults, _Start(start, len(done), len(done))]
+        near_faults = [_CutSearchStart(start, position, CUTS_NEAR_FAULT) for position in positions]
+        return [*near_faults, _CutSearchStart(start, len(done), len(done))]
 
-    def _can_follow(self, members: Sequence[Done], until: int, *, searches: bool = False) -> bool:
-        trial = _Trial(self._model, self._log.keyspace, self._former, searches=searches)
+    def _can_follow(
+        self, members: Sequence[AppOperation], until: int, *, searches: bool = False
+    ) -> bool:
+        trial = _UndoableReplay(self._model, self._log.keyspace, self._former, searches=searches)
         trial.run(members, until)
         order = trial.roll_back()
         scripts = sum(op.f == "script" for op in order)
@@ -515,25 +546,29 @@ class _Shard:
 
     # --- reporting
 
-    def _apply_and_report(self, discarded: Sequence[Done], order: Sequence[Done]) -> None:
+    def _apply_and_report(
+        self, discarded: Sequence[AppOperation], order: Sequence[AppOperation]
+    ) -> None:
         """Execute the operations of a primary, and find the earlier losses that they show."""
         log = self._log
-        self._unseen += effective(self._model, log.keyspace, log.execute, reversed(discarded))
+        self._unseen += effective_lost_writes(
+            self._model, log.keyspace, log.execute, reversed(discarded)
+        )
         for _ in discarded:
             log.undo()
         late = _late_reads(
             order, [op for op in discarded if op.known and op.f == "read" and op.is_read]
         )
-        uses_by_key: dict[bytes, list[_Use]] = {
+        uses_by_key: dict[bytes, list[_KeyAccess]] = {
             key: [] for _, losses in self._unseen for key in losses
         }
         for position, op in enumerate(order):
             for key in uses_by_key if op.whole else op.keys:
                 if key in uses_by_key and op.known:
-                    uses_by_key[key].append(_Use(op.ret, op, log.keyspace.lifetime(key)))
+                    uses_by_key[key].append(_KeyAccess(op.ret, op, log.keyspace.lifetime(key)))
             log.execute(op)
             self.stale += [
-                read for read in late.get(position, ()) if not executed(log.keyspace, read)
+                read for read in late.get(position, ()) if not execute_and_check(log.keyspace, read)
             ]
         for uses in uses_by_key.values():
             uses.sort(key=_reply_index)
@@ -542,7 +577,10 @@ class _Shard:
             self._find_reader(write, losses, uses_by_key)
 
     def _find_reader(
-        self, write: Done, losses: Mapping[bytes, KeyLoss], later: Mapping[bytes, list[_Use]]
+        self,
+        write: AppOperation,
+        losses: Mapping[bytes, KeyLoss],
+        later: Mapping[bytes, list[_KeyAccess]],
     ) -> None:
         """Report a lost write if the new primary used one of its keys before the key expired or was
         overwritten. `later`: the uses of each key, in the order of their replies."""
@@ -557,13 +595,13 @@ class _Shard:
                 readers.append(op)
         if readers:
             first = min(readers, key=_reply_index)
-            self.lost.append(Lost(write, first, visible(remaining, first)))
+            self.lost.append(LostWrite(write, first, visible_losses(remaining, first)))
         elif remaining:
             self._unseen.append((write, remaining))
 
     def _next_use(
-        self, write: Done, key: bytes, loss: KeyLoss, uses: Sequence[_Use]
-    ) -> tuple[Done | None, KeyLoss]:
+        self, write: AppOperation, key: bytes, loss: KeyLoss, uses: Sequence[_KeyAccess]
+    ) -> tuple[AppOperation | None, KeyLoss]:
         """Return the first operation that overwrites a key or should have seen a write to it, and
         the loss at that moment. A stale primary may acknowledge the write long after the new
         primary first used the key."""
@@ -577,18 +615,18 @@ class _Shard:
         return None, loss
 
 
-def _reply_index(op: Done | _Use) -> int:
+def _reply_index(op: AppOperation | _KeyAccess) -> int:
     return op.ret
 
 
-def _in_real_time(order: Sequence[Done]) -> list[Done]:
+def _sort_by_real_time(order: Sequence[AppOperation]) -> list[AppOperation]:
     """Return an equivalent order that respects real time across keys, too.
 
     A replay that reorders the operations on some keys moves them behind those on other keys. Here
     each operation gets the latest position that its reply and its successors on its keys allow.
     """
     next_on: dict[bytes, int] = {}
-    positions: dict[Done, int] = {}
+    positions: dict[AppOperation, int] = {}
     earliest = next_flush = OPEN
     for op in reversed(order):
         successors = [earliest] if op.whole else [next_on.get(key, OPEN) for key in op.keys]
@@ -599,7 +637,9 @@ def _in_real_time(order: Sequence[Done]) -> list[Done]:
     return sorted(order, key=positions.__getitem__)
 
 
-def _late_reads(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Sequence[Done]]:
+def _late_reads(
+    order: Sequence[AppOperation], reads: Sequence[AppOperation]
+) -> Mapping[int, Sequence[AppOperation]]:
     """Return the old primary's reads that began after a write of the new primary had completed, by
     the index of that write. Reads that overlap another write are left out: they may be correct."""
     writes: dict[bytes, list[int]] = {}
@@ -607,7 +647,7 @@ def _late_reads(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Se
         if not op.is_read:
             for key in op.keys:
                 writes.setdefault(key, []).append(index)
-    reads_by_write: dict[int, list[Done]] = {}
+    reads_by_write: dict[int, list[AppOperation]] = {}
     for read in reads:
         indices = sorted(index for key in read.keys for index in writes.get(key, ()))
         before = [index for index in indices if order[index].ret < read.call]
@@ -618,11 +658,11 @@ def _late_reads(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Se
     return reads_by_write
 
 
-def _groups(operations: Iterable[Done]) -> Groups:
+def _connected_key_groups(operations: Iterable[AppOperation]) -> Groups:
     """Map each key to its group: the keys that multi-key operations link it with, and all
     operations on those keys.
     """
-    groups: dict[bytes, tuple[set[bytes], list[Done]]] = {}
+    groups: dict[bytes, tuple[set[bytes], list[AppOperation]]] = {}
     for op in operations:
         members = {id(groups[key]): groups[key] for key in op.keys if key in groups}
         keys, group_ops = max(members.values(), key=lambda each: len(each[0]), default=(set(), []))
@@ -643,12 +683,12 @@ def _groups(operations: Iterable[Done]) -> Groups:
 # --- terms
 
 
-def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
+def terms_of(operations: Sequence[AppOperation], changes: Changes) -> list[list[Term]]:
     """Return for each shard the terms of its primaries, in order."""
     times: dict[str, list[int]] = {}
     for op in operations:
         if op.known:
-            times.setdefault(op.node, []).append(_time(op))
+            times.setdefault(op.node, []).append(_completion_time(op))
     for members in times.values():
         members.sort()
     named = {node for _, _, node in changes}
@@ -661,14 +701,14 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
     for number, (since, node_shard, node) in enumerate(changes):
         begin = -1
         if node in begins:
-            begin = _begin(times.get(node or "", ()), changes[last[node_shard]][0], since)
+            begin = _term_start_time(times.get(node or "", ()), changes[last[node_shard]][0], since)
         if node_shard in last:
             terms[last[node_shard]] = Term([], since)
         last[node_shard] = number
         begins.setdefault(node, []).append((begin, number))
     for op in operations:
         node_begins = begins.get(op.node, [(-1, 0)])
-        at = bisect_right(node_begins, (_time(op), len(changes))) - 1
+        at = bisect_right(node_begins, (_completion_time(op), len(changes))) - 1
         terms[node_begins[max(0, at)][1]].operations.append(op)
     return [
         [term for term, change in zip(terms, changes, strict=True)
@@ -677,7 +717,7 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
     ]  # fmt: skip
 
 
-def _begin(times: Sequence[int], after: int, until: int) -> int:
+def _term_start_time(times: Sequence[int], after: int, until: int) -> int:
     """Estimate when a former primary was promoted again: at the end of the longest gap in its
     replies since it was replaced.
     """
@@ -686,5 +726,5 @@ def _begin(times: Sequence[int], after: int, until: int) -> int:
     return max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])[1]
 
 
-def _time(op: Done) -> int:
+def _completion_time(op: AppOperation) -> int:
     return op.pair.invoke.time if op.pair.done is None else op.pair.done.time

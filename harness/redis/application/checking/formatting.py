@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from harness.history.operations import Pair
-from harness.history.script_events import as_sent
+from harness.history.script_events import strip_call_numbers
 
 CONNECTIONS: Final = 1_000_000  # a process number modulo this value is the connection number
 # The display limit for a command's key, and separately for its remaining arguments.
@@ -25,7 +25,7 @@ def connection_of(pair: Pair) -> int:
     return int(pair.invoke.process) % CONNECTIONS
 
 
-def connection(pair: Pair) -> str:
+def connection_label(pair: Pair) -> str:
     return f"connection {connection_of(pair)}"
 
 
@@ -57,18 +57,26 @@ def command_text(args: Words, writes_of: WritesOf = lambda args: ()) -> str:
     """
     name = str(args[0]).upper()
     if name == "EXEC":
-        return f"MULTI {_joined([command_text(each, writes_of) for each in args[2]])} EXEC"
+        return f"MULTI {_join_commands([command_text(each, writes_of) for each in args[2]])} EXEC"
     if name in _NUMBERED and args[1:] and str(args[1]).startswith("#"):
-        return _plain([args[0], *args[2:]])
+        return _format_plain_command([args[0], *args[2:]])
     if not name.startswith(("EVAL", "FCALL")) or len(args) < 3:
-        return _plain(args)
-    script = "a script" if name.startswith("EVAL") else f"FCALL {_value(as_sent(args)[1])}"
+        return _format_plain_command(args)
+    script = (
+        "a script"
+        if name.startswith("EVAL")
+        else f"FCALL {_format_value(strip_call_numbers(args)[1])}"
+    )
     if writes := dict.fromkeys(
-        _plain([str(each[0]).upper(), *each[1:2]]) for each in writes_of(args)
+        _format_plain_command([str(each[0]).upper(), *each[1:2]]) for each in writes_of(args)
     ):
-        return f"{script} ({_joined([*writes])})"
+        return f"{script} ({_join_commands([*writes])})"
     has_keys = len(args) > 3 and args[2] != "0"
-    return f"{script} on {_cut(_value(args[3]), MAX_ARGUMENT_CHARS)}" if has_keys else script
+    return (
+        f"{script} on {_truncate(_format_value(args[3]), MAX_ARGUMENT_CHARS)}"
+        if has_keys
+        else script
+    )
 
 
 def describe_reply(pair: Pair) -> str:
@@ -78,24 +86,26 @@ def describe_reply(pair: Pair) -> str:
 
 def reply_text(reply: Any) -> str:
     """Return a reply in short, with binary values replaced by their size."""
-    return "nothing" if reply in ([], ()) else _cut(_reply(reply), MAX_REPLY_CHARS)
+    return "nothing" if reply in ([], ()) else _truncate(_format_reply(reply), MAX_REPLY_CHARS)
 
 
-def _reply(reply: Any) -> str:
+def _format_reply(reply: Any) -> str:
     if is_error(reply):
         return f"the error {reply[0][1]}"
     if isinstance(reply, list | tuple):
-        return f"[{', '.join(map(_reply, reply[:MAX_REPLY_CHARS]))}]"
-    return "nil" if reply is None else _value(reply) if isinstance(reply, str) else str(reply)
+        return f"[{', '.join(map(_format_reply, reply[:MAX_REPLY_CHARS]))}]"
+    return (
+        "nil" if reply is None else _format_value(reply) if isinstance(reply, str) else str(reply)
+    )
 
 
-def _plain(args: Words) -> str:
-    name, *arguments = map(_value, args[: MAX_ARGUMENT_CHARS + 2])
+def _format_plain_command(args: Words) -> str:
+    name, *arguments = map(_format_value, args[: MAX_ARGUMENT_CHARS + 2])
     parts = "".join(arguments[:1]), " ".join(arguments[1:])
-    return " ".join([name, *(_cut(part, MAX_ARGUMENT_CHARS) for part in parts if part)])
+    return " ".join([name, *(_truncate(part, MAX_ARGUMENT_CHARS) for part in parts if part)])
 
 
-def _value(arg: Any) -> str:
+def _format_value(arg: Any) -> str:
     """Return an argument or a string in a reply. Histories store an argument that is not UTF-8 as a
     list of one Latin-1 string, and a long value as its beginning with a digest."""
     is_text = isinstance(arg, str)
@@ -107,9 +117,9 @@ def _value(arg: Any) -> str:
     return f"<{digest[2] if digest else len(text)} bytes>"
 
 
-def _joined(commands: Sequence[str]) -> str:
+def _join_commands(commands: Sequence[str]) -> str:
     return "; ".join([*commands[:MAX_NESTED], *(["…"] if commands[MAX_NESTED:] else [])])
 
 
-def _cut(text: str, max_chars: int) -> str:
+def _truncate(text: str, max_chars: int) -> str:
     return text if len(text) <= max_chars else f"{text[:max_chars]}…"

@@ -15,12 +15,14 @@ from typing import Final
 from harness.checkers.durability.write_risk import RiskWindow
 from harness.redis.application.checking.formatting import key_text
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.write_coverage import TrackingReplay, WriteCoverage
 
 MAX_ATTEMPTS: Final = 16
 MAX_REPLAYED: Final = 200_000  # operations, in all attempts
-Databases = Sequence[tuple[list[Done], set[bytes]]]  # operations, and initially unknown keys
+Databases = Sequence[
+    tuple[list[AppOperation], set[bytes]]
+]  # operations, and initially unknown keys
 
 
 def improved_coverage(
@@ -39,14 +41,14 @@ def improved_coverage(
         windows: The intervals in which writes were at risk.
         operations: The size of the history.
     """
-    if not _missed(coverage):
+    if not _count_unchecked_at_risk(coverage):
         return coverage
     with model.guessing() as guesses:
         for _ in range(min(MAX_ATTEMPTS, MAX_REPLAYED // operations)):
             attempt = WriteCoverage(model, windows)
             unexplained = _replay(model, prepare(), attempt)
             if unexplained is None:
-                coverage = min(coverage, attempt, key=_missed)
+                coverage = min(coverage, attempt, key=_count_unchecked_at_risk)
                 names = {key for each in attempt.unchecked() if each.at_risk for key in each.keys}
                 suspects = {key for key in guesses.keys if key_text(key) in names}
             else:
@@ -71,5 +73,5 @@ def _replay(
     return None
 
 
-def _missed(coverage: WriteCoverage) -> int:
+def _count_unchecked_at_risk(coverage: WriteCoverage) -> int:
     return sum(each.writes for each in coverage.unchecked() if each.at_risk)

@@ -19,10 +19,10 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.durability.write_risk import RiskWindow
-from harness.redis.application.checking.effects import ADDING
-from harness.redis.application.checking.execution import tried
+from harness.redis.application.checking.execution import try_execute
+from harness.redis.application.checking.loss_effects import ACCUMULATING_COMMANDS
 from harness.redis.application.checking.model import Keyspace, PartialScript, ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.recording.values import commands_in
 
 # The budget, in simulated operations. Beyond it, the remaining losses count as hidden.
@@ -30,9 +30,9 @@ MAX_STEPS: Final = 20_000
 STEPS_PER_OPERATION: Final = 2
 # Commands that never make two different values equal. The set is only an optimization and may be
 # incomplete.
-_PRESERVING: Final = frozenset({b"LPUSH", b"RPUSH", *map(str.encode, ADDING)})
+_PRESERVING: Final = frozenset({b"LPUSH", b"RPUSH", *map(str.encode, ACCUMULATING_COMMANDS)})
 _TTL_UNITS_MS: Final = {b"EXPIRE": 1000, b"PEXPIRE": 1}
-Commands = Callable[[Done], Iterable[Sequence[bytes]]]
+Commands = Callable[[AppOperation], Iterable[Sequence[bytes]]]
 
 
 class _Loss(msgspec.Struct, eq=False):
@@ -43,13 +43,13 @@ class _Loss(msgspec.Struct, eq=False):
         seen: A script has got another result because of the loss.
     """
 
-    write: Done
+    write: AppOperation
     window: RiskWindow
     values: dict[bytes, Any]
     seen: bool = False
 
 
-class _Step(msgspec.Struct):
+class _LosslessStep(msgspec.Struct):
     """An operation in the history without a loss.
 
     Attributes:
@@ -59,7 +59,7 @@ class _Step(msgspec.Struct):
         is_explained: Its reply agrees with the model.
     """
 
-    op: Done
+    op: AppOperation
     before: dict[bytes, Any]
     after: dict[bytes, Any]
     writes: Sequence[Collection[bytes]]
@@ -69,13 +69,13 @@ class _Step(msgspec.Struct):
 
 def hidden_losses(
     model: ServerModel,
-    order: Sequence[Done],
+    order: Sequence[AppOperation],
     *,
-    partial: Collection[Done],
-    at_risk: Mapping[Done, Sequence[RiskWindow]],
+    partial: Collection[AppOperation],
+    at_risk: Mapping[AppOperation, Sequence[RiskWindow]],
     commands_of: Commands,
     unknown: Iterable[bytes],
-) -> dict[Done, frozenset[bytes]]:
+) -> dict[AppOperation, frozenset[bytes]]:
     """Return the writes whose loss may be hidden, each with the affected keys.
 
     Args:
@@ -88,12 +88,12 @@ def hidden_losses(
     """
     if not partial or not at_risk:
         return {}
-    keys = _connected(order, {key for op in partial for key in op.keys})
+    keys = _connected_keys(order, {key for op in partial for key in op.keys})
     order = [op for op in order if op.whole or not keys.isdisjoint(op.keys)]
     last = max((i for i, op in enumerate(order) if op in partial), default=-1)
     if not any(op in at_risk for op in order[: max(last, 0)]):
         return {}
-    simulation = _Simulation(model, model.keyspace(unknown), order, commands_of)
+    simulation = _LossSimulation(model, model.keyspace(unknown), order, commands_of)
     for position, op in enumerate(order):
         if position > last and not simulation.has_seen_losses:
             break
@@ -102,13 +102,17 @@ def hidden_losses(
     return simulation.finish()
 
 
-class _Simulation:
+class _LossSimulation:
     """Executes a history without data loss, and in parallel simulates the loss of each write that a
     fault put at risk.
     """
 
     def __init__(
-        self, model: ServerModel, keyspace: Keyspace, order: Sequence[Done], commands_of: Commands
+        self,
+        model: ServerModel,
+        keyspace: Keyspace,
+        order: Sequence[AppOperation],
+        commands_of: Commands,
     ) -> None:
         self._model, self._keyspace, self._commands_of = model, keyspace, commands_of
         self._end_ms = max(op.value[3] or op.value[2] for op in order)
@@ -118,7 +122,7 @@ class _Simulation:
         # the simulated losses that affect each key
         self._active: dict[bytes, dict[_Loss, None]] = {}
         self._seen: set[_Loss] = set()  # the active losses that a script has seen
-        self._hidden: dict[Done, frozenset[bytes]] = {}
+        self._hidden: dict[AppOperation, frozenset[bytes]] = {}
         self._last_flush = max((i for i, op in enumerate(order) if op.whole), default=-1)
         self._last_replaced = {
             key: position
@@ -131,33 +135,39 @@ class _Simulation:
     def has_seen_losses(self) -> bool:
         return bool(self._seen)
 
-    def finish(self) -> dict[Done, frozenset[bytes]]:
+    def finish(self) -> dict[AppOperation, frozenset[bytes]]:
         for loss in list(self._seen):
-            self._end(loss, is_hidden=True)
+            self._finish_loss(loss, is_hidden=True)
         return self._hidden
 
     def execute(
-        self, position: int, op: Done, keys: Collection[bytes], windows: Sequence[RiskWindow]
+        self,
+        position: int,
+        op: AppOperation,
+        keys: Collection[bytes],
+        windows: Sequence[RiskWindow],
     ) -> None:
         """Execute the next operation. `windows`: those in which it is at risk."""
         keyspace = self._keyspace
         for window, node in [*self._pending]:
-            if op.known and (_node(op) != node or _time(op) >= window.visible_at):
+            if op.known and (_node(op) != node or _completion_time(op) >= window.visible_at):
                 for loss in self._pending.pop((window, node)):
                     current = {key: keyspace.copy(key) for key in loss.values}
                     self._update(loss, dict(loss.values), current, position - 1)
         losses = {loss: None for key in keys for loss in self._active.get(key, ())}
         before = {key: keyspace.copy(key) for key in keys} if losses or windows else {}
         keyspace.partial_scripts = [] if losses else None
-        is_explained = tried(keyspace, op)
+        is_explained = try_execute(keyspace, op)
         if not is_explained:
             keyspace.forget(keys)
         writes = self._writes(op, keys) if before else []
         if losses:
             after = {key: keyspace.copy(key) for key in keys}
-            step = _Step(op, before, after, writes, keyspace.partial_scripts or (), is_explained)
+            step = _LosslessStep(
+                op, before, after, writes, keyspace.partial_scripts or (), is_explained
+            )
             for loss in losses:
-                self._follow(loss, step, position)
+                self._execute_with_loss(loss, step, position)
         for window in windows:
             pending = self._pending.setdefault((window, _node(op)), [])
             values = {
@@ -165,33 +175,33 @@ class _Simulation:
             }
             pending.append(_Loss(op, window, values))
 
-    def _writes(self, op: Done, keys: Collection[bytes]) -> list[Collection[bytes]]:
+    def _writes(self, op: AppOperation, keys: Collection[bytes]) -> list[Collection[bytes]]:
         """Return the keys that each write command of an operation names. If its commands are not
         all known, it counts as one write that names all its `keys`."""
         model = self._model
         if op.whole or op.f == "other" or has_untraced_script(model, op):
             return [keys]
-        uses = [*map(model.use_of, self._commands_of(op))]
+        uses = [*map(model.key_access_of, self._commands_of(op))]
         return [keys] if None in uses else [use[1] for use in uses if use and use[0]]
 
-    def _follow(self, loss: _Loss, step: _Step, position: int) -> None:
+    def _execute_with_loss(self, loss: _Loss, step: _LosslessStep, position: int) -> None:
         """Execute an operation on the keys as they are after a loss."""
         self._steps_left -= 1
         if self._steps_left < 0:
-            self._end(loss, is_hidden=True)
+            self._finish_loss(loss, is_hidden=True)
             return
         op, scratch = step.op, self._model.keyspace()
         scratch.guesses = None  # a contradiction must hold for every choice of the server
-        scratch.put_back({key: loss.values.get(key, copy) for key, copy in step.before.items()})
+        scratch.restore_keys({key: loss.values.get(key, copy) for key, copy in step.before.items()})
         scripts: list[PartialScript] = []
         scratch.partial_scripts = scripts
         # An operation that the fault could have lost too, or that has no reply, proves nothing.
-        is_optional = not op.known or contains(loss.window, op)
-        if not tried(scratch, op):
+        is_optional = not op.known or completed_in_window(loss.window, op)
+        if not try_execute(scratch, op):
             if is_optional:
                 return
             if step.is_explained:
-                self._end(loss, is_hidden=False)
+                self._finish_loss(loss, is_hidden=False)
                 return
             scratch.forget(step.before)
         if _may_be_seen(loss, step, scripts):
@@ -221,13 +231,13 @@ class _Simulation:
             if is_known and states[0] == states[1]:
                 self._drop(loss, key)
             elif is_known and self._stays_different(key, value, lossless[key], position):
-                self._end(loss, is_hidden=False)
+                self._finish_loss(loss, is_hidden=False)
                 return
             else:
                 loss.values[key] = value
                 self._active.setdefault(key, {})[loss] = None
         if not loss.values:
-            self._end(loss, is_hidden=loss.seen)
+            self._finish_loss(loss, is_hidden=loss.seen)
 
     def _drop(self, loss: _Loss, key: bytes) -> None:
         """Note that a key has the same value with and without a loss."""
@@ -240,14 +250,17 @@ class _Simulation:
             return False
         scratch = self._model.keyspace()
         for copy in (value, lossless):
-            scratch.put_back({key: copy})
+            scratch.restore_keys({key: copy})
             if 0 < scratch.lifetime(key) <= self._end_ms:
                 return False
         return self._model.totals_differ(value, lossless)
 
-    def _replaced_by(self, command: Sequence[bytes], op: Done) -> Iterable[bytes]:
+    def _replaced_by(self, command: Sequence[bytes], op: AppOperation) -> Iterable[bytes]:
         """Return the keys on which a command may remove the difference between two values."""
-        name, use = command[0].upper(), None if op.f == "other" else self._model.use_of(command)
+        name, use = (
+            command[0].upper(),
+            None if op.f == "other" else self._model.key_access_of(command),
+        )
         if op.f == "read" or name in _PRESERVING or (use is not None and not use[0]):
             return ()
         if name in _TTL_UNITS_MS and len(command) > 2 and command[2].isdigit():
@@ -256,7 +269,7 @@ class _Simulation:
                 return ()
         return op.keys if use is None or name.startswith((b"EVAL", b"FCALL")) else use[1]
 
-    def _end(self, loss: _Loss, *, is_hidden: bool) -> None:
+    def _finish_loss(self, loss: _Loss, *, is_hidden: bool) -> None:
         self._seen.discard(loss)
         for key in loss.values:
             self._active.get(key, {}).pop(loss, None)
@@ -264,7 +277,7 @@ class _Simulation:
             self._hidden[loss.write] = loss.write.keys or frozenset(loss.values)
 
 
-def _may_be_seen(loss: _Loss, step: _Step, with_loss: Sequence[PartialScript]) -> bool:
+def _may_be_seen(loss: _Loss, step: _LosslessStep, with_loss: Sequence[PartialScript]) -> bool:
     """Return whether a loss may have changed what a script did, unnoticed by the model.
 
     Args:
@@ -285,7 +298,7 @@ def _may_be_seen(loss: _Loss, step: _Step, with_loss: Sequence[PartialScript]) -
     return False
 
 
-def has_untraced_script(model: ServerModel, op: Done) -> bool:
+def has_untraced_script(model: ServerModel, op: AppOperation) -> bool:
     """Return whether an operation runs a script whose commands were not observed."""
     return op.is_scripted and any(
         str(args[0]).upper().startswith(("EVAL", "FCALL")) and model.trace_of(args) is None
@@ -293,12 +306,12 @@ def has_untraced_script(model: ServerModel, op: Done) -> bool:
     )
 
 
-def contains(window: RiskWindow, op: Done) -> bool:
+def completed_in_window(window: RiskWindow, op: AppOperation) -> bool:
     """Return whether an operation was answered within a window."""
-    return window.start <= _time(op) < window.end and window.node in (None, _node(op))
+    return window.start <= _completion_time(op) < window.end and window.node in (None, _node(op))
 
 
-def _connected(operations: Iterable[Done], keys: set[bytes]) -> set[bytes]:
+def _connected_keys(operations: Iterable[AppOperation], keys: set[bytes]) -> set[bytes]:
     """Return `keys` and all keys that are transitively linked to them by multi-key operations."""
     groups: dict[bytes, list[frozenset[bytes]]] = {}
     for group in {frozenset(op.keys) for op in operations if len(op.keys) > 1}:
@@ -312,9 +325,9 @@ def _connected(operations: Iterable[Done], keys: set[bytes]) -> set[bytes]:
     return found
 
 
-def _node(op: Done) -> str | None:
+def _node(op: AppOperation) -> str | None:
     return (op.pair.done or op.pair.invoke).node
 
 
-def _time(op: Done) -> int:
+def _completion_time(op: AppOperation) -> int:
     return (op.pair.done or op.pair.invoke).time

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 
 UNREAD_RECORDS: Final = "idempotency records, which are not read"
 LISTED_CONSUMER: Final = "a deleted consumer that may have been created again"
@@ -32,7 +32,7 @@ _METADATA: Final = (
     (_GROUP_WRITES, {b"XINFO"}, UNREAD_GROUPS),
 )
 # Operations on a key in order, each with the commands that it and its scripts executed on that key.
-KeyHistory = Sequence[tuple[Done, Sequence[Sequence[bytes]]]]
+KeyHistory = Sequence[tuple[AppOperation, Sequence[Sequence[bytes]]]]
 
 
 def may_be_invisible(command: Sequence[bytes]) -> bool:
@@ -43,7 +43,7 @@ def may_be_invisible(command: Sequence[bytes]) -> bool:
 
 def invisible_writes(
     history: KeyHistory, counts_records: Callable[[], bool] = lambda: False
-) -> Iterator[tuple[Done, str]]:
+) -> Iterator[tuple[AppOperation, str]]:
     """Yield the writes that even a complete final read does not check, each with the reason.
     `counts_records` returns whether the model checks the number of idempotency records.
 
@@ -63,15 +63,20 @@ def invisible_writes(
                 action = command[1].upper()
                 if action == b"CONSUMERS" and op.f == "read":
                     consumers.setdefault(command[3], op.value[1])
-                elif action == b"DELCONSUMER" and _lists(consumers.get(command[3]), command[-1]):
+                elif action == b"DELCONSUMER" and _lists_consumer(
+                    consumers.get(command[3]), command[-1]
+                ):
                     yield op, LISTED_CONSUMER
                 elif action == b"DELCONSUMER" and has_moved and command[3] not in consumers:
                     yield op, MOVED_STREAM
 
 
 def unread_metadata(
-    model: ServerModel, key: bytes, history: KeyHistory, visible_at: Callable[[Done], int | None]
-) -> Iterator[tuple[Done, str]]:
+    model: ServerModel,
+    key: bytes,
+    history: KeyHistory,
+    visible_at: Callable[[AppOperation], int | None],
+) -> Iterator[tuple[AppOperation, str]]:
     """Yield the writes at risk whose TTL or consumer group nothing read after the fault, each with
     the reason. Earlier releases read only values at the end of a run.
 
@@ -102,7 +107,9 @@ def unread_metadata(
     if not unread:
         return
     backwards = reversed(range(len(history)))
-    replaced = next((i for i in backwards if _stored(model, key, history[i][0]) is not None), -1)
+    replaced = next(
+        (i for i in backwards if _value_after_overwrite(model, key, history[i][0]) is not None), -1
+    )
     for position, writes, reason in unread:
         op, commands = history[position]
         if position > replaced and any(each[0].upper() in writes for each in commands):
@@ -116,12 +123,12 @@ def _may_only_change_ttl(model: ServerModel, key: bytes, history: KeyHistory) ->
     args = (arg.upper() for _, commands in history for each in commands for arg in each)
     if (_TTL_WRITES | _TTL_OPTIONS).isdisjoint(args):
         return False
-    last = _stored(model, key, history[-1][0])
-    earlier = (_stored(model, key, op) for op, _ in reversed(history[:-1]))
+    last = _value_after_overwrite(model, key, history[-1][0])
+    earlier = (_value_after_overwrite(model, key, op) for op, _ in reversed(history[:-1]))
     return any(each is not None and not model.values_differ(each, last) for each in earlier)
 
 
-def _stored(model: ServerModel, key: bytes, op: Done) -> Any:
+def _value_after_overwrite(model: ServerModel, key: bytes, op: AppOperation) -> Any:
     """Return a copy of a key after a write that replaces it regardless of its value; else None."""
     if op.f in ("read", "other") or (op.f == "exec" and op.value[1] is None):
         return None
@@ -130,7 +137,7 @@ def _stored(model: ServerModel, key: bytes, op: Done) -> Any:
     return None if key in keyspace.unknown else keyspace.copy(key)
 
 
-def _lists(reply: Any, consumer: bytes) -> bool:
+def _lists_consumer(reply: Any, consumer: bytes) -> bool:
     """Return whether a reply to XINFO CONSUMERS, which has one character per byte, lists one."""
     return type(reply) is tuple and any(
         type(each) is tuple and each[:2] == ("name", consumer.decode("latin-1")) for each in reply

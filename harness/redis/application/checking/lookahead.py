@@ -11,8 +11,8 @@ from functools import cached_property
 from typing import Final
 
 from harness.history.columns import OPEN
-from harness.redis.application.checking.execution import Savepoint, executed, tried
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.execution import Savepoint, execute_and_check, try_execute
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.preconditions import preconditions
 from harness.redis.application.checking.replay_state import ReplayState
 
@@ -30,7 +30,9 @@ class Lookahead:
         self._state = state
         self._attempts_left = 0
         self._follows_sightings = True
-        self._trail: list[tuple[Done, Savepoint]] = []  # executed to explain the current reply
+        self._trail: list[
+            tuple[AppOperation, Savepoint]
+        ] = []  # executed to explain the current reply
 
     @cached_property
     def _sightings(self) -> dict[int, Sighting]:
@@ -39,14 +41,18 @@ class Lookahead:
         """
         return first_sightings(self._state.operations)
 
-    def explains(self, op: Done) -> bool:
+    def explains(self, op: AppOperation) -> bool:
         """Execute an operation after operations in flight; return whether its reply is correct."""
         state = self._state
         writes = sorted(state.concurrent_writes(op), key=lambda o: o.ret)
-        if state.pipelines.is_pipelined(op) and state.reexecutions_left > 0 and self._batched(op):
+        if (
+            state.pipelines.is_pipelined(op)
+            and state.reexecutions_left > 0
+            and self._try_whole_pipelines(op)
+        ):
             self._commit(op)
             return True
-        if self._ordered_by_replies(op, writes):
+        if self._try_order_from_replies(op, writes):
             state.spans[-1].done.append(op)
             return True
         for self._follows_sightings in (True, False):
@@ -60,7 +66,7 @@ class Lookahead:
 
     # --- whole pipelines
 
-    def _batched(self, op: Done) -> bool:
+    def _try_whole_pipelines(self, op: AppOperation) -> bool:
         """Execute each pipeline without interleaving, as servers usually do.
 
         The pipelines are tried in the order in which they were sent, and then in the reverse order
@@ -77,11 +83,11 @@ class Lookahead:
         pipelines.sort(key=lambda pipeline: -pipeline[0].ret)
         return self._execute_pipelines(op, pipelines)
 
-    def _execute_pipelines(self, op: Done, pipelines: Iterable[list[Done]]) -> bool:
+    def _execute_pipelines(self, op: AppOperation, pipelines: Iterable[list[AppOperation]]) -> bool:
         """Execute pipelines up to that of an operation, skipping those with incorrect replies."""
         for pipeline in pipelines:
             start, self._attempts_left = len(self._trail), len(pipeline)
-            if not all(map(self._attempt, pipeline)):
+            if not all(map(self._try_execute_early, pipeline)):
                 self._undo(start)
             if pipeline[0].connection == op.connection:
                 break
@@ -92,7 +98,7 @@ class Lookahead:
 
     # --- the order that replies imply
 
-    def _ordered_by_replies(self, op: Done, writes: Sequence[Done]) -> bool:
+    def _try_order_from_replies(self, op: AppOperation, writes: Sequence[AppOperation]) -> bool:
         """Execute an operation after concurrent writes with the same command, in the order that
         their replies imply. Those writes have correct replies, so they stay even on failure."""
         state = self._state
@@ -105,30 +111,30 @@ class Lookahead:
                 return False
             same.remove(write)
             state.save(write)
-            executed(state.keyspace, write)
+            execute_and_check(state.keyspace, write)
             state.early.add(write.call)
             state.spans[-1].done.append(write)
-        correct = executed(state.keyspace, op)
+        correct = execute_and_check(state.keyspace, op)
         state.add_unnamed_keys(op)
         return correct
 
-    def _precondition_holds(self, op: Done) -> bool | None:
+    def _precondition_holds(self, op: AppOperation) -> bool | None:
         """Return whether an operation would get its reply now; None if only executing it shows."""
         keyspace, times = self._state.keyspace, op.value[2:]
         reads = preconditions(op.f, *op.value[:2]) if op.known and len(op.keys) == 1 else []
-        if not reads or keyspace.near(op.keys, *times):
+        if not reads or keyspace.maybe_expired_keys(op.keys, *times):
             return None
         return any(keyspace.execute("read", (*read, *times), True) for read in reads)
 
     # --- depth-first search
 
-    def _search(self, op: Done, waiting: frozenset[int]) -> bool:
+    def _search(self, op: AppOperation, waiting: frozenset[int]) -> bool:
         """Execute a pipeline up to an operation, and the concurrent writes that its replies need.
         On failure, the keyspace is unchanged. `waiting`: the connections whose operations must
         follow this operation."""
         start = len(self._trail)
         for each in (*self._state.sent_before(op), op):
-            while not self._attempt(each):
+            while not self._try_execute_early(each):
                 if not self._execute_enabling_write(each, waiting) and not any(
                     self._search(write, waiting | {write.connection})
                     for write in self._candidates(each, waiting)
@@ -137,18 +143,18 @@ class Lookahead:
                     return False
         return True
 
-    def _execute_enabling_write(self, op: Done, waiting: frozenset[int]) -> bool:
+    def _execute_enabling_write(self, op: AppOperation, waiting: frozenset[int]) -> bool:
         """Execute a write after which an operation gets its reply; return whether there is one."""
         start = len(self._trail)
         for write in self._candidates(op, waiting):
             if self._search(write, waiting | {write.connection}):
-                if self._attempt(op):
+                if self._try_execute_early(op):
                     self._undo(len(self._trail) - 1)
                     return True
                 self._undo(start)
         return False
 
-    def _candidates(self, op: Done, waiting: frozenset[int]) -> Iterator[Done]:
+    def _candidates(self, op: AppOperation, waiting: frozenset[int]) -> Iterator[AppOperation]:
         """Yield the concurrent writes that may explain a reply, ordered by when their values first
         appeared in replies.
         """
@@ -161,12 +167,12 @@ class Lookahead:
             ):
                 yield write
 
-    def _sighting(self, op: Done) -> Sighting:
+    def _sighting(self, op: AppOperation) -> Sighting:
         return self._sightings.get(op.call, NEVER_SEEN)
 
     # --- tentative execution
 
-    def _attempt(self, op: Done) -> bool:
+    def _try_execute_early(self, op: AppOperation) -> bool:
         """Execute an operation early if its reply is correct now; return whether it is."""
         if self._attempts_left == 0:
             return False
@@ -174,7 +180,7 @@ class Lookahead:
         state, keyspace = self._state, self._state.keyspace
         state.save(op)
         savepoint = Savepoint(keyspace, keyspace.keys if op.whole else op.keys)
-        if not tried(keyspace, op):
+        if not try_execute(keyspace, op):
             return False
         savepoint.save_unnamed()
         self._trail.append((op, savepoint))
@@ -192,13 +198,13 @@ class Lookahead:
             self._state.early.remove(op.call)
             self._state.spans[-1].done.pop()
 
-    def _commit(self, op: Done) -> None:
+    def _commit(self, op: AppOperation) -> None:
         """Accept the tentatively executed operations, because they explain the reply of `op`."""
         self._trail.clear()
         self._state.early.remove(op.call)
 
 
-def first_sightings(operations: Sequence[Done]) -> dict[int, Sighting]:
+def first_sightings(operations: Sequence[AppOperation]) -> dict[int, Sighting]:
     """Return for each write, by call, where its last argument first appeared in a reply.
 
     This hints at the order of concurrent writes: the order in which elements entered a queue shows

@@ -17,8 +17,8 @@ from harness.checkers.durability.loss_groups import Effect, KeyGroup, Term
 from harness.checkers.durability.promotions import Promotions
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.redis.application.checking.effects import Lost
 from harness.redis.application.checking.formatting import describe_command, key_text
+from harness.redis.application.checking.loss_effects import LostWrite
 
 MAX_GROUPS: Final = 8  # The maximum number of key groups reported for each term.
 MAX_KEYS: Final = 1000  # The maximum number of keys listed for each group.
@@ -28,26 +28,30 @@ _VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
 _REPEATED: Final = re.compile(r"\*([-_.]\*)+")  # matches a run of wildcards, as a UUID produces
 
 
-def alike(key: str) -> str:
+def key_name_pattern(key: str) -> str:
     """Return the name of a key with * for each random token and each part that has a digit."""
     return _REPEATED.sub("*", _VARIES.sub("*", _TOKEN.sub("*", key)))
 
 
-def terms(
-    recorded: Recorded, lost: Iterable[Lost], describe: Callable[[Pair], str] = describe_command
+def losses_by_term(
+    recorded: Recorded,
+    lost: Iterable[LostWrite],
+    describe: Callable[[Pair], str] = describe_command,
 ) -> list[Term]:
     """Return distinct lost writes, by term. `describe`: formats a command."""
     promotions = Promotions(recorded)
-    by_term: dict[tuple[str, int], list[Lost]] = {}
-    for each in sorted(lost, key=_acknowledged):
+    by_term: dict[tuple[str, int], list[LostWrite]] = {}
+    for each in sorted(lost, key=_acknowledgement_time):
         node = (each.write.pair.done or each.write.pair.invoke).node or ""
-        by_term.setdefault((node, promotions.term(node, _acknowledged(each))), []).append(each)
+        by_term.setdefault(
+            (node, promotions.term_count_at(node, _acknowledgement_time(each))), []
+        ).append(each)
     summaries = []
     for (node, _), writes in by_term.items():
-        begin, end = writes[0].write.pair.invoke.time, _acknowledged(writes[-1])
+        begin, end = writes[0].write.pair.invoke.time, _acknowledgement_time(writes[-1])
         revealed_at = min((each.shown.pair.done or each.shown.pair.invoke).time for each in writes)
         promotion, groups = (
-            successor(promotions, node, begin, revealed_at),
+            next_primary(promotions, node, begin, revealed_at),
             key_groups(writes, describe),
         )
         if promotion is not None:  # the faults of interest are those that led to the promotion
@@ -55,8 +59,8 @@ def terms(
         summaries.append(
             Term(
                 node=node,
-                from_s=_acknowledged(writes[0]) / 1e9,
-                until_s=_acknowledged(writes[-1]) / 1e9,
+                from_s=_acknowledgement_time(writes[0]) / 1e9,
+                until_s=_acknowledgement_time(writes[-1]) / 1e9,
                 writes=len(writes),
                 next=None if promotion is None else (promotion[1], promotion[0] / 1e9),
                 faults=list(_active_faults(recorded, begin, end)),
@@ -67,7 +71,9 @@ def terms(
     return summaries
 
 
-def successor(promotions: Promotions, node: str, sent: int, shown: int) -> tuple[int, str] | None:
+def next_primary(
+    promotions: Promotions, node: str, sent: int, shown: int
+) -> tuple[int, str] | None:
     """Return the promotion (time, new primary) that replaced the node which acknowledged a lost
     write.
 
@@ -78,7 +84,7 @@ def successor(promotions: Promotions, node: str, sent: int, shown: int) -> tuple
 
 
 def key_groups(
-    lost: Iterable[Lost], describe: Callable[[Pair], str] = describe_command
+    lost: Iterable[LostWrite], describe: Callable[[Pair], str] = describe_command
 ) -> list[KeyGroup]:
     """Return the keys of lost writes by pattern and effect: long-lived keys first, and among keys
     of a similar lifetime the largest group."""
@@ -90,7 +96,7 @@ def key_groups(
             group, loss = group_of.get(key), each.losses.get(key)
             if group is None:
                 text, effect = key_text(key), loss and loss.effect_at(each.shown.value[3])
-                name = alike(text)
+                name = key_name_pattern(text)
                 if (name, effect) not in groups:
                     first = describe(each.write.pair)
                     groups[name, effect] = KeyGroup(name=name, first=first, effect=effect, ttl_s=0)
@@ -104,16 +110,16 @@ def key_groups(
             group.ttl_s = None if ttl_s is None or group.ttl_s is None else max(ttl_s, group.ttl_s)
     return sorted(
         groups.values(),
-        key=lambda group: (-_magnitude(group.ttl_s), -group.count, -(group.ttl_s or 0)),
+        key=lambda group: (-_order_of_magnitude(group.ttl_s), -group.count, -(group.ttl_s or 0)),
     )
 
 
-def longevity(lost: Lost) -> float:
+def key_lifetime_rank(lost: LostWrite) -> float:
     """Return a number that is greater for a lost write to longer-lived keys."""
-    return max((_magnitude(_ttl_s(lost, key)) for key in lost.keys), default=0)
+    return max((_order_of_magnitude(_ttl_s(lost, key)) for key in lost.keys), default=0)
 
 
-def _ttl_s(lost: Lost, key: bytes) -> int | None:
+def _ttl_s(lost: LostWrite, key: bytes) -> int | None:
     """Return for how long a key lives after a lost write; None if it has no TTL."""
     loss = lost.losses.get(key)
     if loss is None:
@@ -122,11 +128,11 @@ def _ttl_s(lost: Lost, key: bytes) -> int | None:
     return None if seconds > NO_TTL_S else max(seconds, 0)
 
 
-def _magnitude(ttl_s: int | None) -> float:
+def _order_of_magnitude(ttl_s: int | None) -> float:
     return math.inf if ttl_s is None else len(str(ttl_s))
 
 
-def _acknowledged(lost: Lost) -> int:
+def _acknowledgement_time(lost: LostWrite) -> int:
     return (lost.write.pair.done or lost.write.pair.invoke).time
 
 

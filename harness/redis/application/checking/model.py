@@ -75,7 +75,9 @@ class Keyspace(Protocol):
         """Return whether XINFO STREAM is checked against the number of idempotency records."""
         ...
 
-    def near(self, keys: Iterable[bytes], called: int, returned: int | None) -> Sequence[bytes]:
+    def maybe_expired_keys(
+        self, keys: Iterable[bytes], called: int, returned: int | None
+    ) -> Sequence[bytes]:
         """Return the keys that may or may not have expired between two times."""
         ...
 
@@ -87,16 +89,16 @@ class Keyspace(Protocol):
         """Mark the values of the keys as unknown."""
         ...
 
-    def listed(self, words: Any, seen: Any) -> Sequence[tuple[bytes, bool]]:
+    def listing_mismatches(self, words: Any, seen: Any) -> Sequence[tuple[bytes, bool]]:
         """Return (key, is listed) for each key that a listing unexpectedly includes or omits."""
         ...
 
-    def counts(self, seen: int, unsure: Collection[bytes]) -> bool:
+    def is_possible_key_count(self, seen: int, unsure: Collection[bytes]) -> bool:
         """Return whether `seen` is a possible key count. Keys in `unsure` may or may not exist."""
         ...
 
     def copy(self, key: bytes) -> Any:
-        """Return a snapshot of a key, for `put_back`."""
+        """Return a snapshot of a key, for `restore_keys`."""
         ...
 
     def until(self, key: bytes) -> int:
@@ -109,7 +111,7 @@ class Keyspace(Protocol):
         """
         ...
 
-    def put_back(self, copies: Mapping[bytes, Any]) -> None:
+    def restore_keys(self, copies: Mapping[bytes, Any]) -> None:
         """Restore keys from the snapshots that `copy` returned."""
         ...
 
@@ -189,14 +191,14 @@ class ServerModel(Model, Protocol):
         """Return the keys that an operation names."""
         ...
 
-    def served(self, f: str, words: Sequence[Any], seen: Any) -> Any:
+    def narrow_to_served_key(self, f: str, words: Sequence[Any], seen: Any) -> Any:
         """Return a blocking multi-key command, narrowed to the key that served it.
 
         Returns None for other commands, and if no key served it.
         """
         ...
 
-    def given(
+    def values_written(
         self, f: str, words: Sequence[Any]
     ) -> Iterable[tuple[bytes | None, Sequence[str] | None]]:
         """Return the (key, values) pairs that an operation may store.
@@ -213,7 +215,7 @@ class ServerModel(Model, Protocol):
         """Note the texts of scripts and libraries, by their SHA-1, and the details of calls."""
         ...
 
-    def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
+    def key_access_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, its keys); None for an unknown command."""
         ...
 
@@ -246,11 +248,11 @@ class ServerModel(Model, Protocol):
         """Return whether the keys that an operation may write are known without executing it."""
         ...
 
-    def bound(self, f: str, value: Any, *, known: bool) -> Sequence[tuple[bytes, ...]]:
+    def linked_key_groups(self, f: str, value: Any, *, known: bool) -> Sequence[tuple[bytes, ...]]:
         """Partition the keys of an operation into groups that must be checked together."""
         ...
 
-    def within(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
+    def restrict_to_keys(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
         """Return (f, value) of an operation restricted to `keys`; falsy if nothing remains.
 
         The operation must not tie these keys to other keys.
@@ -268,7 +270,7 @@ class ServerModel(Model, Protocol):
         """
         ...
 
-    def fixed(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
+    def state_determined_by(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
         """Return the state of `keys` after a completed operation.
 
         Returns None if that state depends on the previous state.

@@ -10,24 +10,24 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import pairwise
 
-from harness.redis.application.checking.effects import overwrites
 from harness.redis.application.checking.hidden_losses import Commands, has_untraced_script
+from harness.redis.application.checking.loss_effects import overwrites
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 
 Flow = tuple[Collection[bytes], Collection[bytes]]  # the sources and destinations of a write
 
 
 def moved_writes(
     model: ServerModel,
-    order: Sequence[Done],
+    order: Sequence[AppOperation],
     *,
-    writes: Collection[Done],
-    unchecked: Mapping[Done, Mapping[bytes, str]],
+    writes: Collection[AppOperation],
+    unchecked: Mapping[AppOperation, Mapping[bytes, str]],
     commands_of: Commands,
     exists: Callable[[bytes], bool],
-    checks_value: Callable[[Done, bytes], bool],
-) -> Iterator[tuple[Done, bytes, str, int]]:
+    checks_value: Callable[[AppOperation, bytes], bool],
+) -> Iterator[tuple[AppOperation, bytes, str, int]]:
     """Yield each such write with its key, the reason, and the time in ns of the last read of the
     value before it moved (-1 if there was none).
 
@@ -68,7 +68,7 @@ def moved_writes(
 
 
 def _flows(
-    model: ServerModel, op: Done, commands_of: Commands, keys: Collection[bytes]
+    model: ServerModel, op: AppOperation, commands_of: Commands, keys: Collection[bytes]
 ) -> Iterator[Flow]:
     """Yield the flow of data in each command of an operation. A script can also pass data in its
     variables, which only its trace shows. `keys`: the keys that a pattern of SORT may match."""

@@ -19,7 +19,7 @@ FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
 _CALLS: Final = "EVAL", "FCALL"  # prefixes of the commands that run scripts
 
 
-class Done(msgspec.Struct, eq=False, gc=False):
+class AppOperation(msgspec.Struct, eq=False, gc=False):
     """An operation of the application that was executed, or may have been.
 
     Attributes:
@@ -71,12 +71,12 @@ class Done(msgspec.Struct, eq=False, gc=False):
         return not self.known and (done is None or done.error == NO_REPLY)
 
 
-def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[Done]]:
+def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[AppOperation]]:
     """Return the operations on each database, in order of invocation."""
-    databases: dict[str, list[Done]] = {}
+    databases: dict[str, list[AppOperation]] = {}
     watched: dict[str, frozenset[bytes]] = {}
     flushes: set[tuple[str, Any]] = set()  # the (database, command) of each flush already added
-    frozen = _Frozen()
+    frozen = _ReplyFreezer()
     keys: dict[frozenset[bytes], frozenset[bytes]] = {}  # interned, to save memory
     for p in pairs:
         known = p.type == "ok"
@@ -86,7 +86,9 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[D
             continue
         group, value = p.value
         database = str(group[0]) if type(group) in (list, tuple) else "0"  # [database, name]
-        op = _done(p, (freeze(value[0]), frozen.of(value[1]), *value[2:]), known, model)
+        op = _operation_from_pair(
+            p, (freeze(value[0]), frozen.freeze_reply(value[1]), *value[2:]), known, model
+        )
         op.keys = keys.setdefault(op.keys, op.keys)
         args = op.value[0]
         if args[0] == "WATCH":
@@ -102,14 +104,14 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[D
     return databases
 
 
-class _Frozen:
+class _ReplyFreezer:
     """Converts replies to hashable values. Replies that share a list share the result too."""
 
     def __init__(self) -> None:
         # Cached by id(). That is safe because the history keeps each list alive.
         self._lists: dict[int, Any] = {}
 
-    def of(self, reply: Any) -> Any:
+    def freeze_reply(self, reply: Any) -> Any:
         if type(reply) is not list:
             return freeze(reply)
         cached = self._lists.get(id(reply))
@@ -118,15 +120,15 @@ class _Frozen:
         return cached
 
 
-def _done(p: Pair, value: Any, known: bool, model: ServerModel) -> Done:
+def _operation_from_pair(p: Pair, value: Any, known: bool, model: ServerModel) -> AppOperation:
     keys = frozenset(model.keys_of(p.invoke.f, value[0], value[1]))
     ret = p.done.index if known and p.done is not None else OPEN
     whole = value[0][0] in FLUSHES
     connection = NO_CONNECTION if value[0][0] == "SCAN" else connection_of(p)
-    return Done(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
+    return AppOperation(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
 
 
-def as_delivered(operations: Iterable[Done]) -> Iterator[Done]:
+def as_delivered(operations: Iterable[AppOperation]) -> Iterator[AppOperation]:
     """Yield the operations with only the replies that the application received."""
     for op in operations:
         if not op.is_undelivered:
@@ -137,7 +139,7 @@ def as_delivered(operations: Iterable[Done]) -> Iterator[Done]:
             yield replace(op, value=value, known=False, ret=OPEN)
 
 
-def as_exists(listing: Done, key: bytes, *, exists: bool) -> Done:
+def listing_as_exists_read(listing: AppOperation, key: bytes, *, exists: bool) -> AppOperation:
     """Return the presence or absence of a key in a listing as an EXISTS of that key."""
     key_arg = (key.decode("latin-1"),)
     invoke, done = listing.pair.invoke, listing.pair.done

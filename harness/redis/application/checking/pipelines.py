@@ -20,7 +20,7 @@ from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import NO_CONNECTION, Done
+from harness.redis.application.checking.operations import NO_CONNECTION, AppOperation
 
 # Converts a search budget into a limit on alternative states; see `_SearchModel`.
 ALTERNATIVES_PER_CONFIGURATION: Final = 5
@@ -30,35 +30,37 @@ class Pipelines:
     """The operations in flight, by connection."""
 
     def __init__(self) -> None:
-        self._sent: dict[int, dict[int, Done]] = {}  # by connection and call, in order of sending
+        self._sent: dict[
+            int, dict[int, AppOperation]
+        ] = {}  # by connection and call, in order of sending
 
-    def begin(self, op: Done) -> None:
+    def begin(self, op: AppOperation) -> None:
         if op.keys or op.whole:
             self._sent.setdefault(op.connection, {})[op.call] = op
 
-    def end(self, op: Done) -> None:
+    def end(self, op: AppOperation) -> None:
         pipeline = self._sent.get(op.connection, {})
         pipeline.pop(op.call, None)
         if not pipeline:
             self._sent.pop(op.connection, None)
 
-    def __iter__(self) -> Iterator[Done]:
+    def __iter__(self) -> Iterator[AppOperation]:
         return chain.from_iterable(self.by_connection())
 
-    def by_connection(self) -> Iterable[Iterable[Done]]:
+    def by_connection(self) -> Iterable[Iterable[AppOperation]]:
         return [pipeline.values() for pipeline in self._sent.values()]
 
-    def is_pipelined(self, op: Done) -> bool:
+    def is_pipelined(self, op: AppOperation) -> bool:
         """Return whether an operation's connection has other operations in flight."""
         pipeline = self._sent.get(op.connection, {})
         return len(pipeline) > 1 and op.call in pipeline
 
-    def after(self, op: Done) -> Iterator[Done]:
+    def after(self, op: AppOperation) -> Iterator[AppOperation]:
         """Yield the operations that follow an operation in its pipeline."""
         pipeline = self._sent.get(op.connection, {})
         return (other for call, other in pipeline.items() if call > op.call)
 
-    def before(self, op: Done) -> Iterator[Done]:
+    def before(self, op: AppOperation) -> Iterator[AppOperation]:
         """Yield the operations of its pipeline that must have been executed before an operation."""
         for call, other in self._sent.get(op.connection, {}).items():
             if call >= op.call:
@@ -67,9 +69,9 @@ class Pipelines:
                 yield other
 
 
-def pipeline_keys(operations: Iterable[Done]) -> list[frozenset[bytes]]:
+def pipeline_keys(operations: Iterable[AppOperation]) -> list[frozenset[bytes]]:
     """Return the keys of each run of overlapping operations on one connection."""
-    last: dict[int, Done] = {}
+    last: dict[int, AppOperation] = {}
     current: dict[int, frozenset[bytes]] = {}
     finished: list[frozenset[bytes]] = []
     for op in sorted(operations, key=lambda op: op.call):
@@ -145,9 +147,9 @@ class _PipelinedModel(_SearchModel):
         return after if after is INCONSISTENT else (after, places)
 
 
-def decide(
-    model: ServerModel, state: Any, operations: Iterable[Done], until: int, budget: Budget
-) -> tuple[Sequence[Done], Outcome]:
+def search_linearization(
+    model: ServerModel, state: Any, operations: Iterable[AppOperation], until: int, budget: Budget
+) -> tuple[Sequence[AppOperation], Outcome]:
     """Search for an order that explains the replies up to `until`, beginning in a state. Return the
     operations in order of invocation, to which the outcome's indexes refer, and the outcome."""
     by_call = sorted(operations, key=lambda op: op.call)
@@ -163,7 +165,7 @@ def decide(
         return by_call, Outcome(None, "configurations", configurations=budget.configurations)
 
 
-def _positions(operations: Sequence[Done]) -> dict[int, _Position]:
+def _positions(operations: Sequence[AppOperation]) -> dict[int, _Position]:
     """Return the positions of the operations on connections that use pipelining, by index."""
     by_connection: dict[int, list[int]] = {}
     for i, op in enumerate(operations):
@@ -183,6 +185,6 @@ def _positions(operations: Sequence[Done]) -> dict[int, _Position]:
     return found
 
 
-def _entry(op: Done, until: int) -> Entry:
+def _entry(op: AppOperation, until: int) -> Entry:
     """Return an operation as the search sees it, if the history ended at `until`."""
     return Entry(op.f, op.value, op.known, op.call, op.ret if op.ret <= until else OPEN)

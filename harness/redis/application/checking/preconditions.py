@@ -15,15 +15,15 @@ Words = Sequence[Any]
 Rule = Callable[[Words, Any], list[Precondition]]
 
 
-def _push(args: Words, reply: Any) -> list[Precondition]:
+def _push_precondition(args: Words, reply: Any) -> list[Precondition]:
     return [(("LLEN", args[1]), reply - len(args[2:]))]
 
 
-def _pop(index: str) -> Rule:
+def _pop_rule(index: str) -> Rule:
     return lambda args, reply: [(("LINDEX", args[1], index), reply)] if len(args) == 2 else []
 
 
-def _increment(sign: int) -> Rule:
+def _increment_rule(sign: int) -> Rule:
     def rule(args: Words, reply: Any) -> list[Precondition]:
         amount = int(args[2]) if args[2:] else 1
         before = reply - sign * amount
@@ -33,7 +33,7 @@ def _increment(sign: int) -> Rule:
     return rule
 
 
-def _membership(read: str, *, if_present: int) -> Rule:
+def _membership_rule(read: str, *, if_present: int) -> Rule:
     """Test whether a single member exists. `if_present`: the write's reply if it does."""
 
     def rule(args: Words, reply: Any) -> list[Precondition]:
@@ -44,11 +44,14 @@ def _membership(read: str, *, if_present: int) -> Rule:
 
 
 _RULES: Final[Mapping[str, Rule]] = {
-    "LPUSH": _push, "RPUSH": _push, "LPOP": _pop("0"), "RPOP": _pop("-1"),
-    "INCR": _increment(1), "INCRBY": _increment(1),
-    "DECR": _increment(-1), "DECRBY": _increment(-1),
-    "SADD": _membership("SISMEMBER", if_present=0), "SREM": _membership("SISMEMBER", if_present=1),
-    "HSET": _membership("HEXISTS", if_present=0), "HDEL": _membership("HEXISTS", if_present=1),
+    "LPUSH": _push_precondition, "RPUSH": _push_precondition, "LPOP": _pop_rule("0"),
+    "RPOP": _pop_rule("-1"),
+    "INCR": _increment_rule(1), "INCRBY": _increment_rule(1),
+    "DECR": _increment_rule(-1), "DECRBY": _increment_rule(-1),
+    "SADD": _membership_rule("SISMEMBER", if_present=0),
+    "SREM": _membership_rule("SISMEMBER", if_present=1),
+    "HSET": _membership_rule("HEXISTS", if_present=0),
+    "HDEL": _membership_rule("HEXISTS", if_present=1),
 }  # fmt: skip
 
 

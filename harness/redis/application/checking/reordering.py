@@ -8,10 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.linearizability.outcome import Budget
-from harness.redis.application.checking.execution import Span, tried
+from harness.redis.application.checking.execution import UndoSpan, try_execute
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done
-from harness.redis.application.checking.pipelines import decide, pipeline_keys
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.pipelines import pipeline_keys, search_linearization
 from harness.redis.application.checking.replay_state import ReplayState
 
 # How many spans (batches of recent operations) successive search attempts reorder.
@@ -33,25 +33,25 @@ class Reordering:
     found without the other keys of their pipelines, which a full search must still check."""
 
     def __init__(self, model: ServerModel, state: ReplayState) -> None:
-        self.bound: list[Done] = []
+        self.bound: list[AppOperation] = []
         self._model = model
         self._state = state
         self._budget = BUDGET  # The current budget of a search that involves pipelines.
         self._steps = 0  # the remaining budget of the searches with pipelines
 
-    def start(self, operations: Sequence[Done]) -> None:
+    def start(self, operations: Sequence[AppOperation]) -> None:
         """Start a replay of operations, given in order of invocation."""
         self._steps = 1_000_000 + STEPS_PER_OP * len(operations)
 
-    def note_unexplained(self, op: Done) -> None:
+    def note_unexplained(self, op: AppOperation) -> None:
         """Note that no order explains an operation's reply."""
         keys = self._connected_keys(
-            op, self._state.joined(len(self._state.spans)).done, pipelined=True
+            op, self._state.merge_last_spans(len(self._state.spans)).done, pipelined=True
         )
         if keys != op.keys:
             self.bound.append(replace(op, keys=keys))
 
-    def move_earlier(self, op: Done) -> bool:
+    def move_earlier(self, op: AppOperation) -> bool:
         """Execute an operation before others that were answered first, if that explains its reply.
         The earlier commands of its pipeline move with it, and perhaps the later ones. If that
         fails, the keyspace is restored."""
@@ -65,7 +65,7 @@ class Reordering:
         recent = [each for span in self._state.spans[-span_count:] for each in span.done]
         span = None
         budget_left = MAX_REEXECUTED
-        own: list[Done] = []  # The earlier operations of the same connection.
+        own: list[AppOperation] = []  # The earlier operations of the same connection.
         following = [o for o in self._state.pipelines.after(op) if o.call not in self._state.early][
             :MAX_FOLLOWING
         ]
@@ -81,7 +81,7 @@ class Reordering:
                     break
                 budget_left -= len(recent)
                 self._state.reexecutions_left -= len(recent)
-                span = span or self._state.joined(span_count)
+                span = span or self._state.merge_last_spans(span_count)
                 span.save(key for o in following for key in o.keys)
                 later = [each for each in recent[position:] if each not in own]
                 for moved_along in (following, []) if following else ([],):
@@ -95,25 +95,27 @@ class Reordering:
             self._reexecute(span, recent)
         return False
 
-    def _reexecute(self, span: Span, order: Sequence[Done]) -> bool:
+    def _reexecute(self, span: UndoSpan, order: Sequence[AppOperation]) -> bool:
         """Execute the operations of a span in another order; return whether all replies are
         correct."""
         span.restore()
-        return all(tried(self._state.keyspace, o) for o in order)
+        return all(try_execute(self._state.keyspace, o) for o in order)
 
-    def search(self, op: Done) -> bool:
+    def search(self, op: AppOperation) -> bool:
         """Search for an order of the most recent operations that also explains a reply. Orders that
         respect all pipelines are tried first."""
         if self._search_spans(op, pipelined=True):
             return True
-        bound = self._bound(op, self._state.joined(len(self._state.spans)))
+        bound = self._keys_linked_by_pipelines(
+            op, self._state.merge_last_spans(len(self._state.spans))
+        )
         return bool(bound) and self._search_spans(op, pipelined=False)
 
-    def _search_spans(self, op: Done, *, pipelined: bool) -> bool:
+    def _search_spans(self, op: AppOperation, *, pipelined: bool) -> bool:
         for span_count in SEARCH_DEPTHS:
             if span_count > len(self._state.spans):
                 break
-            span = self._state.joined(span_count)
+            span = self._state.merge_last_spans(span_count)
             keys = self._connected_keys(op, span.done, pipelined=pipelined)
             in_flight = {
                 o.call: o for key in keys for o in self._state.in_flight.get(key, {}).values()
@@ -131,22 +133,22 @@ class Reordering:
             ):
                 self._state.spans[-span_count:] = [span]
                 if not pipelined:
-                    self._note_bound(op, span)
+                    self._record_pipeline_dependency(op, span)
                 return True
         return False
 
-    def _note_bound(self, op: Done, span: Span) -> None:
-        if others := self._bound(op, span):
+    def _record_pipeline_dependency(self, op: AppOperation, span: UndoSpan) -> None:
+        if others := self._keys_linked_by_pipelines(op, span):
             self.bound.append(replace(op, keys=op.keys | others))
 
-    def _bound(self, op: Done, span: Span) -> frozenset[bytes]:
+    def _keys_linked_by_pipelines(self, op: AppOperation, span: UndoSpan) -> frozenset[bytes]:
         """Return the other keys that pipelines connect with an operation's keys. Their operations
         may refute the order that explains its reply."""
         keys = self._connected_keys(op, span.done, pipelined=True)
         return keys - self._connected_keys(op, span.done, pipelined=False)
 
     def _connected_keys(
-        self, op: Done, others: Sequence[Done], *, pipelined: bool
+        self, op: AppOperation, others: Sequence[AppOperation], *, pipelined: bool
     ) -> frozenset[bytes]:
         """Return an operation's keys and the keys that recent or pending operations connect with
         them. `pipelined`: a pipeline connects keys, too."""
@@ -166,7 +168,7 @@ class Reordering:
         return frozenset(keys)
 
     def _reorder_keys(
-        self, op: Done, span: Span, keys: frozenset[bytes], others: list[Done]
+        self, op: AppOperation, span: UndoSpan, keys: frozenset[bytes], others: list[AppOperation]
     ) -> bool:
         """Search for an order of a span's operations on some keys, and apply it if there is one."""
         keyspace, model = self._state.keyspace, self._model
@@ -186,7 +188,7 @@ class Reordering:
                 max_configurations, budget.configurations, self._budget.configurations
             )
             budget = Budget(configurations=max_configurations)
-        operations, outcome = decide(model, state, [*others, op], op.ret, budget)
+        operations, outcome = search_linearization(model, state, [*others, op], op.ret, budget)
         if pipelined:
             self._steps -= outcome.configurations * len(operations)
             # After a loss every search fails, so each failure halves the budget.
@@ -208,7 +210,7 @@ class Reordering:
         return True
 
 
-def _writing_pipelines(operations: Sequence[Done]) -> list[frozenset[bytes]]:
+def _writing_pipelines(operations: Sequence[AppOperation]) -> list[frozenset[bytes]]:
     """Return the keys of each pipeline that uses a written key. In other pipelines, such as those
     of the final read, the order does not matter."""
     writes = [op for op in operations if not op.is_read]

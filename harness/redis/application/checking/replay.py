@@ -14,13 +14,13 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from harness.history.columns import OPEN
-from harness.redis.application.checking.execution import Span, executed, tried
+from harness.redis.application.checking.execution import UndoSpan, execute_and_check, try_execute
 from harness.redis.application.checking.lookahead import Lookahead
 from harness.redis.application.checking.model import Keyspace, ServerModel
-from harness.redis.application.checking.operations import Done, as_exists
+from harness.redis.application.checking.operations import AppOperation, listing_as_exists_read
 from harness.redis.application.checking.reordering import Reordering
 from harness.redis.application.checking.replay_state import ReplayState
-from harness.redis.application.checking.unnamed_keys import UnnamedKeys
+from harness.redis.application.checking.unnamed_keys import UnnamedKeyTracker
 
 OPS_PER_SPAN: Final = 16  # operations between two savepoints to which a search can return
 MAX_SPANS: Final = 32  # Only this many recent spans of operations can still be reordered.
@@ -46,23 +46,23 @@ class Replay:
         keyspace: Keyspace,
         *,
         searches: bool = True,
-        may_execute: Callable[[Done], bool] = lambda op: True,
+        may_execute: Callable[[AppOperation], bool] = lambda op: True,
         independent_keys: bool = False,
     ) -> None:
         """`keyspace`: the initial state. `searches`: whether a short search may look for another
         order. `may_execute`, `independent_keys`: see `ReplayState`."""
-        self.unexplained: list[Done] = []
-        self.listing_reads: list[Done] = []
-        self.miscounts: list[Done] = []
+        self.unexplained: list[AppOperation] = []
+        self.listing_reads: list[AppOperation] = []
+        self.miscounts: list[AppOperation] = []
         self._searches = searches
         self._state = ReplayState(keyspace, may_execute, independent_keys=independent_keys)
         self._lookahead = Lookahead(self._state)
         self._reordering = Reordering(model, self._state)
-        self._unnamed = UnnamedKeys(keyspace)
+        self._unnamed = UnnamedKeyTracker(keyspace)
         # Keys whose existence may depend on the order of writes, with the last write's reply.
         self._contended: dict[bytes, int] = {}
 
-    def run(self, operations: Sequence[Done], until: int = OPEN) -> None:
+    def run(self, operations: Sequence[AppOperation], until: int = OPEN) -> None:
         """Replay operations, given in order of invocation. With `until`, stop at that position or
         at the first unexplained reply."""
         state = self._state
@@ -70,7 +70,9 @@ class Replay:
         self._reordering.start(operations)
         calls = iter(operations)
         following = next(calls, None)
-        for op in sorted((o for o in operations if o.known and o.ret <= until), key=_end):
+        for op in sorted(
+            (o for o in operations if o.known and o.ret <= until), key=_reply_position
+        ):
             if self.unexplained and until < OPEN:
                 return
             while following is not None and following.call < op.ret:
@@ -84,11 +86,11 @@ class Replay:
                 if not op.keys:
                     self._check_listing(op)
             self._unnamed.end(op)
-            self._replayed(op)
+            self._after_reply(op)
             state.end(op)
 
     @property
-    def bound(self) -> list[Done]:
+    def bound(self) -> list[AppOperation]:
         """The operations that need a full search, because pipelines link them to other keys."""
         return self._reordering.bound
 
@@ -97,23 +99,23 @@ class Replay:
         """The keys that have changed."""
         return self._state.keyspace.written
 
-    def _on_reply(self, op: Done) -> None:
+    def _on_reply(self, op: AppOperation) -> None:
         """Execute an operation whose reply has just arrived."""
         state, keyspace, reordering = self._state, self._state.keyspace, self._reordering
         state.save(op)
         in_flight = bool(state.flushes) or any(len(state.in_flight[key]) > 1 for key in op.keys)
-        self._note_order(op, in_flight=in_flight)
-        if in_flight or keyspace.near(op.keys, *op.value[2:]):
+        self._track_contended_keys(op, in_flight=in_flight)
+        if in_flight or keyspace.maybe_expired_keys(op.keys, *op.value[2:]):
             correct = self._lookahead.explains(op)
         else:
-            correct = executed(keyspace, op)
+            correct = execute_and_check(keyspace, op)
             state.add_unnamed_keys(op)
             if correct:
                 state.spans[-1].done.append(op)
         if not (
             correct or reordering.move_earlier(op) or (self._searches and reordering.search(op))
         ):
-            if op.is_scripted and not tried(keyspace, op):
+            if op.is_scripted and not try_execute(keyspace, op):
                 state.add_unnamed_keys(op)
             self.unexplained.append(op)
             reordering.note_unexplained(op)
@@ -121,13 +123,13 @@ class Replay:
             keyspace.forget(op.keys)
             state.spans[-1].done.append(op)
             self._finalize(state.spans)
-            state.spans = [Span(keyspace)]
+            state.spans = [UndoSpan(keyspace)]
         if len(state.spans[-1].done) >= OPS_PER_SPAN:
-            state.spans.append(Span(keyspace))
+            state.spans.append(UndoSpan(keyspace))
             self._finalize(state.spans[:-MAX_SPANS])
             del state.spans[:-MAX_SPANS]
 
-    def _note_order(self, op: Done, *, in_flight: bool) -> None:
+    def _track_contended_keys(self, op: AppOperation, *, in_flight: bool) -> None:
         """Track the keys whose existence may depend on the order of concurrent writes, until an
         operation that overlaps no other shows whether they exist."""
         for key in op.keys if in_flight or self._contended else ():
@@ -141,7 +143,7 @@ class Replay:
             ):
                 del self._contended[key]
 
-    def _check_listing(self, listing: Done) -> None:
+    def _check_listing(self, listing: AppOperation) -> None:
         """Check a reply to KEYS, SCAN, RANDOMKEY or DBSIZE.
 
         Each key that is unexpectedly present or missing is checked as a synthetic EXISTS.
@@ -150,22 +152,22 @@ class Replay:
             if not self.unexplained and not self._is_possible_count(listing):
                 self.miscounts.append(listing)
             return
-        for key, exists in self._state.keyspace.listed(*listing.value[:2]):
+        for key, exists in self._state.keyspace.listing_mismatches(*listing.value[:2]):
             if listing.call in self._state.in_flight.get(key, ()):
                 continue  # the read of this key is already among the operations
-            if exists and self._unnamed.may_come:
+            if exists and self._unnamed.has_scripts_in_flight:
                 continue
-            read = as_exists(listing, key, exists=exists)
+            read = listing_as_exists_read(listing, key, exists=exists)
             self.listing_reads.append(read)
-            self._state.open_keys(read)
+            self._state.mark_in_flight(read)
             self._on_reply(read)
-            self._state.close_keys(read)
+            self._state.clear_in_flight(read)
 
-    def _is_possible_count(self, listing: Done) -> bool:
+    def _is_possible_count(self, listing: AppOperation) -> bool:
         """Return whether the reply to DBSIZE is possible."""
         last = [op for span in self._state.spans for op in span.done]
         concurrent = [op for op in last if op.ret > listing.call]
-        if self._unnamed.may_come or (
+        if self._unnamed.has_scripts_in_flight or (
             last and len(concurrent) == len(last)
         ):  # operations older than the retained spans may be concurrent too
             return True
@@ -174,14 +176,14 @@ class Replay:
         unsure = set(self._contended).union(
             self._state.in_flight, *(op.keys for op in concurrent if not op.is_read)
         )
-        return self._state.keyspace.counts(listing.value[1], unsure)
+        return self._state.keyspace.is_possible_key_count(listing.value[1], unsure)
 
-    def _replayed(self, op: Done) -> None:
+    def _after_reply(self, op: AppOperation) -> None:
         """A hook that is called after each reply, while its operation still counts as in flight."""
 
-    def _finalize(self, spans: Sequence[Span]) -> None:
+    def _finalize(self, spans: Sequence[UndoSpan]) -> None:
         """A hook that receives the operations that no search will reorder any more."""
 
 
-def _end(op: Done) -> int:
+def _reply_position(op: AppOperation) -> int:
     return op.ret

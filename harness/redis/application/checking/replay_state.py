@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from harness.redis.application.checking.execution import Span, may_change
+from harness.redis.application.checking.execution import UndoSpan, may_change
 from harness.redis.application.checking.model import Keyspace
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.pipelines import Pipelines
 
 MIN_REEXECUTIONS: Final = 50_000
@@ -28,7 +28,11 @@ class ReplayState:
     """
 
     def __init__(
-        self, keyspace: Keyspace, may_execute: Callable[[Done], bool], *, independent_keys: bool
+        self,
+        keyspace: Keyspace,
+        may_execute: Callable[[AppOperation], bool],
+        *,
+        independent_keys: bool,
     ) -> None:
         """
         Args:
@@ -38,45 +42,45 @@ class ReplayState:
         """
         self.keyspace = keyspace
         self.may_execute = may_execute
-        self.operations: Sequence[Done] = ()
-        self.in_flight: dict[bytes, dict[int, Done]] = {}
-        self.flushes: dict[int, Done] = {}
+        self.operations: Sequence[AppOperation] = ()
+        self.in_flight: dict[bytes, dict[int, AppOperation]] = {}
+        self.flushes: dict[int, AppOperation] = {}
         self.pipelines = Pipelines()
         self.early: set[int] = set()
-        self.spans = [Span(keyspace)]
+        self.spans = [UndoSpan(keyspace)]
         self.reexecutions_left = 0
         self._independent_keys = independent_keys
 
-    def start(self, operations: Sequence[Done]) -> None:
+    def start(self, operations: Sequence[AppOperation]) -> None:
         """Start a replay of operations, given in order of invocation."""
         self.operations = operations
         self.reexecutions_left = MIN_REEXECUTIONS + REEXECUTIONS_PER_OP * len(operations)
 
-    def begin(self, op: Done) -> None:
+    def begin(self, op: AppOperation) -> None:
         """Note that an operation was sent."""
         self.pipelines.begin(op)
         if op.whole:
             self.flushes[op.call] = op
-        self.open_keys(op)
+        self.mark_in_flight(op)
 
-    def end(self, op: Done) -> None:
+    def end(self, op: AppOperation) -> None:
         """Note that an operation's reply arrived."""
         self.pipelines.end(op)
         self.flushes.pop(op.call, None)
-        self.close_keys(op)
+        self.clear_in_flight(op)
 
-    def open_keys(self, op: Done) -> None:
+    def mark_in_flight(self, op: AppOperation) -> None:
         for key in op.keys:
             self.in_flight.setdefault(key, {})[op.call] = op
 
-    def close_keys(self, op: Done) -> None:
+    def clear_in_flight(self, op: AppOperation) -> None:
         for key in op.keys:
             on_key = self.in_flight[key]
             del on_key[op.call]
             if not on_key:
                 del self.in_flight[key]
 
-    def add_unnamed_keys(self, op: Done) -> None:
+    def add_unnamed_keys(self, op: AppOperation) -> None:
         """Add to an executed operation the keys that its scripts used without naming them."""
         used = self.keyspace.used
         for key in used.keys() - op.keys:
@@ -85,22 +89,22 @@ class ReplayState:
         if used:
             op.keys |= used.keys()
 
-    def save(self, op: Done) -> None:
+    def save(self, op: AppOperation) -> None:
         """Save the keys that an operation may write, so that it can be undone."""
         if op.whole:
             self.spans[-1].save(self.keyspace.keys)
         elif may_change(self.keyspace, op):
             self.spans[-1].save(op.keys)
 
-    def joined(self, count: int) -> Span:
+    def merge_last_spans(self, count: int) -> UndoSpan:
         """Return the last `count` spans as one span."""
-        spans, joined = self.spans[-count:], Span(self.keyspace)
+        spans, joined = self.spans[-count:], UndoSpan(self.keyspace)
         joined.watches, joined.broken = spans[0].watches, spans[0].broken
         for span in spans:
             joined.add(span)
         return joined
 
-    def concurrent_writes(self, op: Done) -> list[Done]:
+    def concurrent_writes(self, op: AppOperation) -> list[AppOperation]:
         """Return the unexecuted writes in flight on an operation's keys."""
         found = {o.call: o for key in op.keys for o in self.in_flight.get(key, {}).values()}
         found |= self.flushes
@@ -111,7 +115,7 @@ class ReplayState:
             if o.call not in self.early and not o.is_read and self.may_execute(o)
         ]
 
-    def sent_before(self, op: Done) -> list[Done]:
+    def sent_before(self, op: AppOperation) -> list[AppOperation]:
         """Return the unexecuted operations that precede an operation in its pipeline."""
         earlier = [o for o in self.pipelines.before(op) if o.call not in self.early]
         if self._independent_keys:

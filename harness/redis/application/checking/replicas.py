@@ -18,8 +18,8 @@ from harness.history.application_events import TrafficSeen
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
-from harness.redis.application.checking.formatting import connection, describe_command
+from harness.history.sentences import format_count
+from harness.redis.application.checking.formatting import connection_label, describe_command
 from harness.redis.application.checking.model import ServerModel
 from harness.violations import TYPES
 
@@ -40,7 +40,7 @@ class _WrittenValues:
         for p in recorded.pairs:
             if p.type == "fail" or p.invoke.f == "read":
                 continue
-            for key, values in model.given(p.invoke.f, p.invoke.value[1][0]):
+            for key, values in model.values_written(p.invoke.f, p.invoke.value[1][0]):
                 if values is None:
                     self._anything.setdefault(key, p.invoke.index)
                 for value in values or ():
@@ -54,7 +54,7 @@ class _WrittenValues:
         return self._values.get((key, value), OPEN) < position
 
 
-class ValuesOfReplicas:
+class ReplicaValuesChecker:
     """Checks that replicas return only values that were written to the key before."""
 
     def __init__(self, model: ServerModel) -> None:
@@ -72,12 +72,13 @@ class ValuesOfReplicas:
         if findings:
             return findings.verdict(evidence)
         why = (
-            f"{counted(len(reads), 'replica read')} returned only values that had been written to "
+            f"{format_count(len(reads), 'replica read')} returned only values that had "
+            "been written to "
             "their keys; staleness is not checked"
         )
         if not compared:
             why = (
-                f"{counted(len(reads), 'replica read')} returned no value that this check can "
+                f"{format_count(len(reads), 'replica read')} returned no value that this check can "
                 "compare with a recorded write"
             )
         elif compared < len(reads):
@@ -96,7 +97,7 @@ class ValuesOfReplicas:
             if not written.has(key, value, position):
                 findings.report(
                     NEVER_WRITTEN, [(read, f"{describe_command(read)}: {value}")], wrong=read,
-                    value=value, command=describe_command(read), connection=connection(read),
+                    value=value, command=describe_command(read), connection=connection_label(read),
                 )  # fmt: skip
                 break
         return compared

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from harness.history.columns import OPEN
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 
 MAX_SURVIVORS: Final = 2  # concurrent writes after a cut that may have survived
 SURVIVOR_WINDOW: Final = 16  # writes after a cut among which survivors are sought
@@ -26,10 +26,10 @@ MAX_STEPS_PER_CUT: Final = 40
 MAX_SEARCHES: Final = 20
 MAX_STEPS: Final = 20_000  # The budget of model steps for all candidate rollback points together.
 
-Explains = Callable[[Any, Iterable[Done]], bool]  # whether operations can follow a state
+Explains = Callable[[Any, Iterable[AppOperation]], bool]  # whether operations can follow a state
 
 
-class _Cut(NamedTuple):
+class _RollbackPoint(NamedTuple):
     """A candidate for the writes that survived.
 
     Attributes:
@@ -39,7 +39,7 @@ class _Cut(NamedTuple):
     """
 
     prefix: int
-    survivors: tuple[Done, ...] = ()
+    survivors: tuple[AppOperation, ...] = ()
     with_unanswered: bool = False
 
 
@@ -53,11 +53,11 @@ class Rollback:
         retained: The writes that survived it.
     """
 
-    def __init__(self, model: ServerModel, writes: Sequence[Done], state: Any) -> None:
+    def __init__(self, model: ServerModel, writes: Sequence[AppOperation], state: Any) -> None:
         """`writes`: those that were executed from `state` until the rollback, in order."""
         self.state: Any = None
-        self.lost: list[Done] = []
-        self.retained: list[Done] = []
+        self.lost: list[AppOperation] = []
+        self.retained: list[AppOperation] = []
         self._step = model.step
         self._writes = writes
         self._states = [state]
@@ -76,11 +76,17 @@ class Rollback:
             (i for i, op in enumerate(self._writes) if op.whole and model.is_open(self._states[i])),
             default=-1,
         )
-        self._cuts = (cut for cut in _cuts(self._writes) if cut.prefix >= earliest)
+        self._cuts = (
+            cut for cut in _candidate_rollback_points(self._writes) if cut.prefix >= earliest
+        )
         self._cut = next(self._cuts, None)
 
     def explains(
-        self, later: Sequence[Done], unanswered: Sequence[Done], until: int, search: Explains
+        self,
+        later: Sequence[AppOperation],
+        unanswered: Sequence[AppOperation],
+        until: int,
+        search: Explains,
     ) -> bool:
         """Find the latest cut that explains the replies up to `until`; return whether there is one.
 
@@ -119,7 +125,9 @@ class Rollback:
             self._cut = next(self._cuts, None)
         return False
 
-    def _can_follow(self, state: Any, required: Sequence[Done], optional: Sequence[Done]) -> bool:
+    def _can_follow(
+        self, state: Any, required: Sequence[AppOperation], optional: Sequence[AppOperation]
+    ) -> bool:
         """Return whether operations can follow a state, within the steps for one cut. Most cuts
         fail at the first operation, and a full search for each would take minutes."""
         if not required:
@@ -138,7 +146,7 @@ class Rollback:
         return False
 
 
-def _cuts(writes: Sequence[Done]) -> Iterator[_Cut]:
+def _candidate_rollback_points(writes: Sequence[AppOperation]) -> Iterator[_RollbackPoint]:
     """Yield the candidate rollback points, likeliest first.
 
     Plain prefixes of the writes come first, then prefixes plus surviving concurrent writes, then
@@ -146,8 +154,8 @@ def _cuts(writes: Sequence[Done]) -> Iterator[_Cut]:
     """
     prefixes = range(len(writes) - 1, -1, -1)
     for prefix in prefixes:
-        yield _Cut(prefix)
-    first_replies: list[Done] = []  # the writes after the cut that were acknowledged first
+        yield _RollbackPoint(prefix)
+    first_replies: list[AppOperation] = []  # the writes after the cut that were acknowledged first
     for prefix in prefixes[:MAX_CUTS_WITH_SURVIVORS]:
         first_replies = sorted([*first_replies, writes[prefix]], key=lambda op: op.ret)
         del first_replies[MAX_SURVIVORS + 1 :]
@@ -158,6 +166,6 @@ def _cuts(writes: Sequence[Done]) -> Iterator[_Cut]:
             for survivors in combinations(concurrent, count):
                 first_lost = next((op.ret for op in first_replies if op not in survivors), OPEN)
                 if all(op.call < first_lost for op in survivors):
-                    yield _Cut(prefix, survivors)
+                    yield _RollbackPoint(prefix, survivors)
     for prefix in prefixes:
-        yield _Cut(prefix, with_unanswered=True)
+        yield _RollbackPoint(prefix, with_unanswered=True)

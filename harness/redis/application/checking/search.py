@@ -23,11 +23,16 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
-from harness.redis.application.checking.effects import KeyLoss, Lost, effective, visible
-from harness.redis.application.checking.execution import executed
+from harness.redis.application.checking.execution import execute_and_check
+from harness.redis.application.checking.loss_effects import (
+    KeyLoss,
+    LostWrite,
+    effective_lost_writes,
+    visible_losses,
+)
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done
-from harness.redis.application.checking.pipelines import decide
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.application.checking.rollback import Explains, Rollback
 
 BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
@@ -54,10 +59,10 @@ MAX_REFUTED_GROUPS: Final = 20  # groups of keys that are searched for the proof
 # Guesses for the number of operations that a node has executed since it restarted.
 OPS_SINCE_RESTART: Final = (1, 2, 3, 4, 6, 8, 16, 32)
 LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
-Suffixes = Callable[[Sequence[Done], Done], Iterator[list[Done]]]
+Suffixes = Callable[[Sequence[AppOperation], AppOperation], Iterator[list[AppOperation]]]
 
 
-class Found(msgspec.Struct):
+class SearchViolations(msgspec.Struct):
     """The violations in a history.
 
     Attributes:
@@ -68,9 +73,9 @@ class Found(msgspec.Struct):
         searched: The number of configurations that the searches visited.
     """
 
-    lost: list[Lost] = []
-    wrong: list[Done] = []
-    stale: list[Done] = []
+    lost: list[LostWrite] = []
+    wrong: list[AppOperation] = []
+    stale: list[AppOperation] = []
     undecided: list[frozenset[bytes]] = []
     searched: int = 0
 
@@ -79,9 +84,9 @@ class Found(msgspec.Struct):
         return len(self.lost) + len(self.wrong) + len(self.stale) + len(self.undecided)
 
 
-def components(
-    operations: Sequence[Done], suspects: Iterable[bytes], model: ServerModel
-) -> Iterator[tuple[frozenset[bytes], list[Done]]]:
+def connected_key_components(
+    operations: Sequence[AppOperation], suspects: Iterable[bytes], model: ServerModel
+) -> Iterator[tuple[frozenset[bytes], list[AppOperation]]]:
     """Yield each group of connected keys that has a suspect key, with its operations in order of
     invocation."""
     parent: dict[bytes, bytes] = {}
@@ -93,7 +98,7 @@ def components(
 
     for op in operations:
         if len(op.keys) > 1 and not op.whole:
-            named = model.bound(op.f, op.value, known=op.known)
+            named = model.linked_key_groups(op.f, op.value, known=op.known)
             for linked in [tuple(op.keys)] if op.is_scripted else named:
                 for key in linked[1:]:
                     parent[root(key)] = root(linked[0])
@@ -102,22 +107,22 @@ def components(
     for key in list(parent):
         if root(key) in wanted:
             members[root(key)].add(key)
-    by_group: dict[bytes, list[Done]] = {group: [] for group in wanted}
+    by_group: dict[bytes, list[AppOperation]] = {group: [] for group in wanted}
     for op in operations:
         for group in wanted if op.whole else wanted.intersection(map(root, op.keys)):
             by_group[group].append(op)
     for group, keys in members.items():
-        yield frozenset(keys), [*_within(by_group[group], frozenset(keys), model)]
+        yield frozenset(keys), [*_restrict_to_keys(by_group[group], frozenset(keys), model)]
 
 
-def _within(
-    operations: Iterable[Done], keys: frozenset[bytes], model: ServerModel
-) -> Iterator[Done]:
+def _restrict_to_keys(
+    operations: Iterable[AppOperation], keys: frozenset[bytes], model: ServerModel
+) -> Iterator[AppOperation]:
     for op in operations:
         if op.whole or (op.keys and op.keys <= keys):
             yield op
         elif not op.keys.isdisjoint(keys):
-            subset = model.within(op.f, op.value, keys, known=op.known)
+            subset = model.restrict_to_keys(op.f, op.value, keys, known=op.known)
             if subset:
                 yield replace(op, f=subset[0], value=subset[1], keys=op.keys & keys)
 
@@ -126,22 +131,25 @@ class Search:
     """Searches each key group for a linearization, and collects the violations in `found`."""
 
     def __init__(self, model: ServerModel) -> None:
-        self.found = Found()
+        self.found = SearchViolations()
         self._model = model
         # invocation indices of unexplained operations
         self._unexplained: frozenset[int] = frozenset()
         # `_maybe_unexecuted` has a separate, smaller budget, so it leaves no search undecided.
-        self._probes = Found(searched=MAX_CONFIGURATIONS - MAX_PROBED_CONFIGURATIONS)
+        self._probes = SearchViolations(searched=MAX_CONFIGURATIONS - MAX_PROBED_CONFIGURATIONS)
 
     def check(
-        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
+        self,
+        operations: Sequence[AppOperation],
+        unexplained: Sequence[AppOperation],
+        unknown: Collection[bytes],
     ) -> None:
         """Check the operations on a database, given in order of invocation. `unexplained`: those
         that a replay could not explain; `unknown`: the keys whose initial value is unknown."""
         self._unexplained = frozenset(op.call for op in unexplained)
         group_of: dict[bytes, frozenset[bytes]] = {}
         wrong: set[frozenset[bytes]] = set()
-        for keys, subset in components(
+        for keys, subset in connected_key_components(
             operations, {k for d in unexplained for k in d.keys}, self._model
         ):
             group_of |= dict.fromkeys(keys, keys)
@@ -153,10 +161,15 @@ class Search:
             together = frozenset().union(*groups)
             if len(groups) > 1 and not groups & wrong and together not in joined:
                 joined.add(together)
-                self._is_valid(together, [*_within(operations, together, self._model)], unknown)
+                self._is_valid(
+                    together, [*_restrict_to_keys(operations, together, self._model)], unknown
+                )
 
     def check_after_losses(
-        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
+        self,
+        operations: Sequence[AppOperation],
+        unexplained: Sequence[AppOperation],
+        unknown: Collection[bytes],
     ) -> None:
         """Check the replies that failovers leave unexplained, if their keys have few operations. A
         reply that seems wrong counts as undecided, since more writes may be lost than were
@@ -186,11 +199,16 @@ class Search:
         del self.found.wrong[previous_count:]
 
     def refutes(
-        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
+        self,
+        operations: Sequence[AppOperation],
+        unexplained: Sequence[AppOperation],
+        unknown: Collection[bytes],
     ) -> bool | None:
         """Return whether some group of keys has no valid order; None if the searches cannot decide
         that. The groups with the fewest operations are tried first."""
-        groups = components(operations, {k for d in unexplained for k in d.keys}, self._model)
+        groups = connected_key_components(
+            operations, {k for d in unexplained for k in d.keys}, self._model
+        )
         found: bool | None = False
         for keys, subset in sorted(groups, key=lambda group: len(group[1]))[:MAX_REFUTED_GROUPS]:
             first = min(op.ret for op in unexplained if not keys.isdisjoint(op.keys))
@@ -203,11 +221,13 @@ class Search:
             found = None if valid is None else found
         return found
 
-    def _has_order(self, operations: Sequence[Done], state: Any, until: int) -> bool | None:
+    def _has_order(self, operations: Sequence[AppOperation], state: Any, until: int) -> bool | None:
         """Return whether some order explains the replies until a position."""
         valid: bool | None = False
         for subset in _with_unanswered([op for op in operations if op.call < until]):
-            valid = _Segment(self._model, self.found, state, subset, 0).decided(until)
+            valid = _SegmentChecker(
+                self._model, self.found, state, subset, 0
+            ).is_linearizable_until(until)
             if valid is not False:
                 break
         return valid
@@ -218,30 +238,32 @@ class Search:
         return self._model.state_of({key: keyspace.copy(key) for key in keys}, ((), ()))
 
     def _is_valid(
-        self, keys: frozenset[bytes], operations: Sequence[Done], unknown: Collection[bytes]
+        self, keys: frozenset[bytes], operations: Sequence[AppOperation], unknown: Collection[bytes]
     ) -> bool:
         before = self.found.count
         self._check_keys(keys, operations, self._initial_state(keys, unknown))
         return self.found.count == before
 
-    def _check_keys(self, keys: frozenset[bytes], operations: Sequence[Done], state: Any) -> None:
+    def _check_keys(
+        self, keys: frozenset[bytes], operations: Sequence[AppOperation], state: Any
+    ) -> None:
         for subset, initial in self._segments(keys, operations, state):
             explained = (
                 min((op.ret for op in subset if op.call in self._unexplained), default=0) - 1
             )
-            if not _Segment(self._model, self.found, initial, subset, explained).check():
+            if not _SegmentChecker(self._model, self.found, initial, subset, explained).check():
                 self.found.undecided.append(keys)
                 return
 
     def _segments(
-        self, keys: frozenset[bytes], operations: Sequence[Done], state: Any
-    ) -> Iterator[tuple[list[Done], Any]]:
+        self, keys: frozenset[bytes], operations: Sequence[AppOperation], state: Any
+    ) -> Iterator[tuple[list[AppOperation], Any]]:
         """Yield segments of a history that can be checked alone, each with its initial state. A
         segment ends at an operation that overlaps no other and determines the value of all keys,
         but not between a WATCH and its EXEC."""
         exec_at = {n: op.call for op in operations if op.f == "exec" for n in op.value[0][1]}
-        unknown: list[Done] = []
-        segment: list[Done] = []
+        unknown: list[AppOperation] = []
+        segment: list[AppOperation] = []
         last = -1  # the latest return so far, or the EXEC of a WATCH
         for i, op in enumerate(operations):
             segment.append(op)
@@ -253,19 +275,23 @@ class Search:
             if op.value[0][0] == "WATCH":
                 last = max(last, exec_at.get(op.value[0][1], -1))
             if len(segment) > MIN_SEGMENT_OPS + len(unknown) and alone:
-                fixed = self._model.fixed(op.f, op.value, keys)
+                fixed = self._model.state_determined_by(op.f, op.value, keys)
                 if fixed is not None:
                     yield segment, state
                     unknown = self._maybe_unexecuted(unknown, segment, state)
                     segment, state = [*unknown], fixed
         yield segment, state
 
-    def _maybe_unexecuted(self, unknown: list[Done], segment: list[Done], state: Any) -> list[Done]:
+    def _maybe_unexecuted(
+        self, unknown: list[AppOperation], segment: list[AppOperation], state: Any
+    ) -> list[AppOperation]:
         """Return the unanswered operations, except those that a segment must have executed."""
 
-        def is_valid_without(*omitted: Done) -> bool | None:
+        def is_valid_without(*omitted: AppOperation) -> bool | None:
             others = [op for op in segment if op not in omitted]
-            return _Segment(self._model, self._probes, state, others, 0).decided(OPEN - 1)
+            return _SegmentChecker(
+                self._model, self._probes, state, others, 0
+            ).is_linearizable_until(OPEN - 1)
 
         if not unknown or is_valid_without(*unknown) or not is_valid_without():
             return unknown
@@ -282,21 +308,21 @@ class _Loss(NamedTuple):
     """
 
     rollback: Rollback
-    left: list[Done]
+    left: list[AppOperation]
     known: int
     nodes: set[str]
 
 
-class _Segment:
+class _SegmentChecker:
     """Checks a segment of a history from a state on. At a reply that no order explains, it searches
     for lost writes and continues without them."""
 
     def __init__(
         self,
         model: ServerModel,
-        found: Found,
+        found: SearchViolations,
         state: Any,
-        operations: list[Done],
+        operations: list[AppOperation],
         explained: int,
     ) -> None:
         """`explained`: the position until which some order explains all replies."""
@@ -311,10 +337,10 @@ class _Segment:
     def check(self) -> bool:
         """Check the segment; return whether it could be decided."""
         while True:
-            outcome = self._decided(self._state, self._operations, BUDGET)
+            outcome = self._search_order(self._state, self._operations, BUDGET)
             if outcome.valid is not False:
                 return outcome.valid is True
-            suspect = self._refuted()
+            suspect = self._first_unexplained_operation()
             if suspect is None:
                 return False
             if suspect.node in self._replaced:
@@ -322,21 +348,21 @@ class _Segment:
                 if suspect.is_read:
                     self._found.stale.append(suspect)
                 else:
-                    self._found.lost.append(Lost(suspect, suspect))
-            elif self._is_only_listed(suspect):
+                    self._found.lost.append(LostWrite(suspect, suspect))
+            elif self._is_listing_error(suspect):
                 self._operations.remove(suspect)
                 self._found.wrong.append(suspect)
             elif not (
-                self._old_primary_returned(suspect)
-                or self._rolled_back_further(suspect)
-                or self._rolled_back(suspect, _terms)
-                or self._dropped_one_write(suspect)
-                or self._rolled_back(suspect, _since_restarts)
+                self._explain_by_returning_primary(suspect)
+                or self._explain_by_longer_rollback(suspect)
+                or self._explain_by_rollback(suspect, _suffixes_since_failover)
+                or self._explain_by_dropped_write(suspect)
+                or self._explain_by_rollback(suspect, _suffixes_since_restart)
             ):
                 self._found.wrong.append(suspect)
                 return True
 
-    def _is_only_listed(self, suspect: Done) -> bool:
+    def _is_listing_error(self, suspect: AppOperation) -> bool:
         """Return whether only a listing is wrong about a key, as the next operations show."""
         if suspect.value[0][0] != "EXISTS" or suspect.pair.value[1][0][0] not in LISTINGS:
             return False
@@ -347,22 +373,25 @@ class _Segment:
         )
         others = [op for op in self._operations if op is not suspect]
         until = later[min(len(later), OPS_AFTER_LISTING) - 1] if later else 0
-        return bool(later) and self._decided(self._state, others, SHORT_BUDGET, until).valid is True
+        return (
+            bool(later)
+            and self._search_order(self._state, others, SHORT_BUDGET, until).valid is True
+        )
 
-    def decided(self, until: int) -> bool | None:
+    def is_linearizable_until(self, until: int) -> bool | None:
         """Return whether an order explains all replies until a position."""
         scripted = any(op.is_scripted for op in self._operations)
         budget = SCRIPT_BUDGET if scripted else BUDGET
-        return self._decided(self._state, self._operations, budget, until).valid
+        return self._search_order(self._state, self._operations, budget, until).valid
 
-    def _decided(
-        self, state: Any, operations: Iterable[Done], budget: Budget, until: int = OPEN - 1
+    def _search_order(
+        self, state: Any, operations: Iterable[AppOperation], budget: Budget, until: int = OPEN - 1
     ) -> Outcome:
         """Search for an order that explains the replies until a position."""
         left = min(budget.configurations, MAX_CONFIGURATIONS - self._found.searched)
         if left <= 0:
             return Outcome(None, "configurations")
-        _, outcome = decide(
+        _, outcome = search_linearization(
             self._model,
             state,
             (op for op in operations if op.call < until),
@@ -372,7 +401,7 @@ class _Segment:
         self._found.searched += outcome.configurations
         return outcome
 
-    def _refuted(self) -> Done | None:
+    def _first_unexplained_operation(self) -> AppOperation | None:
         """Return the first operation whose reply no order explains; None if that takes too long."""
         completed = sorted((op for op in self._operations if op.known), key=lambda op: op.ret)
         low = bisect_right(completed, self._explained, key=lambda op: op.ret)
@@ -381,7 +410,7 @@ class _Segment:
         high, ahead = len(completed) - 1, 1
         while low < high:
             middle = min((low + high) // 2, low + ahead - 1)
-            valid = self._decided(
+            valid = self._search_order(
                 self._state, self._operations, BUDGET, completed[middle].ret
             ).valid
             if valid is None:
@@ -393,7 +422,7 @@ class _Segment:
 
     # --- finding lost writes
 
-    def _rolled_back(self, suspect: Done, since: Suffixes) -> bool:
+    def _explain_by_rollback(self, suspect: AppOperation, since: Suffixes) -> bool:
         """Explain a reply by an earlier state and the operations of the same primary."""
         completed = [op for op in self._operations if op.known and op.ret <= suspect.ret]
         unknown = [op for op in self._operations if not op.known and op.call < suspect.ret]
@@ -404,14 +433,14 @@ class _Segment:
             nodes = {op.node for op in new}
             new += [op for op in in_flight if op.node in nodes]
             before = [*old, *unknown, *(op for op in in_flight if op.node not in nodes)]
-            order = self._decided(self._state, before, BUDGET, suspect.ret)
+            order = self._search_order(self._state, before, BUDGET, suspect.ret)
             if order.valid is not True:
                 continue
             by_call = sorted(before, key=lambda op: op.call)
             done = [by_call[i] for i in order.order if not by_call[i].is_read]
             rollback = Rollback(self._model, done, self._state)
-            explained = rollback.explains(new, unknown, suspect.ret, self._explains(suspect))
-            if explained and any(map(_writes, rollback.lost)):
+            explained = rollback.explains(new, unknown, suspect.ret, self._make_order_test(suspect))
+            if explained and any(map(_is_write, rollback.lost)):
                 begins = min(op.ret for op in new)
                 self._replaced |= {op.node for op in old if op.ret > begins}
                 preceding = set(map(id, old))
@@ -424,51 +453,57 @@ class _Segment:
                 return True
         return False
 
-    def _rolled_back_further(self, suspect: Done) -> bool:
+    def _explain_by_longer_rollback(self, suspect: AppOperation) -> bool:
         """Explain a reply by extending the most recent rollback."""
         if self._loss is None:
             return False
         new = [op for op in self._operations if op.known and op.call < suspect.ret]
         unknown = [op for op in self._loss.left if not op.known and op.call < suspect.ret]
-        found = self._loss.rollback.explains(new, unknown, suspect.ret, self._explains(suspect))
+        found = self._loss.rollback.explains(
+            new, unknown, suspect.ret, self._make_order_test(suspect)
+        )
         if found:
             self._continue_after_loss(suspect)
         return found
 
-    def _old_primary_returned(self, suspect: Done) -> bool:
+    def _explain_by_returning_primary(self, suspect: AppOperation) -> bool:
         """Explain a reply by an old primary that is the primary again with all its data. Then the
         other primary's writes are lost, and not its own."""
         if self._loss is None or suspect.node not in self._loss.nodes:
             return False
         rollback, _, known, _ = self._loss
         new = [op for op in self._operations if op.known and op.node == suspect.node]
-        if not self._explains(suspect)(
+        if not self._make_order_test(suspect)(
             rollback.before, [op for op in new if op.call < suspect.ret]
         ):
             return False
         between = [op for op in self._operations if op.known and op.node != suspect.node]
-        lost = [Lost(op, suspect) for op in between if _writes(op)]
+        lost = [LostWrite(op, suspect) for op in between if _is_write(op)]
         if not lost:
             return False
         self._found.lost[known:] = lost
         self._state, self._operations, self._loss = rollback.before, new, None
         return True
 
-    def _explains(self, suspect: Done) -> Explains:
+    def _make_order_test(self, suspect: AppOperation) -> Explains:
         """Return a test of whether operations can follow a state until a reply."""
         return lambda state, subset: (
-            self._decided(state, subset, SHORT_BUDGET, suspect.ret).valid is True
+            self._search_order(state, subset, SHORT_BUDGET, suspect.ret).valid is True
         )
 
-    def _continue_after_loss(self, suspect: Done) -> None:
+    def _continue_after_loss(self, suspect: AppOperation) -> None:
         """Continue from the state to which the database rolled back, as an operation shows."""
         assert self._loss is not None
         rollback, left, known, _ = self._loss
         revealing_reads = {each.write.call: each.shown for each in self._found.lost[known:]}
         self._found.lost[known:] = [
-            Lost(op, reader, losses)
-            for op, all_losses in self._effective(rollback.lost)
-            if (losses := visible(all_losses, reader := revealing_reads.get(op.call, suspect)))
+            LostWrite(op, reader, losses)
+            for op, all_losses in self._effective_losses(rollback.lost)
+            if (
+                losses := visible_losses(
+                    all_losses, reader := revealing_reads.get(op.call, suspect)
+                )
+            )
         ]
         # No acknowledged write was lost, but a read saw a write that then vanished. Report that as
         # a wrong reply.
@@ -478,17 +513,21 @@ class _Segment:
         retained = set(map(id, rollback.retained))
         self._operations = [op for op in left if id(op) not in retained]
 
-    def _effective(self, lost: Sequence[Done]) -> list[tuple[Done, dict[bytes, KeyLoss]]]:
+    def _effective_losses(
+        self, lost: Sequence[AppOperation]
+    ) -> list[tuple[AppOperation, dict[bytes, KeyLoss]]]:
         """Return the acknowledged writes, given in order, that still had an effect in the end."""
         assert self._loss is not None
         keyspace = self._model.keyspace()
         self._model.load(keyspace, self._loss.rollback.state, ())
-        return effective(self._model, keyspace, lambda op: executed(keyspace, op), lost)
+        return effective_lost_writes(
+            self._model, keyspace, lambda op: execute_and_check(keyspace, op), lost
+        )
 
-    def _dropped_one_write(self, suspect: Done) -> bool:
+    def _explain_by_dropped_write(self, suspect: AppOperation) -> bool:
         """Explain a reply by a single write that was acknowledged but never executed."""
         completed = [
-            op for op in self._operations if op.known and op.ret <= suspect.ret and _writes(op)
+            op for op in self._operations if op.known and op.ret <= suspect.ret and _is_write(op)
         ]
         completed.sort(key=lambda op: -op.ret)
         for op in (
@@ -499,23 +538,23 @@ class _Segment:
             others = [each for each in self._operations if each is not op]
             if (
                 op is not suspect
-                and self._decided(self._state, others, SHORT_BUDGET, suspect.ret).valid is True
+                and self._search_order(self._state, others, SHORT_BUDGET, suspect.ret).valid is True
             ):
-                self._found.lost.append(Lost(op, suspect))
+                self._found.lost.append(LostWrite(op, suspect))
                 self._operations = others
                 return True
         return False
 
 
-def _with_unanswered(operations: Sequence[Done]) -> Iterator[list[Done]]:
+def _with_unanswered(operations: Sequence[AppOperation]) -> Iterator[list[AppOperation]]:
     """Yield variants of the history, one for each subset of the unanswered operations sent to an
     old primary.
 
     Such an operation took effect before the new primary's first reply, or never. Leaving it
     open-ended would multiply the size of the search.
     """
-    others: list[Done] = []
-    ended: list[Done] = []
+    others: list[AppOperation] = []
+    ended: list[AppOperation] = []
     known = [op for op in operations if op.known and not op.whole]
     for op in operations:
         later = (o.ret for o in known if o.call > op.call and o.node != op.node)
@@ -529,11 +568,13 @@ def _with_unanswered(operations: Sequence[Done]) -> Iterator[list[Done]]:
             yield sorted([*others, *subset], key=lambda op: op.call)
 
 
-def _writes(op: Done) -> bool:
+def _is_write(op: AppOperation) -> bool:
     return not op.is_read and op.value[0][0] != "WATCH"
 
 
-def _terms(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
+def _suffixes_since_failover(
+    ended: Sequence[AppOperation], at: AppOperation
+) -> Iterator[list[AppOperation]]:
     """Yield guesses for the operations that followed a failover.
 
     Each guess is one node's operations since it took over from another node. The node that served
@@ -546,7 +587,9 @@ def _terms(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
         yield [op for op in by_return[first:] if op.node == node]
 
 
-def _since_restarts(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
+def _suffixes_since_restart(
+    ended: Sequence[AppOperation], at: AppOperation
+) -> Iterator[list[AppOperation]]:
     """Yield ever longer suffixes of the operations, as guesses for those after a restart."""
     by_return = sorted(ended, key=lambda op: op.ret)
     for count in OPS_SINCE_RESTART:

@@ -20,26 +20,35 @@ from typing import Any, Final, cast
 
 from harness.history.columns import freeze
 from harness.history.operations import Pair
-from harness.redis.application.checking.execution import executed, tried
+from harness.redis.application.checking.execution import execute_and_check, try_execute
 from harness.redis.application.checking.invisible_writes import may_be_invisible
-from harness.redis.application.checking.operations import Done
-from harness.redis.application.recording.conversations import Exchange
-from harness.redis.application.recording.keys import Keys
-from harness.redis.application.recording.monitor import SCRIPT_CALLS
-from harness.redis.application.recording.performed import (
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.recording.collector import (
     ANY,
+    DATABASE_WIDE_COMMANDS,
     KEYLESS,
-    SWEEPING,
-    Collected,
-    Performed,
+    OperationCollector,
+    RecordedOperation,
 )
-from harness.redis.application.recording.sessions import Sent, Session
-from harness.redis.application.recording.values import Long, word_of
+from harness.redis.application.recording.keys import KeyRegistry
+from harness.redis.application.recording.monitor import SCRIPT_CALLS
+from harness.redis.application.recording.reply_matching import Exchange
+from harness.redis.application.recording.sessions import SentCommand, Session
+from harness.redis.application.recording.values import LongArgument, to_history_arg
 from harness.redis.resp import Command
 
-BATCH: Final = 256  # operations that are sorted together; few enough to stay in the CPU cache
+SORT_BATCH_SIZE: Final = (
+    256  # operations that are sorted together; few enough to stay in the CPU cache
+)
 # Commands that may read or change keys that they do not name.
-_ANY_KEY: Final = SWEEPING | {b"DBSIZE", b"DEBUG", b"KEYS", b"MOVE", b"RANDOMKEY", b"SCAN"}
+_ANY_KEY: Final = DATABASE_WIDE_COMMANDS | {
+    b"DBSIZE",
+    b"DEBUG",
+    b"KEYS",
+    b"MOVE",
+    b"RANDOMKEY",
+    b"SCAN",
+}
 _ANY_KEY_IF_NESTED: Final = _ANY_KEY | {b"COPY", b"FUNCTION", b"SELECT"}
 # MONITOR shows these when they begin to wait, but they take effect when they reply.
 _BLOCKING: Final = frozenset(
@@ -80,12 +89,12 @@ class StreamingVerifier:
         self.gave_up = self.in_final_read = self.observed = False
         self._model, self._ahead_ms = model, ahead_ms
         self._databases = _Databases(model)
-        self._used_together = Keys()
-        self._scratch = Collected(model)
+        self._used_together = KeyRegistry()
+        self._scratch = OperationCollector(model)
         # Operations that await execution, as (time, database, exchange, operation). For a fast-path
         # command, the last item is only a flag that says whether it writes.
-        self._waiting: list[tuple[int, _Database, Exchange, bool | Done]] = []
-        self._due = BATCH
+        self._waiting: list[tuple[int, _Database, Exchange, bool | AppOperation]] = []
+        self._due = SORT_BATCH_SIZE
         self._executed_until = 0
         # The latest execution time of each connection that still has queued operations.
         self._latest: dict[int, int] = {}
@@ -103,17 +112,23 @@ class StreamingVerifier:
                 return None
             if writes or key not in database.accepted:
                 database.accepted[key] = writes
-            self._wait(session, database, exchange, writes)
+            self._enqueue(session, database, exchange, writes)
             return "write" if writes else "read"
         if name in _ANY_KEY:
             self.gave_up = self.gave_up or not self.in_final_read
         if name in _ANY_KEY or (name in KEYLESS and name not in SCRIPT_CALLS):
             return None
         self._scratch.command(session, exchange)
-        return self._classify(session, exchange, [Sent(session.database, args, exchange.at)])
+        return self._classify(session, exchange, [SentCommand(session.database, args, exchange.at)])
 
     def transaction(
-        self, session: Session, exchange: Exchange, commands: Sequence[Sent], /, *, watched: bool
+        self,
+        session: Session,
+        exchange: Exchange,
+        commands: Sequence[SentCommand],
+        /,
+        *,
+        watched: bool,
     ) -> str | None:
         if any(sent.words[0].upper() in _ANY_KEY_IF_NESTED for sent in commands):
             self.gave_up = True
@@ -121,7 +136,12 @@ class StreamingVerifier:
         return self._classify(session, exchange, commands, watched=watched)
 
     def _classify(
-        self, session: Session, exchange: Exchange, sent: Sequence[Sent], *, watched: bool = False
+        self,
+        session: Session,
+        exchange: Exchange,
+        sent: Sequence[SentCommand],
+        *,
+        watched: bool = False,
     ) -> str | None:
         """Queue the operation just parsed from an exchange and return its kind, or return None to
         leave it to the full check.
@@ -146,47 +166,58 @@ class StreamingVerifier:
         if exchange.name in _BLOCKING:
             self.executed_ns = exchange.returned
         if not self._finished:
-            self._wait(session, database, exchange, self._operation(recorded[0], keys, sent))
+            self._enqueue(session, database, exchange, self._operation(recorded[0], keys, sent))
         return recorded[0].f
 
-    def _take_scratch(self) -> tuple[list[Performed], set[bytes]]:
+    def _take_scratch(self) -> tuple[list[RecordedOperation], set[bytes]]:
         """Return the scratch collection's operations that may have happened, and their keys."""
         scratch = self._scratch
         recorded = [each for each in scratch.operations if each.type != "fail"]
         keys = {scratch.keys.names[key][1] for each in recorded for key in each.keys} - {ANY}
-        self._scratch = Collected(self._model)
+        self._scratch = OperationCollector(self._model)
         return recorded, keys
 
     def _traced_keys(self, exchange: Exchange) -> set[bytes]:
         keys: set[bytes] = set()
         self.gave_up = self.gave_up or exchange.traces is None
         for command in (command for trace in exchange.traces or () for command in trace):
-            name, use = command[0].upper(), self._model.use_of(command)
+            name, use = command[0].upper(), self._model.key_access_of(command)
             if name in _ANY_KEY_IF_NESTED or (use is None and name not in KEYLESS):
                 self.gave_up = True
             keys.update(() if use is None else use[1])
         return keys
 
-    def _operation(self, recorded: Performed, keys: Iterable[bytes], sent: Sequence[Sent]) -> Done:
+    def _operation(
+        self, recorded: RecordedOperation, keys: Iterable[bytes], sent: Sequence[SentCommand]
+    ) -> AppOperation:
         by_position = {each.at: each.words for each in sent}
         args = recorded.words
         if recorded.f == "exec":
-            args = (*args[:2], tuple(_whole(command, by_position) for command in args[2]))
+            args = (
+                *args[:2],
+                tuple(_expand_long_args(command, by_position) for command in args[2]),
+            )
         else:
-            args = _whole(args, by_position)
+            args = _expand_long_args(args, by_position)
         called, returned = (
             int(ns / 1e6 + self._ahead_ms) for ns in (recorded.called, recorded.returned)
         )
         value = args, freeze(recorded.reply), called, returned + 1
-        return Done(recorded.f, value, True, 0, 0, frozenset(keys), False, cast(Pair, None), 0)
+        return AppOperation(
+            recorded.f, value, True, 0, 0, frozenset(keys), False, cast(Pair, None), 0
+        )
 
     def reject(self, database: int, keys: Collection[bytes]) -> None:
         self._databases[database].rejected.update(keys)
 
     # --- executing operations
 
-    def _wait(
-        self, session: Session, database: _Database, exchange: Exchange, operation: bool | Done
+    def _enqueue(
+        self,
+        session: Session,
+        database: _Database,
+        exchange: Exchange,
+        operation: bool | AppOperation,
     ) -> None:
         if self._finished:
             return
@@ -223,7 +254,7 @@ class StreamingVerifier:
         del waiting[:count]
         until = self._executed_until = max(self._executed_until, time_ns)
         self._latest = {number: ns for number, ns in self._latest.items() if ns > until}
-        self._due = 2 * len(waiting) + BATCH
+        self._due = 2 * len(waiting) + SORT_BATCH_SIZE
 
     def _execute_plain(self, database: _Database, exchange: Exchange) -> None:
         """Execute a plain command that the fast path could not decide."""
@@ -232,17 +263,17 @@ class StreamingVerifier:
         if len(recorded) != 1 or recorded[0].type != "ok":
             database.rejected.add(exchange.words[1])
             return
-        sent = [Sent(0, exchange.words, exchange.at)]
+        sent = [SentCommand(0, exchange.words, exchange.at)]
         self._execute(database, self._operation(recorded[0], keys, sent))
 
-    def _execute(self, database: _Database, op: Done) -> None:
+    def _execute(self, database: _Database, op: AppOperation) -> None:
         keyspace = database.keyspace
         if not op.is_read:
             database.direct.exclude(op.keys)
-        may_have_expired = keyspace.near(op.keys, *op.value[2:])
+        may_have_expired = keyspace.maybe_expired_keys(op.keys, *op.value[2:])
         if (
             not database.rejected.isdisjoint(op.keys)
-            or not (tried if may_have_expired else executed)(keyspace, op)
+            or not (try_execute if may_have_expired else execute_and_check)(keyspace, op)
             or not keyspace.unknown.isdisjoint(op.keys)
         ):
             database.rejected |= op.keys
@@ -280,6 +311,8 @@ class StreamingVerifier:
         ]
 
 
-def _whole(args: Sequence[Any], sent: dict[int, Command]) -> tuple[Any, ...]:
+def _expand_long_args(args: Sequence[Any], sent: dict[int, Command]) -> tuple[Any, ...]:
     """Return the arguments of a command with the long ones in full."""
-    return tuple([word_of(sent[w.at][w.index]) if type(w) is Long else w for w in args])
+    return tuple(
+        [to_history_arg(sent[w.at][w.index]) if type(w) is LongArgument else w for w in args]
+    )

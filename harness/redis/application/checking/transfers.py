@@ -18,15 +18,15 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.redis.application.checking.model import ServerModel, Transfers
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 
 MAX_REPLAYED: Final = 200_000  # operations, in all turns
 MAX_TURNS: Final = 12
-Databases = dict[str, list[Done]]
+Databases = dict[str, list[AppOperation]]
 
 
-def carries_data(op: Done) -> bool:
+def carries_data(op: AppOperation) -> bool:
     """Return whether an operation stores values that were written to another database."""
     return op.value[0][0] in ("(receive)", "(exchange)")
 
@@ -41,15 +41,15 @@ def follow_transfers(databases: Databases, model: ServerModel) -> None:
     if model.shared:  # there are keys whose values the history lacks
         return
     linked |= _link_dumps(databases, model, transfers)
-    swapped = _with_swaps(databases, transfers)
+    swapped = _link_swaps(databases, transfers)
     candidates = {**{name: databases[name] for name in linked}, **swapped}
-    if candidates and _converges(candidates, model, transfers):
+    if candidates and _replay_until_stable(candidates, model, transfers):
         databases.update(swapped)
     else:
         transfers.clear_values()
 
 
-def _commands(op: Done, model: ServerModel) -> Iterator[tuple[Any, Any]]:
+def _commands(op: AppOperation, model: ServerModel) -> Iterator[tuple[Any, Any]]:
     """Yield an answered operation's commands with their replies, None for those of scripts."""
     args, reply = op.value[:2]
     if op.f != "exec":
@@ -75,16 +75,16 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
         return set()
     # The model finds a route by the command and its times, which must therefore be unique.
     repeats = Counter((args, op.value[2:]) for _, op, args, _, _ in sources)
-    arrivals: dict[Hashable, list[Done]] = {}
+    arrivals: dict[Hashable, list[AppOperation]] = {}
     for name, operations in databases.items():
         for op in operations:
             if op.f == "other" and op.known:
                 keys = model.keys_of(op.f, *op.value[:2])  # `op.keys` also has the watched keys
-                arrivals.setdefault((name, *keys, _origin(op)), []).append(op)
+                arrivals.setdefault((name, *keys, _request_identity(op)), []).append(op)
     linked: set[str] = set()
     needless: set[int] = set()
     for name, op, args, reply, target in sources:
-        found = arrivals.get((*target, _origin(op)), [])
+        found = arrivals.get((*target, _request_identity(op)), [])
         if len(found) != 1 or repeats[args, op.value[2:]] > 1:
             continue
         (arrival,), receive = found, transfers.add(args, reply, op.value[2:], name)
@@ -124,7 +124,7 @@ def _hashable(arg: Any) -> Any:
     return arg if type(arg) is str else tuple(arg)
 
 
-def _origin(op: Done) -> Hashable:
+def _request_identity(op: AppOperation) -> Hashable:
     """Return an identifier of the request that produced an operation. A request may produce
     operations in several databases.
     """
@@ -133,11 +133,11 @@ def _origin(op: Done) -> Hashable:
     return op.connection, op.pair.invoke.time, *shape
 
 
-def _is_swap(op: Done) -> bool:
+def _is_swap(op: AppOperation) -> bool:
     return op.f == "other" and op.known and op.value[0][0] == "SWAPDB" and len(op.value[0]) == 4
 
 
-def _with_swaps(databases: Databases, transfers: Transfers) -> Databases:
+def _link_swaps(databases: Databases, transfers: Transfers) -> Databases:
     """Return the swapped databases with one operation for each answered SWAPDB, whose words are
     SWAPDB, a number that identifies it, and the two databases."""
     swaps = {op.value[0]: op for each in databases.values() for op in each if _is_swap(op)}
@@ -150,8 +150,8 @@ def _with_swaps(databases: Databases, transfers: Transfers) -> Databases:
     return {name: sorted(found[name], key=lambda op: op.call) for name in sorted(names)}
 
 
-def _converges(
-    databases: Mapping[str, list[Done]], model: ServerModel, transfers: Transfers
+def _replay_until_stable(
+    databases: Mapping[str, list[AppOperation]], model: ServerModel, transfers: Transfers
 ) -> bool:
     """Fill in the transferred values; return whether they explain all replies."""
 

@@ -11,12 +11,14 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 
-from harness.redis.application.checking.execution import Savepoint, executed, tried
+from harness.redis.application.checking.execution import Savepoint, execute_and_check, try_execute
 from harness.redis.application.checking.model import Keyspace, ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 
 
-def widen(operations: Sequence[Done], model: ServerModel, unknown: Iterable[bytes]) -> None:
+def mark_unbounded_scripts(
+    operations: Sequence[AppOperation], model: ServerModel, unknown: Iterable[bytes]
+) -> None:
     """Turn the scripts that may have written any key into `other` operations on those keys.
 
     These are the scripts without a trace whose source does not limit their keys, from the first
@@ -29,7 +31,7 @@ def widen(operations: Sequence[Done], model: ServerModel, unknown: Iterable[byte
         unknown: The keys that may have had a value before the first operation.
     """
     candidates = {op.call: op for op in operations if not model.is_bounded(op.value[0])}
-    first = _first_unbounded(operations, candidates, model.keyspace(unknown))
+    first = _first_unbounded_script(operations, candidates, model.keyspace(unknown))
     if first is None:
         return
     scripts = [op for op in candidates.values() if op.ret > first.call]
@@ -48,12 +50,12 @@ def widen(operations: Sequence[Done], model: ServerModel, unknown: Iterable[byte
         op.value = (op.value[0], changed, *op.value[2:])
 
 
-def _first_unbounded(
-    operations: Sequence[Done], candidates: dict[int, Done], keyspace: Keyspace
-) -> Done | None:
+def _first_unbounded_script(
+    operations: Sequence[AppOperation], candidates: dict[int, AppOperation], keyspace: Keyspace
+) -> AppOperation | None:
     """Return the first candidate that may have written any key, in the order of the replies."""
 
-    def position(op: Done) -> int:
+    def position(op: AppOperation) -> int:
         return op.ret if op.known else op.call
 
     last = max(map(position, candidates.values()), default=-1)
@@ -61,7 +63,7 @@ def _first_unbounded(
         if op.f == "other" and op.call in candidates:
             return op
         if op.known:
-            tried(keyspace, op)
+            try_execute(keyspace, op)
         elif op.call in candidates:
             _try_unanswered(keyspace, op)
         if keyspace.unbounded:
@@ -69,14 +71,14 @@ def _first_unbounded(
     return None
 
 
-def _try_unanswered(keyspace: Keyspace, op: Done) -> None:
+def _try_unanswered(keyspace: Keyspace, op: AppOperation) -> None:
     """Execute an operation and undo it; `keyspace.used` then has the keys that it did not name."""
     savepoint = Savepoint(keyspace, op.keys)
-    executed(keyspace, op)
+    execute_and_check(keyspace, op)
     savepoint.undo_last()
 
 
-class UnnamedKeys:
+class UnnamedKeyTracker:
     """Maintains `Keyspace.has_unnamed_keys` as operations begin and end."""
 
     def __init__(self, keyspace: Keyspace) -> None:
@@ -85,27 +87,27 @@ class UnnamedKeys:
         self._scripts: set[int] = set()  # The invocation indices of the scripts in flight.
 
     @property
-    def may_come(self) -> bool:
+    def has_scripts_in_flight(self) -> bool:
         """Whether scripts are in flight, which may create undeclared keys."""
         return bool(self._scripts)
 
-    def begin(self, op: Done) -> None:
+    def begin(self, op: AppOperation) -> None:
         """Handle an invocation. The operation may take effect before its reply arrives."""
         runs_script = op.is_scripted
         if op.f == "other" or (runs_script and not op.known):
             self._until = max(self._until, op.ret)
             self._keyspace.has_unnamed_keys = True
             if runs_script:
-                self._extend(op)
+                self._add_undeclared_keys(op)
         elif runs_script:
             self._scripts.add(op.call)
 
-    def _extend(self, op: Done) -> None:
+    def _add_undeclared_keys(self, op: AppOperation) -> None:
         """Add to an unanswered operation the undeclared keys that its scripts may have written."""
         _try_unanswered(self._keyspace, op)
         op.keys |= self._keyspace.used.keys()
 
-    def end(self, op: Done) -> None:
+    def end(self, op: AppOperation) -> None:
         """Handle an operation that has completed and was executed."""
         runs_script = op.is_scripted
         if runs_script:

@@ -17,17 +17,17 @@ import msgspec
 from harness.checkers.durability.write_risk import RiskWindow
 from harness.history.columns import OPEN
 from harness.history.script_events import AMBIGUOUS_ERROR
-from harness.redis.application.checking.effects import Lost, overwrites
-from harness.redis.application.checking.execution import Span
+from harness.redis.application.checking.execution import UndoSpan
 from harness.redis.application.checking.formatting import command_name, is_error, key_text
-from harness.redis.application.checking.hidden_losses import contains, hidden_losses
+from harness.redis.application.checking.hidden_losses import completed_in_window, hidden_losses
 from harness.redis.application.checking.invisible_writes import invisible_writes, unread_metadata
+from harness.redis.application.checking.loss_effects import LostWrite, overwrites
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.moved_writes import moved_writes
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.transfers import carries_data
-from harness.redis.application.recording.performed import KEYLESS
+from harness.redis.application.recording.collector import KEYLESS
 from harness.redis.application.recording.values import commands_in
 
 EXISTING_DATA: Final = "existing data"
@@ -67,16 +67,16 @@ class TrackingReplay(Replay):
         self._existing = set(keyspace.unknown)
         # A key that receives existing data becomes unknown too, and inherits this reason.
         keyspace.reasons.update(dict.fromkeys(keyspace.unknown, EXISTING_DATA))
-        self._order: list[Done] = []
+        self._order: list[AppOperation] = []
 
-    def _finalize(self, spans: Sequence[Span]) -> None:
+    def _finalize(self, spans: Sequence[UndoSpan]) -> None:
         self._order += (op for span in spans for op in span.done)
 
-    def order(self) -> list[Done]:
+    def order(self) -> list[AppOperation]:
         """Return the executed operations in the order of their execution."""
         return [*self._order, *(op for span in self._state.spans for op in span.done)]
 
-    def _replayed(self, op: Done) -> None:
+    def _after_reply(self, op: AppOperation) -> None:
         unknown, reasons, now = self._keyspace.unknown, self._keyspace.reasons, self._state
         if op.whole:
             self._existing &= unknown
@@ -100,11 +100,11 @@ class TrackingReplay(Replay):
         """The commands with at least one reply that the model did not check."""
         return self._keyspace.skipped
 
-    def is_partial(self, op: Done) -> bool:
+    def is_partial(self, op: AppOperation) -> bool:
         """Return whether an operation has a script that was not interpreted to its end."""
         return op.is_scripted and any(run and run[1] for _, run in self._script_runs(op))
 
-    def commands_of(self, op: Done) -> list[Sequence[bytes]]:
+    def commands_of(self, op: AppOperation) -> list[Sequence[bytes]]:
         """Return the commands of an operation, with the known commands of each script in place of
         its call."""
         encoded = self._model.encoded
@@ -113,7 +113,7 @@ class TrackingReplay(Replay):
         runs = self._script_runs(op)
         return [each for args, run in runs for each in (run[0] if run else [encoded(args)])]
 
-    def _script_runs(self, op: Done) -> list[tuple[Any, Any]]:
+    def _script_runs(self, op: AppOperation) -> list[tuple[Any, Any]]:
         runs, times = self._keyspace.script_runs, tuple(op.value[2:])
         return [(args, runs.get((args, times))) for args in commands_in(op.value[0])]
 
@@ -125,7 +125,7 @@ class TrackingReplay(Replay):
         """Return whether a key exists at the end, or may exist."""
         return bool(self._keyspace.lifetime(key))
 
-    def ignore_scripts_after_loss(self, operations: Iterable[Done]) -> None:
+    def ignore_scripts_after_loss(self, operations: Iterable[AppOperation]) -> None:
         """Stop counting scripts and reads after the first unexplained reply as unchecked.
 
         This replay marked their keys as unknown because of a lost write, but the loss analysis did
@@ -141,7 +141,7 @@ class TrackingReplay(Replay):
         """Return whether a final KEYS would have contradicted a key that was not read itself."""
         return not self._model.clustered or not self._keyspace.lifetime(key)
 
-    def _reason(self, op: Done, key: bytes) -> str | None:
+    def _reason(self, op: AppOperation, key: bytes) -> str | None:
         """Return why a key is unknown; None if only this replay gave up on it, since the search
         then checks its operations."""
         reasons, model = self._keyspace.reasons, self._model
@@ -185,7 +185,7 @@ class WriteCoverage:
     def writes_at_risk(self) -> int:
         return sum(time is not None for time in self._visible_at.values())
 
-    def unchecked(self, lost: Iterable[Lost] = ()) -> list[UncheckedWrites]:
+    def unchecked(self, lost: Iterable[LostWrite] = ()) -> list[UncheckedWrites]:
         """Return the unchecked writes: those at risk first, then the most frequent commands. A
         write that was found `lost` on a key is checked on that key."""
         lost_keys: dict[Hashable, set[bytes]] = {}
@@ -205,25 +205,25 @@ class WriteCoverage:
         ]  # fmt: skip
         return sorted(found, key=lambda each: (not each.at_risk, -each.writes, each.command))
 
-    def add(self, operations: Sequence[Done], replay: TrackingReplay) -> None:
+    def add(self, operations: Sequence[AppOperation], replay: TrackingReplay) -> None:
         """Count the operations on one database after they were replayed."""
         answered = sorted((op for op in operations if op.known), key=lambda op: op.ret)
-        writes = dict(_identities(op for op in answered if self._is_write(op)))
+        writes = dict(_with_command_identities(op for op in answered if self._is_write(op)))
         visible_at = {op: self._loss_visible_at(op) for op in writes}
         for op, identity in writes.items():
             self._visible_at[identity] = visible_at[op]
             if op.f == "other" and not op.keys:
-                self._note(op, identity, command_name(op.pair), ())
+                self._mark_unchecked(op, identity, command_name(op.pair), ())
         written = {key for op in writes for key in op.keys}
         self.written_keys += len(written & replay.written)
-        listed_at = max((op.pair.invoke.time for op in answered if _lists_all(op)), default=-1)
+        listed_at = max((op.pair.invoke.time for op in answered if _lists_all_keys(op)), default=-1)
         keys, commands = set[bytes](), _CommandsByKey(self._model, replay)
-        unread: dict[Done, dict[bytes, str]] = {}
+        unread: dict[AppOperation, dict[bytes, str]] = {}
         for key, history in _since_last_flush(answered, written).items():
             unknown_at = replay.unknown_at.get(key, {})
             is_listed = listed_at > history[-1].pair.invoke.time and replay.listing_covers(key)
-            executed = [(op, commands.of(op, key)) for op in history]
-            reasons: dict[Done, str] = {}
+            executed = [(op, commands.commands_on(op, key)) for op in history]
+            reasons: dict[AppOperation, str] = {}
             if self._windows and replay.exists(key):
                 reasons.update(unread_metadata(self._model, key, executed, visible_at.get))
             read_at = listed_at if is_listed else -1
@@ -232,19 +232,19 @@ class WriteCoverage:
             reasons.update(invisible_writes(executed, replay.counts_records))
             unchecked = [(op, reason) for op, reason in reasons.items() if op in writes]
             for op, reason in unchecked:
-                self._note(op, writes[op], reason, [key])
+                self._mark_unchecked(op, writes[op], reason, [key])
             self.unchecked_keys.update(reason for _, reason in unchecked[:1])
             keys.update([key] if unchecked else ())
         for op, hidden, reason in (
             *((*each, UNCHECKED_READ) for each in self._hidden_losses(writes, replay).items()),
             *self._moved_writes(visible_at, unread, replay),
         ):
-            self._note(op, writes[op], reason, hidden)
+            self._mark_unchecked(op, writes[op], reason, hidden)
             self.unchecked_keys.update(reason for _ in hidden - keys)
             keys |= hidden
         for op in filter(_has_ambiguous_error, operations):
             self._visible_at[op.call] = self._loss_visible_at(op)
-            self._note(op, op.call, AMBIGUOUS_ERROR, op.keys)
+            self._mark_unchecked(op, op.call, AMBIGUOUS_ERROR, op.keys)
         calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
         self.untraced_calls += sum(
             op.f == "script" and self._model.trace_of(op.value[0]) is None for op in answered
@@ -254,7 +254,7 @@ class WriteCoverage:
             command_name(op.pair) for op in answered if op.call in calls and op.is_read
         )
 
-    def _is_write(self, op: Done) -> bool:
+    def _is_write(self, op: AppOperation) -> bool:
         """Return whether an operation is an acknowledged write. A transaction or a traced script
         may have only reads."""
         if not _is_acknowledged_write(op):
@@ -266,18 +266,20 @@ class WriteCoverage:
             trace = model.trace_of(args)
             for command in [args] if trace is None else trace:
                 encoded = model.encoded(command)
-                use = model.use_of(encoded)
+                use = model.key_access_of(encoded)
                 if encoded[0].upper() not in KEYLESS if use is None else use[0]:
                     return True
         return False
 
-    def _note(self, write: Done, identity: Hashable, reason: str, keys: Iterable[bytes]) -> None:
+    def _mark_unchecked(
+        self, write: AppOperation, identity: Hashable, reason: str, keys: Iterable[bytes]
+    ) -> None:
         """Count a write as unchecked on some keys. It keeps its first reason."""
         self._identities[write.call] = identity
         first = command_name(write.pair), reason, set[bytes]()
         self._unchecked.setdefault(identity, first)[2].update(keys)
 
-    def _loss_visible_at(self, write: Done) -> int | None:
+    def _loss_visible_at(self, write: AppOperation) -> int | None:
         """Return from when a read shows whether a write survived; None if it was not at risk."""
         done = write.pair.done
         assert done is not None, "it was acknowledged"
@@ -292,14 +294,14 @@ class WriteCoverage:
         return max(times, default=None)
 
     def _hidden_losses(
-        self, writes: Iterable[Done], replay: TrackingReplay
-    ) -> Mapping[Done, frozenset[bytes]]:
+        self, writes: Iterable[AppOperation], replay: TrackingReplay
+    ) -> Mapping[AppOperation, frozenset[bytes]]:
         order = replay.order() if self._windows else []
         partial = set(filter(replay.is_partial, order))
         at_risk = {
             op: windows
             for op in (writes if partial else ())
-            if (windows := [window for window in self._windows if contains(window, op)])
+            if (windows := [window for window in self._windows if completed_in_window(window, op)])
         }
         return hidden_losses(
             self._model, order, partial=partial, at_risk=at_risk, commands_of=replay.commands_of,
@@ -308,10 +310,10 @@ class WriteCoverage:
 
     def _moved_writes(
         self,
-        visible_at: Mapping[Done, int | None],
-        unread: Mapping[Done, Mapping[bytes, str]],
+        visible_at: Mapping[AppOperation, int | None],
+        unread: Mapping[AppOperation, Mapping[bytes, str]],
         replay: TrackingReplay,
-    ) -> Iterator[tuple[Done, frozenset[bytes], str]]:
+    ) -> Iterator[tuple[AppOperation, frozenset[bytes], str]]:
         """Yield the writes at risk whose data moved to an unchecked key before a read checked it,
         each with its own key and the reason."""
         if not self._windows or not (unread or replay.unknown_at):
@@ -323,9 +325,11 @@ class WriteCoverage:
             for op in order
             if not op.known and op.f != "read"
         }
-        writes = {op for op in order if op in visible_at or op in unanswered or _is_unheard(op)}
+        writes = {
+            op for op in order if op in visible_at or op in unanswered or _is_undelivered_write(op)
+        }
 
-        def checks_value(read: Done, key: bytes) -> bool:
+        def checks_value(read: AppOperation, key: bytes) -> bool:
             is_known = read.call not in replay.unknown_at.get(key, ())
             return is_known and _reads_value(self._model, read, key)
 
@@ -338,8 +342,12 @@ class WriteCoverage:
                 yield op, frozenset([key]), reason
 
     def _unchecked_on(
-        self, key: bytes, history: Sequence[Done], unknown_at: Mapping[int, str], read_at: int
-    ) -> Iterator[tuple[Done, str]]:
+        self,
+        key: bytes,
+        history: Sequence[AppOperation],
+        unknown_at: Mapping[int, str],
+        read_at: int,
+    ) -> Iterator[tuple[AppOperation, str]]:
         """Yield the unchecked writes to a key, the last one first, each with the reason.
 
         Args:
@@ -369,42 +377,44 @@ class _CommandsByKey:
 
     def __init__(self, model: ServerModel, replay: TrackingReplay) -> None:
         self._model, self._replay = model, replay
-        self._known: dict[Done, dict[bytes, list[Sequence[bytes]]]] = {}
+        self._known: dict[AppOperation, dict[bytes, list[Sequence[bytes]]]] = {}
 
-    def of(self, op: Done, key: bytes) -> Sequence[Sequence[bytes]]:
+    def commands_on(self, op: AppOperation, key: bytes) -> Sequence[Sequence[bytes]]:
         if len(op.keys) == 1:
             return self._replay.commands_of(op)
         if op not in self._known:
             by_key = self._known[op] = {}
             for command in self._replay.commands_of(op):
-                use = self._model.use_of(command)
+                use = self._model.key_access_of(command)
                 for each in op.keys if use is None else use[1]:
                     by_key.setdefault(each, []).append(command)
         return self._known[op].get(key, ())
 
 
-def _has_ambiguous_error(op: Done) -> bool:
+def _has_ambiguous_error(op: AppOperation) -> bool:
     """Return whether the application got an error that may acknowledge a script's writes."""
     done = op.pair.done
     return not op.known and done is not None and (done.error or "").startswith(AMBIGUOUS_ERROR)
 
 
-def _is_acknowledged_write(op: Done) -> bool:
+def _is_acknowledged_write(op: AppOperation) -> bool:
     """Return whether an answered operation may have written, and the application got the reply."""
     (name, *_), reply = op.value[:2]
     if op.f == "read" or str(name).upper().endswith("_RO") or op.pair.done is None:
         return False
     aborted = op.f == "exec" and reply is None
     failed = op.f == "write" and is_error(reply)
-    return not (aborted or failed or _is_unheard(op))
+    return not (aborted or failed or _is_undelivered_write(op))
 
 
-def _is_unheard(op: Done) -> bool:
+def _is_undelivered_write(op: AppOperation) -> bool:
     """Return whether the server answered a write, but the application did not get the reply."""
     return op.f != "read" and op.is_undelivered
 
 
-def _identities(writes: Iterable[Done]) -> Iterator[tuple[Done, Hashable]]:
+def _with_command_identities(
+    writes: Iterable[AppOperation],
+) -> Iterator[tuple[AppOperation, Hashable]]:
     """Yield each write with a value that identifies its command. A command that involves several
     databases, or all keys, is recorded as several operations."""
     seen = Counter[Hashable]()
@@ -418,9 +428,11 @@ def _identities(writes: Iterable[Done]) -> Iterator[tuple[Done, Hashable]]:
             yield op, op.call
 
 
-def _since_last_flush(answered: Iterable[Done], keys: Container[bytes]) -> dict[bytes, list[Done]]:
+def _since_last_flush(
+    answered: Iterable[AppOperation], keys: Container[bytes]
+) -> dict[bytes, list[AppOperation]]:
     """Return by key the operations that no flush has overwritten."""
-    found: dict[bytes, list[Done]] = {}
+    found: dict[bytes, list[AppOperation]] = {}
     for op in answered:
         if op.whole:
             found.clear()
@@ -430,17 +442,17 @@ def _since_last_flush(answered: Iterable[Done], keys: Container[bytes]) -> dict[
     return found
 
 
-def _lists_all(op: Done) -> bool:
+def _lists_all_keys(op: AppOperation) -> bool:
     return bool(op.value[0] == ("KEYS", "*"))
 
 
-def _may_only_set_ttl(op: Done) -> bool:
+def _may_only_set_ttl(op: AppOperation) -> bool:
     """Return whether a read of the value alone could miss the loss of a write."""
     name = command_name(op.pair)
     return op.f != "write" or "EXPIRE" in name or name.endswith(("PERSIST", "GETEX"))
 
 
-def _reads_value(model: ServerModel, read: Done, key: bytes) -> bool:
+def _reads_value(model: ServerModel, read: AppOperation, key: bytes) -> bool:
     """Return whether the reply to a read shows the whole value of a key."""
     keyspace = model.keyspace(read.keys)
     keyspace.execute(read.f, read.value, True)

@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from harness.history.application_events import Outcome, ReplayedReply
 from harness.history.columns import freeze
 from harness.history.script_events import ScriptCall, decoded_call, encoded_call
-from harness.redis.application.checking.execution import Savepoint, tried
+from harness.redis.application.checking.execution import Savepoint, try_execute
 from harness.redis.application.checking.model import Keyspace, ServerModel
-from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.confirmation.server import FreshServer
 from harness.redis.application.recording.values import commands_in
 
@@ -45,10 +45,12 @@ def without_traces(scripts: Mapping[str, Any]) -> dict[str, Any]:
     return {**scripts, **{n: encoded_call(ScriptCall(library=c.library)) for n, c in calls.items()}}
 
 
-class Comparison:
+class ReplayComparison:
     """The replay of one database's operations."""
 
-    def __init__(self, model: ServerModel, server: FreshServer, operations: Sequence[Done]) -> None:
+    def __init__(
+        self, model: ServerModel, server: FreshServer, operations: Sequence[AppOperation]
+    ) -> None:
         self._model, self._server, self._operations = model, server, operations
         self._keyspace: Keyspace = model.keyspace()
         self._keys = {key for op in operations for key in op.keys}
@@ -81,7 +83,9 @@ class Comparison:
             if outcome == "model-defect" or op.call in counterexamples:
                 yield ReplayedReply(op.call, outcome, reply)
 
-    def _compare(self, op: Done, replayed: Done, *, is_counterexample: bool) -> Outcome:
+    def _compare(
+        self, op: AppOperation, replayed: AppOperation, *, is_counterexample: bool
+    ) -> Outcome:
         """Execute an operation in the model, and return what the server's reply shows."""
         comparable = op.known and self._diverged.isdisjoint(op.keys)
         reproduced = op.value[1] == replayed.value[1]
@@ -92,20 +96,20 @@ class Comparison:
             and not self._depends_on_clock(op, replayed.value[1])
             and not self._would_accept(replayed, op.value[1])
         )
-        if tried(self._keyspace, replayed):
+        if try_execute(self._keyspace, replayed):
             return "confirmed" if contradicted else "inconclusive"
         self._keyspace.forget(op.keys)
         return "model-defect" if comparable and reproduced else "inconclusive"
 
-    def _would_accept(self, replayed: Done, reply: Any) -> bool:
+    def _would_accept(self, replayed: AppOperation, reply: Any) -> bool:
         """Return whether the model would accept another reply, without changing its state."""
         savepoint = Savepoint(self._keyspace, replayed.keys)
         args, _, *times = replayed.value
-        accepted = tried(self._keyspace, replace(replayed, value=(args, reply, *times)))
+        accepted = try_execute(self._keyspace, replace(replayed, value=(args, reply, *times)))
         savepoint.undo_last()
         return accepted
 
-    def _depends_on_clock(self, op: Done, reply: Any) -> bool:
+    def _depends_on_clock(self, op: AppOperation, reply: Any) -> bool:
         """Return whether a reply may differ from the recorded one because the replay is faster."""
         if not self._expiring.isdisjoint(op.keys) or not self._server.is_deterministic(op):
             return True
@@ -114,7 +118,7 @@ class Comparison:
         # A negative number means that the key or its TTL is missing.
         return not any(type(each) is int and each < 0 for each in (reply, op.value[1]))
 
-    def _track_write(self, op: Done, replayed: Done) -> None:
+    def _track_write(self, op: AppOperation, replayed: AppOperation) -> None:
         """Note which keys can no longer be compared with the recording after a write."""
         args, reply, called_ms, _ = replayed.value
         differs = op.known and reply != op.value[1]
@@ -123,7 +127,7 @@ class Comparison:
         elif differs or not self._server.is_deterministic(op):
             self._diverged |= op.keys
         elif not self._diverged.isdisjoint(op.keys):
-            if self._model.fixed(op.f, replayed.value, op.keys) is None:
+            if self._model.state_determined_by(op.f, replayed.value, op.keys) is None:
                 self._diverged |= op.keys
             else:  # the write replaced its keys, so they match the recording again
                 self._diverged -= op.keys

@@ -7,26 +7,26 @@ from typing import Final
 
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.blocking import narrow_blocking
-from harness.redis.application.checking.execution import Span
+from harness.redis.application.checking.execution import UndoSpan
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import Done, by_database
+from harness.redis.application.checking.operations import AppOperation, by_database
 from harness.redis.application.checking.replay import Replay
-from harness.redis.application.checking.search import Found
+from harness.redis.application.checking.search import SearchViolations
 
 MAX_COUNTEREXAMPLES: Final = 100  # per replay
 MAX_OPERATIONS: Final = 20_000  # per replay
 
 
-def counterexamples(found: Found) -> dict[int, Done]:
+def counterexamples(found: SearchViolations) -> dict[int, AppOperation]:
     """Return the earliest operations whose replies the model rejected, by index."""
     rejected = [*found.wrong, *found.stale, *(lost.shown for lost in found.lost)]
     by_index = {op.call: op for op in sorted(rejected, key=lambda op: op.ret)}
     return dict(list(by_index.items())[:MAX_COUNTEREXAMPLES])
 
 
-def sequences(
-    recorded: Recorded, model: ServerModel, rejected: dict[int, Done]
-) -> Iterable[list[Done]]:
+def operations_to_replay(
+    recorded: Recorded, model: ServerModel, rejected: dict[int, AppOperation]
+) -> Iterable[list[AppOperation]]:
     """Yield, for each database, the operations on the keys of its counterexamples.
 
     Operations after a counterexample are included, so that one replay finds every place where the
@@ -38,14 +38,16 @@ def sequences(
         # A negative database number is the pseudo-database of the function libraries.
         if keys and not database.startswith("-"):
             narrow_blocking(operations, model)
-            selected = _connected(operations, keys)[:budget]
+            selected = _operations_affecting(operations, keys)[:budget]
             budget -= len(selected)
-            yield _Order(model).of(selected)
+            yield _ExecutionOrderReplay(model).execution_order(selected)
 
 
-def _connected(operations: Sequence[Done], keys: set[bytes]) -> list[Done]:
+def _operations_affecting(
+    operations: Sequence[AppOperation], keys: set[bytes]
+) -> list[AppOperation]:
     """Return the operations on some keys, and on all keys from which data can flow into them."""
-    writes: dict[bytes, list[Done]] = {}
+    writes: dict[bytes, list[AppOperation]] = {}
     for op in operations:
         for key in op.keys if len(op.keys) > 1 and not op.is_read and op.f != "other" else ():
             writes.setdefault(key, []).append(op)
@@ -63,17 +65,17 @@ def _connected(operations: Sequence[Done], keys: set[bytes]) -> list[Done]:
     ]
 
 
-class _Order(Replay):
+class _ExecutionOrderReplay(Replay):
     """Collects the order in which the checker's first pass executes operations."""
 
     def __init__(self, model: ServerModel) -> None:
         super().__init__(model, model.keyspace())
-        self._order: list[Done] = []
+        self._order: list[AppOperation] = []
 
-    def of(self, operations: Sequence[Done]) -> list[Done]:
+    def execution_order(self, operations: Sequence[AppOperation]) -> list[AppOperation]:
         self.run(operations)
         self._finalize(self._state.spans)
         return self._order
 
-    def _finalize(self, spans: Sequence[Span]) -> None:
+    def _finalize(self, spans: Sequence[UndoSpan]) -> None:
         self._order += [op for span in spans for op in span.done]

@@ -15,24 +15,24 @@ from contextlib import ExitStack
 from typing import IO, Any, Final
 
 from harness.history.application_events import TrafficSeen
-from harness.history.script_events import as_sent, call_number, decoded_call
-from harness.redis.application.checking.operations import Done
-from harness.redis.application.recording.performed import KEYLESS, SWEEPING
+from harness.history.script_events import call_number, decoded_call, strip_call_numbers
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.recording.collector import DATABASE_WIDE_COMMANDS, KEYLESS
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.values import commands_in
 from harness.redis.resp import Command, decode, pack, read_reply
 
 REPLY_TIMEOUT_S: Final = 5.0
-_NEVER_SENT: Final = KEYLESS | SWEEPING | {b"MIGRATE", b"MOVE", b"RESTORE-ASKING"}
+_NEVER_SENT: Final = KEYLESS | DATABASE_WIDE_COMMANDS | {b"MIGRATE", b"MOVE", b"RESTORE-ASKING"}
 _RESTRICT: Final = (b"ACL", b"SETUSER", b"default", b"-@admin", b"-migrate")
 _NONDETERMINISTIC: Final = ("time", "ttl", "rand", "spop", "scan", "xadd", "xclaim", "xautoclaim")
 
 
-def _bytes(word: Any) -> bytes:
+def _arg_bytes(word: Any) -> bytes:
     return word.encode() if type(word) is str else str(word[0]).encode("latin-1")
 
 
-def _is_call(args: Sequence[Any]) -> bool:
+def _is_script_call(args: Sequence[Any]) -> bool:
     return str(args[0]).upper().startswith(("EVAL", "FCALL"))
 
 
@@ -81,7 +81,7 @@ class FreshServer:
     def close(self) -> None:
         self._open.close()
 
-    def begin(self, operations: Sequence[Done]) -> None:
+    def begin(self, operations: Sequence[AppOperation]) -> None:
         """Empty the server, and prepare to send some operations."""
         restricted, migrate, _ = self._main.send(
             _RESTRICT, (b"COMMAND", b"INFO", b"MIGRATE"), (b"FLUSHALL",)
@@ -95,7 +95,7 @@ class FreshServer:
             for number in op.value[0][1]
         }
 
-    def can_send(self, op: Done) -> bool:
+    def can_send(self, op: AppOperation) -> bool:
         """Return whether an operation may be replayed; if so, load the library that it calls."""
         args = op.value[0]
         if op.f == "other":
@@ -104,17 +104,17 @@ class FreshServer:
             return True
         commands = commands_in(args)
         functions = [each for each in commands if str(each[0]).startswith("FCALL")]
-        if not all(map(self._is_safe, commands)) or len({*map(self._source, functions)}) > 1:
+        if not all(map(self._is_safe, commands)) or len({*map(self._script_source, functions)}) > 1:
             return False
-        return all(map(self._load, functions))
+        return all(map(self._load_library, functions))
 
-    def is_deterministic(self, op: Done) -> bool:
+    def is_deterministic(self, op: AppOperation) -> bool:
         """Return whether an operation has no script whose effects may differ in a replay."""
-        calls = [each for each in commands_in(op.value[0]) if _is_call(each)]
-        texts = [" ".join([self._source(each) or "", *map(str, each[2:])]) for each in calls]
+        calls = [each for each in commands_in(op.value[0]) if _is_script_call(each)]
+        texts = [" ".join([self._script_source(each) or "", *map(str, each[2:])]) for each in calls]
         return not any(word in text.lower() for text in texts for word in _NONDETERMINISTIC)
 
-    def send(self, op: Done) -> Any:
+    def send(self, op: AppOperation) -> Any:
         """Execute an operation that `can_send` allows; return the reply in the history's form."""
         if time.monotonic() > self._deadline:
             raise TimeoutError("the time budget for replaying the commands was used up")
@@ -150,37 +150,37 @@ class FreshServer:
         if index is not None:
             if index not in self._watchers:
                 self._watchers[index] = self._connection()
-            self._watchers[index].send((b"WATCH", *map(_bytes, args[2:])))
+            self._watchers[index].send((b"WATCH", *map(_arg_bytes, args[2:])))
 
     def _is_safe(self, args: Sequence[Any]) -> bool:
-        command = tuple(map(_bytes, args))
-        if _is_call(args):
-            return self._runs_scripts and self._source(args) is not None
-        use = None if command[0].upper() in _NEVER_SENT else self._model.use_of(command)
+        command = tuple(map(_arg_bytes, args))
+        if _is_script_call(args):
+            return self._runs_scripts and self._script_source(args) is not None
+        use = None if command[0].upper() in _NEVER_SENT else self._model.key_access_of(command)
         leaves = command[0].upper() == b"COPY" and b"DB" in map(bytes.upper, command[3:])
         return use is not None and bool(use[1]) and not leaves
 
-    def _source(self, args: Sequence[Any]) -> str | None:
+    def _script_source(self, args: Sequence[Any]) -> str | None:
         """Return the text of a call's script, or of its function's library, if it was recorded."""
         scripts = self._traffic.scripts
         if len(args) > 1 and args[0].startswith("EVALSHA"):
-            return scripts.get(as_sent(args)[1])
+            return scripts.get(strip_call_numbers(args)[1])
         return scripts.get(decoded_call(scripts.get(f"#{call_number(args)}", "")).library or "")
 
-    def _load(self, args: Sequence[Any]) -> bool:
+    def _load_library(self, args: Sequence[Any]) -> bool:
         """Load the library of a function call, unless it is the last one that was loaded; return
         whether the server has it."""
-        source = self._source(args)
+        source = self._script_source(args)
         if source != self._library:
-            commands = (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD", _bytes(source))
+            commands = (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD", _arg_bytes(source))
             self._library = source if type(self._main.send(*commands)[1]) is bytes else None
         return self._library is not None
 
     def _request(self, args: Sequence[Any], recorded: Any) -> Command:
         """Return the command to send in place of a recorded command."""
-        command = [_bytes(word) for word in as_sent(args)]
+        command = [_arg_bytes(word) for word in strip_call_numbers(args)]
         if command[0].startswith(b"EVALSHA"):
-            command[:2] = command[0].replace(b"SHA", b""), _bytes(self._source(args))
+            command[:2] = command[0].replace(b"SHA", b""), _arg_bytes(self._script_source(args))
         elif command[0].upper() == b"XADD" and type(recorded) is str and b"*" in command[2:]:
             # Reuse the recorded entry id, because a generated id depends on the clock.
             command[command.index(b"*", 2)] = recorded.encode()

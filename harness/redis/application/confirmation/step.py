@@ -16,11 +16,11 @@ from harness.errors import HarnessError
 from harness.history.application_events import Replayed, ReplayedReply, TrafficSeen
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
-from harness.redis.application.checking.search import Found
-from harness.redis.application.confirmation.comparison import Comparison, without_traces
-from harness.redis.application.confirmation.selection import counterexamples, sequences
+from harness.redis.application.checking.search import SearchViolations
+from harness.redis.application.confirmation.comparison import ReplayComparison, without_traces
+from harness.redis.application.confirmation.selection import counterexamples, operations_to_replay
 from harness.redis.application.confirmation.server import FreshServer
-from harness.redis.application.running.final_read import connected
+from harness.redis.application.running.final_read import open_authenticated_socket
 from harness.redis.application.running.variables import credentials_of
 from harness.results import Run
 from harness.running.assembly import assemble
@@ -41,7 +41,7 @@ _SINGLE_SERVER: Final = {
 }
 
 
-def why_impossible(spec: Spec) -> str | None:
+def reason_to_skip_confirmation(spec: Spec) -> str | None:
     """Return why the harness cannot start another instance of a run's server; None if it can."""
     if spec.environment != "local":
         return "the servers were not started from a local binary"
@@ -52,7 +52,7 @@ def why_impossible(spec: Spec) -> str | None:
     return None
 
 
-def confirm(record: RunRecord, recorded: Recorded, found: Found) -> Replayed | None:
+def confirm(record: RunRecord, recorded: Recorded, found: SearchViolations) -> Replayed | None:
     """Replay the counterexamples of a checked run; return None if it has none.
 
     The server has its default configuration and no deliberate bug, so that it cannot reproduce a
@@ -61,7 +61,7 @@ def confirm(record: RunRecord, recorded: Recorded, found: Found) -> Replayed | N
     spec = record.spec
     if not counterexamples(found):
         return None
-    if (why := why_impossible(spec)) is not None:
+    if (why := reason_to_skip_confirmation(spec)) is not None:
         return Replayed(skipped=why)
     results: list[Replayed] = []
 
@@ -80,12 +80,14 @@ def confirm(record: RunRecord, recorded: Recorded, found: Found) -> Replayed | N
     return results[0] if results else Replayed(skipped="the server for the replay crashed")
 
 
-def _replay(run: RunContext, record: RunRecord, recorded: Recorded, found: Found) -> Replayed:
+def _replay(
+    run: RunContext, record: RunRecord, recorded: Recorded, found: SearchViolations
+) -> Replayed:
     model = model_of_commands(record.target.version)
     model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
     rejected = counterexamples(found)
     address = run.env.control_address(run.env.nodes[0])
-    connect = partial(connected, address, credentials_of(run.target))
+    connect = partial(open_authenticated_socket, address, credentials_of(run.target))
     traffic = next((event.what for event in recorded.events.of(TrafficSeen)), TrafficSeen())
     model.learn(without_traces(traffic.scripts))
     replies: list[ReplayedReply] = []
@@ -93,9 +95,9 @@ def _replay(run: RunContext, record: RunRecord, recorded: Recorded, found: Found
     server = FreshServer(connect, model, traffic, time.monotonic() + TIME_BUDGET_S)
     try:
         with contextlib.closing(server):
-            for operations in sequences(recorded, model, rejected):
+            for operations in operations_to_replay(recorded, model, rejected):
                 # Appends one by one, so that the replies before an error are kept.
-                replies.extend(Comparison(model, server, operations).replies(rejected))
+                replies.extend(ReplayComparison(model, server, operations).replies(rejected))
     except OSError as e:
         skipped = f"the replay ended early: {e}"
     return Replayed(operations=server.sent, replies=replies, skipped=skipped)

@@ -18,9 +18,13 @@ from harness.history.application_events import TrafficSeen
 from harness.history.files import encode
 from harness.history.operations import NEMESIS, Op
 from harness.history.script_events import call_number, decoded_call, encoded_call
-from harness.redis.application.recording.replies import SHORT, shared
+from harness.redis.application.recording.replies import MAX_INTERNED_CHARS, intern_strings
 from harness.redis.application.recording.server import Server
-from harness.redis.application.recording.values import LONG, commands_in, word_of
+from harness.redis.application.recording.values import (
+    MAX_INLINE_VALUE_BYTES,
+    commands_in,
+    to_history_arg,
+)
 
 # A history repeats a command's arguments in its invocation and its completion, and the same keys
 # and long replies occur in many operations. As separate objects they would take most of the memory
@@ -28,7 +32,7 @@ from harness.redis.application.recording.values import LONG, commands_in, word_o
 
 _MAX_NUMBERS: Final = 1000
 # Replies of at least this many bytes are cached, so that a repeated reply is decoded only once.
-_LONG: Final = 500
+_LONG_REPLY_BYTES: Final = 500
 _Text = msgspec.Raw
 
 
@@ -53,7 +57,7 @@ class InterningDecoder:
 
     def decode(self, line: bytes) -> Op:
         """Return the operation in a line. Raises `msgspec.MsgspecError`."""
-        op = _decoder.decode(line) if len(line) < _LONG else self._decode_long(line)
+        op = _decoder.decode(line) if len(line) < _LONG_REPLY_BYTES else self._decode_long(line)
         op.f = intern(op.f)
         if op.node is not None:
             op.node = intern(op.node)
@@ -66,11 +70,11 @@ class InterningDecoder:
             reply_json = bytes(_raw_decoder.decode(line).value[1][1])
         except msgspec.ValidationError:  # the line is an event, not a command
             reply_json = b""
-        if len(reply_json) < _LONG:
+        if len(reply_json) < _LONG_REPLY_BYTES:
             return _decoder.decode(line)
         digest = hashlib.blake2b(reply_json, digest_size=16).digest()
         if digest not in self._replies:
-            self._replies[digest] = shared(msgspec.json.decode(reply_json))
+            self._replies[digest] = intern_strings(msgspec.json.decode(reply_json))
         # Search from the right, because an argument may have the same bytes as the reply.
         reply_offset = line.rindex(reply_json)
         op = _decoder.decode(
@@ -81,15 +85,15 @@ class InterningDecoder:
 
     def _intern(self, op: Op) -> None:
         command = op.value[1]
-        command[2:] = map(self._number, command[2:])
+        command[2:] = map(self._intern_number, command[2:])
         if op.type == "invoke":
-            op.process = self._number(op.process)
+            op.process = self._intern_number(op.process)
             self._open[op.process] = op
             if type(op.value[0]) is str:
                 op.value[0] = intern(op.value[0])
             args = command[0]
             for i, arg in enumerate(args):
-                if type(arg) is str and len(arg) < SHORT:
+                if type(arg) is str and len(arg) < MAX_INTERNED_CHARS:
                     args[i] = intern(arg)
             return
         invocation = self._open.pop(op.process, None)
@@ -98,7 +102,7 @@ class InterningDecoder:
             op.value[0] = invocation.value[0]
             op.value[1][0] = invocation.value[1][0]
 
-    def _number(self, number: Any) -> Any:
+    def _intern_number(self, number: Any) -> Any:
         """Return the same object for a number that occurred recently."""
         if len(self._numbers) > _MAX_NUMBERS:
             self._numbers.clear()
@@ -121,10 +125,10 @@ def _has_command(op: Op) -> bool:
 # can miss violations but causes no false positives. Commands in script traces are treated alike.
 
 # Matches a JSON string that is long enough to be a long argument.
-_MAY_BE_LONG: Final = re.compile(rb'"(?:[^"\\]|\\.){%d}' % (LONG + 1))
+_MAY_BE_LONG: Final = re.compile(rb'"(?:[^"\\]|\\.){%d}' % (MAX_INLINE_VALUE_BYTES + 1))
 
 
-def shorten(path: Path, server: Server) -> int:
+def remove_long_values(path: Path, server: Server) -> int:
     """Rewrite a history without long values, and return how many operations contained any.
 
     Raises:
@@ -136,7 +140,11 @@ def shorten(path: Path, server: Server) -> int:
             scripts = _scripts_in(source)
             source.seek(0)
             for line in source:
-                op = _shortened(line, server, scripts) if _MAY_BE_LONG.search(line) else None
+                op = (
+                    _without_long_values(line, server, scripts)
+                    if _MAY_BE_LONG.search(line)
+                    else None
+                )
                 count += op is not None and op.type == "invoke"
                 destination.write(line if op is None else encode(op) + b"\n")
             destination.flush()
@@ -153,70 +161,79 @@ def _scripts_in(history: IO[bytes]) -> dict[str, str]:
     """Return the script sources and call records that a history's `TrafficSeen` events store."""
     scripts: dict[str, str] = {}
     for line in history:
-        if b'"scripts"' in line and (op := _decoded(line)) is not None and _is_traffic(op):
+        if (
+            b'"scripts"' in line
+            and (op := _try_decode(line)) is not None
+            and _is_traffic_summary(op)
+        ):
             scripts |= op.value["scripts"]
     return scripts
 
 
-def _is_traffic(op: Op) -> bool:
+def _is_traffic_summary(op: Op) -> bool:
     return op.process == NEMESIS and op.f == TrafficSeen.NAME and "scripts" in (op.value or ())
 
 
-def _decoded(line: bytes) -> Op | None:
+def _try_decode(line: bytes) -> Op | None:
     try:
         return _decoder.decode(line)
     except msgspec.MsgspecError:  # the torn last line of a run that was killed
         return None
 
 
-def _shortened(line: bytes, server: Server, scripts: Mapping[str, str]) -> Op | None:
+def _without_long_values(line: bytes, server: Server, scripts: Mapping[str, str]) -> Op | None:
     """Return the operation in a line without long values, None if it has none."""
-    op = _decoded(line)
-    if op is not None and _is_traffic(op):
+    op = _try_decode(line)
+    if op is not None and _is_traffic_summary(op):
         stored = op.value["scripts"]
-        stored |= {n: _short_call(text, server) for n, text in stored.items() if n[:1] == "#"}
+        stored |= {
+            n: _digest_script_trace(text, server) for n, text in stored.items() if n[:1] == "#"
+        }
         return op
     if op is None or op.process == NEMESIS:
         return None
     group, (args, reply, *times) = op.value
     commands = [list(command) for command in commands_in(args)]
-    shortened = [_short(command, server) for command in commands]
+    shortened = [_digest_long_args(command, server) for command in commands]
     if shortened == commands:
         return None
     changed_keys = dict.fromkeys(map(_bytes_of, reply or ()) if op.f == "other" else ())
     for command in commands:
         trace = decoded_call(scripts.get(f"#{call_number(command)}", "")).trace
         for executed in [command] if trace is None else trace:
-            writes, keys = server.use_of([*map(_bytes_of, executed)]) or (True, ())
+            writes, keys = server.key_access_of([*map(_bytes_of, executed)]) or (True, ())
             changed_keys.update(dict.fromkeys(keys if writes else ()))
-    op.value = [group, [_with(args, shortened), [*map(word_of, changed_keys)], *times]]
+    op.value = [
+        group,
+        [_replace_commands(args, shortened), [*map(to_history_arg, changed_keys)], *times],
+    ]
     op.f = "other"
     return op
 
 
-def _short(command: Sequence[Any], server: Server) -> list[Any]:
+def _digest_long_args(command: Sequence[Any], server: Server) -> list[Any]:
     """Return a command with digests in place of its long values."""
     content = [_bytes_of(arg) for arg in command]
-    _, keys = server.use_of(content) or (True, ())
+    _, keys = server.key_access_of(content) or (True, ())
     return [
         arg
-        if len(arg_bytes) <= LONG or arg_bytes in keys
+        if len(arg_bytes) <= MAX_INLINE_VALUE_BYTES or arg_bytes in keys
         else server.reply_to("read", ("GET", ""), arg_bytes)
         for arg, arg_bytes in zip(command, content, strict=True)
     ]
 
 
-def _short_call(text: str, server: Server) -> str:
+def _digest_script_trace(text: str, server: Server) -> str:
     call = decoded_call(text)
-    if call.trace is None or len(text) <= LONG:
+    if call.trace is None or len(text) <= MAX_INLINE_VALUE_BYTES:
         return text
-    short = [_short(command, server) for command in call.trace]
+    short = [_digest_long_args(command, server) for command in call.trace]
     changed = {at for at, command in enumerate(call.trace) if list(command) != short[at]}
     call.trace, call.shortened = short, sorted({*call.shortened, *changed})
     return encoded_call(call)
 
 
-def _with(args: Sequence[Any], commands: list[Any]) -> Sequence[Any]:
+def _replace_commands(args: Sequence[Any], commands: list[Any]) -> Sequence[Any]:
     return [*args[:2], commands] if args[0] == "EXEC" else commands[0]
 
 

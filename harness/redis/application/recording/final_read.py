@@ -20,6 +20,7 @@ from collections.abc import Container, Generator, Iterable, Iterator, Mapping, S
 from itertools import compress, islice
 from typing import IO, Any, Final
 
+from harness.redis.application.recording.collector import ANY
 from harness.redis.application.recording.frames import (
     BY_APPLICATION,
     CLOSED,
@@ -28,17 +29,16 @@ from harness.redis.application.recording.frames import (
     REQUEST,
     Batch,
     batch_of,
-    heard,
+    delivery_frame,
 )
-from harness.redis.application.recording.performed import ANY
 from harness.redis.resp import Command, decode, pack, read_reply
 
 Key = tuple[int, bytes]  # database and name
 Read = tuple[bytes, Command]  # a key, and a command that reads some of its state
 _NO_SUCH_DATABASE: Final = (b"-ERR SELECT is not allowed in cluster", b"-ERR DB index is out of")
 FUNCTIONS: Final = b"(functions)"  # stands for the function libraries in a list of keys
-AT_ONCE: Final = 200  # commands in one pipeline
-FIELDS_AT_ONCE: Final = 1000  # hash fields in one HPTTL
+PIPELINE_SIZE: Final = 200  # commands in one pipeline
+FIELDS_PER_HPTTL: Final = 1000  # hash fields in one HPTTL
 _VALUE_READS: Final[Mapping[bytes, Command]] = {
     b"+string\r\n": (b"GET",),
     b"+hash\r\n": (b"HGETALL",),
@@ -78,9 +78,9 @@ def read_all(
     refused: dict[Key, str] = {}
     yield Batch(OPENED, number, time.monotonic_ns(), [node.encode()])
     with server.makefile("rb") as replies:
-        reader = _Reader(server, replies, number)
+        reader = _FinalReader(server, replies, number)
         for database, names in keys.items():
-            errors = yield from reader.database(database, names)
+            errors = yield from reader.read_database(database, names)
             refused.update({(database, key): error for key, error in errors.items()})
     yield Batch(CLOSED, number, time.monotonic_ns(), [BY_APPLICATION])
     return refused
@@ -111,8 +111,8 @@ def _next_reads(
                 yield b"VGETATTR", key, element
     elif command[0] == b"HGETALL" and b"HPTTL" not in unsupported:
         fields = [field for field in _array(decode(reply))[::2] if type(field) is bytes]
-        for start in range(0, len(fields), FIELDS_AT_ONCE):
-            field_batch = fields[start : start + FIELDS_AT_ONCE]
+        for start in range(0, len(fields), FIELDS_PER_HPTTL):
+            field_batch = fields[start : start + FIELDS_PER_HPTTL]
             yield b"HPTTL", key, b"FIELDS", b"%d" % len(field_batch), *field_batch
     elif command[:2] == (b"XINFO", b"GROUPS"):
         for group in map(_array, _array(decode(reply))):
@@ -136,11 +136,11 @@ def _is_error(reply: bytes) -> bool:
     return reply[0] == _ERROR
 
 
-def _text(error: bytes) -> str:
+def _error_text(error: bytes) -> str:
     return error[1:].decode(errors="replace").strip()
 
 
-class _Reader:
+class _FinalReader:
     """The final read on one connection."""
 
     def __init__(self, server: socket.socket, replies: IO[bytes], number: int) -> None:
@@ -148,7 +148,7 @@ class _Reader:
         self._recorded = 0  # number of replies yielded as frames so far
         self._unsupported: set[bytes] = set()
 
-    def database(
+    def read_database(
         self, database: int, names: Sequence[bytes]
     ) -> Generator[Batch, None, dict[bytes, str]]:
         """Read keys of a database; return the errors by key."""
@@ -158,7 +158,7 @@ class _Reader:
             return {}
         # After a failed SELECT, the reads would go to the previously selected database.
         if _is_error(select_reply):
-            return dict.fromkeys(names, _text(select_reply))
+            return dict.fromkeys(names, _error_text(select_reply))
         errors: dict[bytes, str] = {}
         keys = dict.fromkeys(names)
         if ANY in keys:
@@ -166,7 +166,7 @@ class _Reader:
             if type(listed_keys := decode(keys_reply)) is list:
                 keys.update((key, None) for key in listed_keys if type(key) is bytes)
             else:
-                errors[ANY] = _text(keys_reply)
+                errors[ANY] = _error_text(keys_reply)
         initial_reads = (
             (key, (b"FUNCTION", b"LIST", b"WITHCODE") if key == FUNCTIONS else (b"TYPE", key))
             for key in keys
@@ -178,7 +178,7 @@ class _Reader:
     def _read(self, reads: Iterable[Read], errors: dict[bytes, str]) -> Iterator[Batch]:
         """Send reads in pipelines, each followed by the reads that its replies call for."""
         supported_reads = (read for read in reads if read[1][0] not in self._unsupported)
-        while batch := list(islice(supported_reads, AT_ONCE)):
+        while batch := list(islice(supported_reads, PIPELINE_SIZE)):
             replies = yield from self._pipeline([command for _, command in batch])
             follow_ups: list[Read] = []
             for (key, command), reply in zip(batch, replies, strict=True):
@@ -186,7 +186,7 @@ class _Reader:
                     if _is_unsupported(command, reply):
                         self._unsupported.add(command[0])
                     else:
-                        errors.setdefault(key, _text(reply))
+                        errors.setdefault(key, _error_text(reply))
                 elif command[0] in _REVEALING:
                     for follow_up in _next_reads(key, command, reply, self._unsupported):
                         follow_ups.append((key, follow_up))
@@ -216,7 +216,7 @@ class _Reader:
         yield Batch(REQUEST, number, called, requests)
         yield Batch(REPLY, number, returned, recorded)
         self._recorded += len(recorded)
-        yield batch_of(heard(number, returned, self._recorded))
+        yield batch_of(delivery_frame(number, returned, self._recorded))
         return replies
 
 

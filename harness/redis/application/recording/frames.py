@@ -22,7 +22,7 @@ from harness.errors import HistoryError
 OPENED: Final = 1  # the name of the node that the connection leads to
 REQUEST: Final = 2  # a complete raw command, timed at the arrival of its last byte
 REPLY: Final = 3  # a complete reply or push message, timed at the arrival of its last byte
-HEARD: Final = 4  # the number of complete replies delivered to the application so far
+DELIVERED: Final = 4  # the number of complete replies delivered to the application so far
 CLOSED: Final = 5  # `BY_APPLICATION` or `BY_SERVER`
 LOST: Final = 6  # why the rest of the connection cannot be recorded
 PORT: Final = 7  # the connection's source port as the server sees it, in decimal digits
@@ -68,9 +68,9 @@ def batch_of(frame: Frame) -> Batch:
     return Batch(frame.kind, frame.connection, frame.time, [frame.data])
 
 
-def heard(connection: int, time: int, replies: int) -> Frame:
+def delivery_frame(connection: int, time: int, replies: int) -> Frame:
     """Return a frame with the number of replies delivered to the application so far."""
-    return Frame(HEARD, connection, time, replies.to_bytes(4, "little"))
+    return Frame(DELIVERED, connection, time, replies.to_bytes(4, "little"))
 
 
 def write(file: IO[bytes], frame: Frame) -> None:

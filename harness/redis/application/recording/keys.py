@@ -9,19 +9,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from harness.redis.application.recording.values import word_of
+from harness.redis.application.recording.values import to_history_arg
 
-NAMED: Final = 80  # maximum characters of a key in the name of its group
+MAX_GROUP_NAME_CHARS: Final = 80  # maximum characters of a key in the name of its group
 Group = str | tuple[int, str]
 
 
-class Keys:
+class KeyRegistry:
     """Assigns a number to each (database, key) pair, and tracks the key groups."""
 
     def __init__(self) -> None:
         self.names: list[tuple[int, bytes]] = []  # database and key
         self._numbers: dict[int, dict[bytes, int]] = {}
-        self._above: list[int] = []  # union-find parent of each key; a root is its own parent
+        self._parents: list[int] = []  # union-find parent of each key; a root is its own parent
 
     def number(self, database: int, key: bytes) -> int:
         """Return the number of a key, assigning one if the key is new."""
@@ -30,20 +30,20 @@ class Keys:
         if number is None:
             number = numbers_by_key[key] = len(self.names)
             self.names.append((database, key))
-            self._above.append(number)
+            self._parents.append(number)
         return number
 
     def known(self, database: int, key: bytes) -> int | None:
         """Return the number of a key, None if it has none."""
         return self._numbers.get(database, {}).get(key)
 
-    def word(self, key: int) -> Any:
+    def as_argument(self, key: int) -> Any:
         """Return a key in the form in which histories store arguments."""
-        return word_of(self.names[key][1])
+        return to_history_arg(self.names[key][1])
 
     def first(self, key: int) -> int:
         """Return the representative of a key's group (the union-find root)."""
-        parents = self._above
+        parents = self._parents
         while parents[key] != key:
             # Path halving: point the key at its grandparent, which keeps the trees shallow.
             parents[key] = key = parents[parents[key]]
@@ -55,7 +55,7 @@ class Keys:
         for key in keys[1:]:
             other_root = self.first(key)
             root, other_root = min(root, other_root), max(root, other_root)
-            self._above[other_root] = root
+            self._parents[other_root] = root
 
     def named_groups(self) -> dict[int, Group]:
         """Return the name of each group, indexed by the group's representative.
@@ -66,8 +66,8 @@ class Keys:
         group_names: dict[int, Group] = {}
         used_names: set[tuple[int, str]] = set()
         for key, (database, content) in enumerate(self.names):
-            if self._above[key] == key:
-                name = text = shown(content)
+            if self._parents[key] == key:
+                name = text = display_key(content)
                 while (database, name) in used_names:  # truncated keys may collide
                     name = f"{text} ({len(used_names)})"
                 used_names.add((database, name))
@@ -75,7 +75,7 @@ class Keys:
         return group_names
 
 
-def shown(key: bytes) -> str:
+def display_key(key: bytes) -> str:
     """Return a key as text for display, truncated if it is long."""
     text = key.decode("utf-8", "backslashreplace")
-    return text if len(text) <= NAMED else f"{text[:NAMED]}…"
+    return text if len(text) <= MAX_GROUP_NAME_CHARS else f"{text[:MAX_GROUP_NAME_CHARS]}…"

@@ -18,7 +18,7 @@ SCAN: Final = b"SCAN"
 _BEGIN: Final = b"0"  # the cursor that starts and ends an iteration
 
 
-class Iteration(msgspec.Struct):
+class ScanIteration(msgspec.Struct):
     """One SCAN iteration.
 
     Attributes:
@@ -32,26 +32,26 @@ class Iteration(msgspec.Struct):
     replies: int = 0
 
 
-class Iterations:
+class ScanTracker:
     """The SCAN iterations in progress, indexed by node, database, arguments and next cursor."""
 
     def __init__(self) -> None:
-        self._open: dict[tuple[tuple[str, int], tuple[bytes, ...], bytes], Iteration] = {}
+        self._open: dict[tuple[tuple[str, int], tuple[bytes, ...], bytes], ScanIteration] = {}
 
     @property
     def replies(self) -> int:
         """The number of replies that belong to unfinished iterations."""
         return sum(each.replies for each in self._open.values())
 
-    def take(
+    def add_reply(
         self, place: tuple[str, int], args: Command, reply: Any, called: int
-    ) -> Iteration | None:
+    ) -> ScanIteration | None:
         """Add a reply to SCAN, and return the iteration if this reply completes it.
 
         `place` is the pair (node, database).
         """
         options = args[2:]
-        new_iteration = Iteration(called, []) if args[1] == _BEGIN else None
+        new_iteration = ScanIteration(called, []) if args[1] == _BEGIN else None
         iteration = new_iteration or self._open.pop((place, options, args[1]), None)
         if iteration is None:  # the iteration's first SCAN was not recorded
             return None

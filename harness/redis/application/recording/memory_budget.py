@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from harness.redis.application.recording.frames import REPLY, REQUEST, Batch
-from harness.redis.application.recording.replies import LONG
+from harness.redis.application.recording.replies import MIN_CACHED_REPLY_BYTES
 
 MAX_BYTES: Final = 6 << 30
 _COMMAND_BYTES: Final = 1700
@@ -42,7 +42,7 @@ class MemoryBudget:
 
     def _is_shared(self, reply: bytes) -> bool:
         """Return whether a long reply occurred before, so that it takes no more memory."""
-        if len(reply) < LONG:
+        if len(reply) < MIN_CACHED_REPLY_BYTES:
             return False
         known = hash(reply) in self._long
         self._long.add(hash(reply))

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import IO, Final, NamedTuple
 
-from harness.redis.application.recording.conversations import Exchange, Trace
+from harness.redis.application.recording.reply_matching import Exchange, Trace
 from harness.redis.resp import Command, unpack
 
 GAP: Final = b"\r\n+gap\r\n"  # marks where the MONITOR connection broke
@@ -55,19 +55,19 @@ class _ScriptCall:
         return self._stretch[0]
 
 
-class _Client(NamedTuple):
+class _UnmatchedLines(NamedTuple):
     """The MONITOR lines of one connection that are not yet matched with a recorded command."""
 
     times: deque[int]
     scripts: deque[_ScriptCall]
 
 
-class _Output:
+class _MonitorOutput:
     """The MONITOR output of one node, which is read as far as it is needed."""
 
     def __init__(self, file: IO[bytes], offset_ns: int) -> None:
         file.seek(0)
-        self.clients: dict[bytes, _Client] = {}
+        self.clients: dict[bytes, _UnmatchedLines] = {}
         self.followed: set[bytes] = set()  # the ports of open recorded connections
         self.has_traces = True
         self.read_ns = -1
@@ -78,10 +78,10 @@ class _Output:
         self._stretch = [-1]
         self._script: _ScriptCall | None = None
 
-    def client(self, port: bytes) -> _Client:
+    def client(self, port: bytes) -> _UnmatchedLines:
         client = self.clients.get(port)
         if client is None:
-            client = self.clients[port] = _Client(deque(), deque())
+            client = self.clients[port] = _UnmatchedLines(deque(), deque())
         return client
 
     def read_past(self, time_ns: int) -> None:
@@ -94,22 +94,22 @@ class _Output:
             self._read_chunk(now_ns)
 
     def _read_chunk(self, now_ns: int) -> None:
-        self._drop_others(now_ns)
+        self._drop_unrecorded_clients(now_ns)
         more = self._file.read(max(CHUNK_BYTES, len(self._rest)))
         if not more:
             self.read_ns = END_NS
             return
         lines, _, self._rest = (self._rest + more).rpartition(b"\n")
-        self._take(b"\n" + lines)
+        self._parse_lines(b"\n" + lines)
 
-    def _drop_others(self, time_ns: int) -> None:
+    def _drop_unrecorded_clients(self, time_ns: int) -> None:
         """Forget the past lines of replication links and of the harness's own connections."""
         for port in self.clients.keys() - self.followed:
             times = self.clients[port].times
             if not times or times[-1] < time_ns:
                 del self.clients[port]
 
-    def _take(self, lines: bytes) -> None:
+    def _parse_lines(self, lines: bytes) -> None:
         clients, offset_ns, time_ns = self.clients, self._offset_ns, self.read_ns
         for seconds, script_command, port, arguments, marker in _LINE.findall(lines):
             if marker:
@@ -142,10 +142,10 @@ class _Output:
         self.read_ns = time_ns
 
 
-class Monitored:
+class MonitoredConnection:
     """Looks up the execution times and script traces of one connection in the MONITOR output."""
 
-    def __init__(self, output: _Output, port: bytes, opened_ns: int) -> None:
+    def __init__(self, output: _MonitorOutput, port: bytes, opened_ns: int) -> None:
         self._output, self._port = output, port
         output.followed.add(port)
         self._times, self._scripts = output.client(port)
@@ -205,12 +205,12 @@ class Monitor:
 
     def __init__(self, files: Mapping[str, IO[bytes]], offset_ns: int) -> None:
         """`offset_ns`: by how much the wall clock is ahead of the recorder's clock."""
-        self._outputs = {node: _Output(file, offset_ns) for node, file in files.items()}
+        self._outputs = {node: _MonitorOutput(file, offset_ns) for node, file in files.items()}
 
-    def connection(self, node: str, port: bytes, opened_ns: int) -> Monitored | None:
+    def connection(self, node: str, port: bytes, opened_ns: int) -> MonitoredConnection | None:
         """Begin to follow a connection; return None if its node was not observed."""
         output = self._outputs.get(node)
-        return None if output is None else Monitored(output, port, opened_ns)
+        return None if output is None else MonitoredConnection(output, port, opened_ns)
 
     def earliest_unanswered_ns(self, now_ns: int) -> int:
         """Return the earliest execution time of the commands whose replies are still to come."""

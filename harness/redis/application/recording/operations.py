@@ -17,29 +17,35 @@ from harness.errors import HistoryError
 from harness.history.application_events import TrafficSeen
 from harness.history.events import NodeRole
 from harness.redis.application.recording import frames
-from harness.redis.application.recording.conversations import Conversation, Exchange
+from harness.redis.application.recording.collector import ANY, OperationCollector, RecordedOperation
 from harness.redis.application.recording.final_read import FUNCTIONS
-from harness.redis.application.recording.frames import HEAD_BYTES, HEARD, REPLY, REQUEST, Batch
+from harness.redis.application.recording.frames import DELIVERED, HEAD_BYTES, REPLY, REQUEST, Batch
 from harness.redis.application.recording.memory_budget import MAX_BYTES, MemoryBudget
-from harness.redis.application.recording.monitor import SCRIPT_CALLS, Monitor, Monitored
-from harness.redis.application.recording.ordering import Operations, grouped, looked_into
-from harness.redis.application.recording.performed import ANY, Collected, Performed
-from harness.redis.application.recording.roles import Primaries, find_replicas
+from harness.redis.application.recording.monitor import SCRIPT_CALLS, Monitor, MonitoredConnection
+from harness.redis.application.recording.ordering import (
+    Operations,
+    group_by_keys,
+    groups_needing_full_values,
+)
+from harness.redis.application.recording.reply_matching import Exchange, ReplyMatcher
+from harness.redis.application.recording.roles import Primaries, mark_replica_reads
 from harness.redis.application.recording.sampling import Sampler, StreamingCheck
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.sessions import Session
-from harness.redis.application.recording.values import Values
+from harness.redis.application.recording.values import LongValueResolver
 from harness.redis.resp import Command, unpack_all
 
-NAMED: Final = 20  # maximum unknown commands, and reasons for lost connections, in the summary
-LONG: Final = 80  # maximum characters of each reason
+MAX_SUMMARY_ITEMS: Final = (
+    20  # maximum unknown commands, and reasons for lost connections, in the summary
+)
+MAX_REASON_CHARS: Final = 80  # maximum characters of each reason
 UNSEEN: Final = "another connection could not be followed from then on"
 MAX_LAG_NS: Final = 500_000_000  # how long the streaming check waits for a late reply
 Calls = Counter[tuple[str, bytes]]  # by node and name of the command
 Last = Callable[[Sequence[tuple[int, bytes]], int], Iterable[Batch]]
 
 
-def nothing_last(written: Sequence[tuple[int, bytes]], number: int) -> Iterable[Batch]:
+def no_final_read(written: Sequence[tuple[int, bytes]], number: int) -> Iterable[Batch]:
     """Return no frames: the default for a recording without a final read."""
     return ()
 
@@ -73,18 +79,18 @@ class _Connection:
         monitored: What MONITOR showed of it, if its node was observed.
     """
 
-    def __init__(self, session: Session, connections: _Connections) -> None:
-        self.conversation = Conversation(self._done)
-        self.monitored: Monitored | None = None
+    def __init__(self, session: Session, connections: _RecordingReader) -> None:
+        self.conversation = ReplyMatcher(self._on_exchange)
+        self.monitored: MonitoredConnection | None = None
         self.time = 0  # timestamp of the connection's latest frame
         self._session, self._all = session, connections
         self._operations = connections.collected.operations
         self._check = None if connections.sampler is None else connections.sampler.check
         # Operations whose replies the application has not received yet, with the reply's number.
-        self._unheard: deque[tuple[int, Performed]] = deque()
+        self._unheard: deque[tuple[int, RecordedOperation]] = deque()
         self._queued_scripts: list[Command] = []
 
-    def heard(self, replies: int) -> None:
+    def mark_delivered(self, replies: int) -> None:
         while self._unheard and self._unheard[0][0] <= replies:
             self._unheard.popleft()
 
@@ -96,7 +102,7 @@ class _Connection:
         if self.monitored is not None:
             self.monitored.close()
 
-    def _done(self, exchange: Exchange) -> None:
+    def _on_exchange(self, exchange: Exchange) -> None:
         reply, monitored = exchange.reply, self.monitored
         if reply is None:
             executed_ns, exchange.returned = exchange.returned, self.time
@@ -106,7 +112,7 @@ class _Connection:
         else:
             executed_ns = monitored.executed_ns(exchange)
         if (exchange.name in SCRIPT_CALLS or self._queued_scripts) and monitored is not None:
-            self._trace(monitored, exchange)
+            self._attach_script_traces(monitored, exchange)
         if self._check is not None:
             self._check.executed_ns = executed_ns
         # Successful commands are counted only for runs against existing servers.
@@ -114,11 +120,11 @@ class _Connection:
             self._all.executed[self._session.node, exchange.name] += 1
         recorded = self._operations
         previous_count = len(recorded)
-        self._session.take(exchange)
+        self._session.process_exchange(exchange)
         if len(recorded) > previous_count and reply is not None:
             self._unheard.extend((exchange.number, each) for each in recorded[previous_count:])
 
-    def _trace(self, monitored: Monitored, exchange: Exchange) -> None:
+    def _attach_script_traces(self, monitored: MonitoredConnection, exchange: Exchange) -> None:
         """Attach the MONITOR traces to a script call, or to the EXEC that runs queued script
         calls.
         """
@@ -135,7 +141,7 @@ class _Connection:
                 exchange.traces = monitored.traces(exchange, calls)
 
 
-class _Connections:
+class _RecordingReader:
     """One pass over the connections of a recording file.
 
     Attributes:
@@ -148,7 +154,7 @@ class _Connections:
     def __init__(
         self, server: Server, monitor: Monitor | None, check: StreamingCheck | None, commands: int
     ) -> None:
-        self.collected = Collected(server)
+        self.collected = OperationCollector(server)
         self.sampler = None if check is None else Sampler(check, self.collected, commands)
         self.opened: dict[int, tuple[int, str]] = {}
         self.commands = 0
@@ -175,18 +181,18 @@ class _Connections:
                 frames_in_budget = len(batch.data) if len(retained) < budget.operations else 0
             if frames_in_budget < len(batch.data):
                 if frames_in_budget:
-                    self.take(
+                    self.process_batch(
                         Batch(
                             batch.kind, batch.connection, batch.time, batch.data[:frames_in_budget]
                         )
                     )
-                self.cut(batch.time)
+                self.truncate_at(batch.time)
                 return
-            self.take(batch)
-            if batch.kind == HEARD and self.must_restart:
+            self.process_batch(batch)
+            if batch.kind == DELIVERED and self.must_restart:
                 return
 
-    def take(self, batch: Batch) -> None:
+    def process_batch(self, batch: Batch) -> None:
         offset, kind, time = self._at, batch.kind, batch.time
         connection = self._open.get(batch.connection)
         if kind == REQUEST and connection is not None:
@@ -202,29 +208,29 @@ class _Connections:
         if kind == REPLY and connection is not None:
             connection.time, conversation = time, connection.conversation
             for data in batch.data:
-                conversation.answered(data, time)
+                conversation.on_reply(data, time)
                 if conversation.lost is not None:
-                    self._lose(batch, conversation.lost)
+                    self._stop_tracking_connection(batch, conversation.lost)
                     return
         else:
             for data in batch.data:
-                self._take_event(batch, data)
+                self._process_connection_event(batch, data)
 
-    def _take_event(self, batch: Batch, data: bytes) -> None:
+    def _process_connection_event(self, batch: Batch, data: bytes) -> None:
         kind, connection = batch.kind, self._open.get(batch.connection)
         if connection is None:  # the connection is either new or no longer tracked
             if kind == frames.OPENED:
                 self._begin(batch, data.decode())
             return
         connection.time = batch.time
-        if kind == HEARD:
-            connection.heard(int.from_bytes(data, "little"))
+        if kind == DELIVERED:
+            connection.mark_delivered(int.from_bytes(data, "little"))
             self._advance_check(batch.time)
         elif kind == frames.PORT and self._monitor is not None:
             since, node = self.opened[batch.connection]
             connection.monitored = self._monitor.connection(node, data, since)
         elif kind == frames.LOST:
-            self._lose(batch, data.decode())
+            self._stop_tracking_connection(batch, data.decode())
         elif kind == frames.CLOSED:
             self._open.pop(batch.connection).end()
 
@@ -240,14 +246,14 @@ class _Connections:
         session = Session(batch.connection, node, self.sampler or self.collected)
         self._open[batch.connection] = _Connection(session, self)
 
-    def _lose(self, batch: Batch, reason: str) -> None:
+    def _stop_tracking_connection(self, batch: Batch, reason: str) -> None:
         connection = self._open.pop(batch.connection)
         connection.end()
         if not connection.conversation.replicates:
             self.lost[reason] += 1
             self.until = batch.time if self.until is None else self.until
 
-    def cut(self, time: int) -> None:
+    def truncate_at(self, time: int) -> None:
         """Truncate the recording at `time`."""
         self.is_cut = time
         self.until = time if self.until is None else self.until
@@ -267,7 +273,7 @@ def operations(
     primaries: Primaries = (),
     said: Sequence[NodeRole] = (),
     whole: bool = False,
-    last: Last = nothing_last,
+    last: Last = no_final_read,
     most_bytes: int = MAX_BYTES,
     monitor: Callable[[], Monitor | None] = lambda: None,
     check: StreamingCheck | None = None,
@@ -293,8 +299,8 @@ def operations(
     Raises `HistoryError` if the file cannot be read or written.
     """
 
-    def read(check: StreamingCheck | None) -> _Connections:
-        connections = _Connections(server, monitor(), check, commands)
+    def read(check: StreamingCheck | None) -> _RecordingReader:
+        connections = _RecordingReader(server, monitor(), check, commands)
         connections.read(path, most_bytes)
         return read(None) if connections.must_restart else connections
 
@@ -309,17 +315,19 @@ def operations(
             connections = read(None if connections.must_restart else check)
             connections.end()
     collected, sampler = connections.collected, connections.sampler
-    recorded = grouped(collected)
+    recorded = group_by_keys(collected)
     if connections.until is not None:
-        recorded = _before(recorded, connections.until)
-    find_replicas(recorded, connections.opened, primaries, said, since, collected.needs_primary)
-    values = Values(path, looked_into(collected.keys, recorded), whole=whole)
-    scripts_wrote_anywhere = not _written(collected).isdisjoint(collected.anys())
+        recorded = _truncate_operations(recorded, connections.until)
+    mark_replica_reads(
+        recorded, connections.opened, primaries, said, since, collected.needs_primary
+    )
+    full_groups = groups_needing_full_values(collected.keys, recorded)
+    values = LongValueResolver(path, full_groups, whole=whole)
+    sampled = sampler.sampled if sampler else ()
+    scripts_wrote_anywhere = not _written_keys(collected).isdisjoint(collected.pseudo_key_numbers())
     return Recording(
-        Operations(
-            recorded, collected.keys, values, since, ahead_ms, sampler.sampled if sampler else ()
-        ),
-        _seen(connections, collected),
+        Operations(recorded, collected.keys, values, since, ahead_ms, sampled),
+        _traffic_summary(connections, collected),
         connections.executed,
         connections.unanswered,
         None if scripts_wrote_anywhere else collected.keys.names,
@@ -328,29 +336,32 @@ def operations(
     )
 
 
-def _written(collected: Collected) -> set[int]:
+def _written_keys(collected: OperationCollector) -> set[int]:
     return {key for op in collected.operations if op.writes for key in op.keys}
 
 
-def _append_final_read(path: Path, connections: _Connections, last: Last) -> None:
+def _append_final_read(path: Path, connections: _RecordingReader, last: Last) -> None:
     collected = connections.collected
-    names = [collected.keys.names[key] for key in sorted(_written(collected) - collected.anys())]
+    names = [
+        collected.keys.names[key]
+        for key in sorted(_written_keys(collected) - collected.pseudo_key_numbers())
+    ]
     if connections.sampler is not None:
         connections.sampler.check.in_final_read = True
         names = list(dict.fromkeys([*names, *connections.sampler.check.written()]))
-    names += [(database, ANY) for database in collected.scripted()]
+    names += [(database, ANY) for database in collected.databases_with_unnamed_keys()]
     if collected.asked["FUNCTION"]:
         names.append((0, FUNCTIONS))
     try:
         with path.open("ab") as file:
             for batch in last(names, max(connections.opened, default=0) + 1):
                 frames.write_batch(file, batch)
-                connections.take(batch)
+                connections.process_batch(batch)
     except OSError as e:
         raise HistoryError(f"cannot write {path}: {e.strerror or e}") from e
 
 
-def _before(recorded: list[Performed], time: int) -> list[Performed]:
+def _truncate_operations(recorded: list[RecordedOperation], time: int) -> list[RecordedOperation]:
     """Return the operations invoked before `time`, and discard the replies after it.
 
     Later replies may reflect writes that were not recorded.
@@ -361,7 +372,7 @@ def _before(recorded: list[Performed], time: int) -> list[Performed]:
     return [op for op in recorded if op.called < time]
 
 
-def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
+def _traffic_summary(connections: _RecordingReader, collected: OperationCollector) -> TrafficSeen:
     writers: set[int] = set()
     written: set[int] = set()
     unknown: dict[str, set[int]] = {}
@@ -382,9 +393,12 @@ def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
         commands=connections.commands,
         idle=len(connections.opened) - len(writers),
         asked=dict(collected.asked.most_common()),
-        written=len(written - collected.anys()) + (verified.keys if verified else 0),
+        written=len(written - collected.pseudo_key_numbers()) + (verified.keys if verified else 0),
         verified=verified,
-        unknown={name: len(unknown[name]) for name in sorted(unknown)[:NAMED]},
+        unknown={name: len(unknown[name]) for name in sorted(unknown)[:MAX_SUMMARY_ITEMS]},
         scripts=dict(collected.scripts.texts),
-        lost={reason[:LONG]: count for reason, count in connections.lost.most_common(NAMED)},
+        lost={
+            reason[:MAX_REASON_CHARS]: count
+            for reason, count in connections.lost.most_common(MAX_SUMMARY_ITEMS)
+        },
     )

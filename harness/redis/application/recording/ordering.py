@@ -16,9 +16,18 @@ from msgspec.structs import replace
 
 from harness.history.application_events import VERIFIED
 from harness.history.operations import Op
-from harness.redis.application.recording.keys import Keys
-from harness.redis.application.recording.performed import ANY, Collected, Performed, Sweep
-from harness.redis.application.recording.values import Values, has_long, takes_whole
+from harness.redis.application.recording.collector import (
+    ANY,
+    DatabaseWideOp,
+    OperationCollector,
+    RecordedOperation,
+)
+from harness.redis.application.recording.keys import KeyRegistry
+from harness.redis.application.recording.values import (
+    LongValueResolver,
+    has_long_args,
+    treats_values_as_opaque,
+)
 
 # FLUSHALL as one operation would join all keys of a recording into one group, which no search could
 # check. So each group gets an operation of its own. That checks slightly less: not that all keys
@@ -27,23 +36,29 @@ from harness.redis.application.recording.values import Values, has_long, takes_w
 # was.
 
 
-def looked_into(keys: Keys, recorded: Collection[Performed]) -> dict[int, bool]:
+def groups_needing_full_values(
+    keys: KeyRegistry, recorded: Collection[RecordedOperation]
+) -> dict[int, bool]:
     """Return, for each key group with long arguments, whether a command inspects their content.
 
     If so, digests cannot stand in for the group's long values.
     """
-    is_inspected = {keys.first(op.keys[0]): False for op in recorded if has_long(op.words)}
+    is_inspected = {keys.first(op.keys[0]): False for op in recorded if has_long_args(op.words)}
     if is_inspected:
         for op in recorded:
             group = keys.first(op.keys[0])
-            if is_inspected.get(group) is False and op.type != "fail" and not takes_whole(op.words):
+            if (
+                is_inspected.get(group) is False
+                and op.type != "fail"
+                and not treats_values_as_opaque(op.words)
+            ):
                 is_inspected[group] = True
     return is_inspected
 
 
-def grouped(collected: Collected) -> list[Performed]:
+def group_by_keys(collected: OperationCollector) -> list[RecordedOperation]:
     """Find the groups of keys, and return the operations on them."""
-    collected.clear_up()
+    collected.resolve_unknown_commands()
     keys = collected.keys
     recorded = [op for op in collected.operations if op.keys]
     for op in recorded:
@@ -52,32 +67,34 @@ def grouped(collected: Collected) -> list[Performed]:
     # Database-wide operations go first, so that a flush in a transaction sorts before the
     # transaction's commands.
     if collected.sweeps:
-        recorded = [*_swept(collected, recorded), *recorded]
+        recorded = [*_copy_database_wide_ops(collected, recorded), *recorded]
     return recorded
 
 
-def _swept(collected: Collected, recorded: Sequence[Performed]) -> Iterator[Performed]:
+def _copy_database_wide_ops(
+    collected: OperationCollector, recorded: Sequence[RecordedOperation]
+) -> Iterator[RecordedOperation]:
     """Yield a copy of each database-wide operation for each key group that it affects."""
     keys = collected.keys
     members: dict[int, list[int]] = {}
     for key in range(len(keys.names)):
         members.setdefault(keys.first(key), []).append(key)
-    sweeps_by_database: dict[int, _Sweeps] = {}
+    sweeps_by_database: dict[int, _DatabaseWideOps] = {}
     sweep_indices: dict[int, set[int]] = {group: set() for group in members}
     for group in members:
         database = keys.names[group][0]
         if database not in sweeps_by_database:
-            sweeps_by_database[database] = _Sweeps(collected.sweeps, database)
+            sweeps_by_database[database] = _DatabaseWideOps(collected.sweeps, database)
     for op in recorded:
         group = keys.first(op.keys[0])
-        sweep_indices[group].update(sweeps_by_database[keys.names[group][0]].beside(op))
+        sweep_indices[group].update(sweeps_by_database[keys.names[group][0]].indices_around(op))
     for group, numbers in sweep_indices.items():
         sweeps = sweeps_by_database[keys.names[group][0]]
         for sweep in (*(sweeps.certain[n] for n in sorted(numbers)), *sweeps.late):
             yield replace(sweep, keys=tuple(members[group]))
 
 
-class _Sweeps:
+class _DatabaseWideOps:
     """The operations that affect all keys of one database.
 
     Attributes:
@@ -85,14 +102,14 @@ class _Sweeps:
         late: The operations of unknown outcome, which may take effect at any later time.
     """
 
-    def __init__(self, sweeps: Iterable[Sweep], database: int) -> None:
+    def __init__(self, sweeps: Iterable[DatabaseWideOp], database: int) -> None:
         applicable = [s.done for s in sweeps if s.databases is None or database in s.databases]
         self.certain = sorted((s for s in applicable if s.type == "ok"), key=lambda op: op.called)
         self.late = [s for s in applicable if s.type == "info"]
         self._calls = [sweep.called for sweep in self.certain]
         self._ends = list(accumulate((sweep.returned for sweep in self.certain), max))
 
-    def beside(self, recorded: Performed) -> range:
+    def indices_around(self, recorded: RecordedOperation) -> range:
         """Return the indices in `certain` from just before an operation to just after it."""
         before = bisect_left(self._ends, recorded.called) - 1
         after = bisect_right(self._calls, recorded.returned)
@@ -107,9 +124,9 @@ class Operations:
 
     def __init__(
         self,
-        performed: list[Performed],
-        keys: Keys,
-        values: Values,
+        performed: list[RecordedOperation],
+        keys: KeyRegistry,
+        values: LongValueResolver,
         since: Callable[[int], int],
         ahead_ms: float,
         verified: Container[int] = (),
@@ -125,59 +142,61 @@ class Operations:
         self._ahead_ms = ahead_ms
 
     def __iter__(self) -> Iterator[Op]:
-        completions: list[tuple[int, int, Performed, Op]] = []
-        lanes = _Lanes()
+        completions: list[tuple[int, int, RecordedOperation, Op]] = []
+        lanes = _ProcessNumberPool()
         for number, recorded in enumerate(self._performed):
             while completions and completions[0][0] < recorded.called:
-                yield self._ended(*heapq.heappop(completions)[2:], lanes)
-            invoke = self._invoked(recorded, lanes.taken(recorded.connection))
+                yield self._completion(*heapq.heappop(completions)[2:], lanes)
+            invoke = self._invocation(recorded, lanes.acquire(recorded.connection))
             heapq.heappush(completions, (recorded.returned, number, recorded, invoke))
             yield invoke
         while completions:
-            yield self._ended(*heapq.heappop(completions)[2:], lanes)
+            yield self._completion(*heapq.heappop(completions)[2:], lanes)
 
-    def _invoked(self, recorded: Performed, process: int) -> Op:
+    def _invocation(self, recorded: RecordedOperation, process: int) -> Op:
         keys = self._keys
         changed = None
         if recorded.f == "other":
-            changed = tuple(keys.word(key) for key in recorded.keys if keys.names[key][1] != ANY)
+            changed = tuple(
+                keys.as_argument(key) for key in recorded.keys if keys.names[key][1] != ANY
+            )
         group = keys.first(recorded.keys[0])
-        args = self._values.filled(recorded.words, group, changed=changed is not None)
-        value = [self._groups[group], [args, changed, self._ms(recorded.called), None]]
+        args = self._values.resolve_args(recorded.words, group, changed=changed is not None)
+        value = [self._groups[group], [args, changed, self._server_time_ms(recorded.called), None]]
         # A replica read names its node in the invocation.
-        node = recorded.node if self._by_replica(recorded) else None
+        node = recorded.node if self._is_replica_read(recorded) else None
         return Op(0, self._since(recorded.called), "invoke", process, recorded.f, value, node=node)
 
-    def _ended(self, recorded: Performed, invoke: Op, lanes: _Lanes) -> Op:
+    def _completion(self, recorded: RecordedOperation, invoke: Op, lanes: _ProcessNumberPool) -> Op:
         assert isinstance(invoke.process, int)
         value: Any = invoke.value
         if recorded.type == "ok":
             group, (args, changed, called, _) = value
             reply = changed if recorded.f == "other" else recorded.reply
-            value = [group, [args, reply, called, self._ms(recorded.returned) + 1]]
+            value = [group, [args, reply, called, self._server_time_ms(recorded.returned) + 1]]
         if recorded.type != "info":
-            lanes.free(recorded.connection, invoke.process)
+            lanes.release(recorded.connection, invoke.process)
         return Op(
             0, self._since(recorded.returned), recorded.type, invoke.process, recorded.f,
             value, recorded.error,
-            recorded.node, "replica" if self._by_replica(recorded) else None,
+            recorded.node, "replica" if self._is_replica_read(recorded) else None,
             how=VERIFIED if recorded.at in self._verified
             else None if recorded.heard else "unheard",
         )  # fmt: skip
 
-    def _by_replica(self, recorded: Performed) -> bool:
+    def _is_replica_read(self, recorded: RecordedOperation) -> bool:
         """Return whether to mark an operation as a replica read, which may be stale.
 
         A read that the streaming check verified is linearizable, so it is never marked.
         """
         return recorded.by_replica and recorded.at not in self._verified
 
-    def _ms(self, time: int) -> int:
+    def _server_time_ms(self, time: int) -> int:
         """Return the server's time, in Unix milliseconds."""
         return int(time / 1e6 + self._ahead_ms)
 
 
-class _Lanes:
+class _ProcessNumberPool:
     """Assigns process numbers, from which the connection number can be recovered.
 
     The operations of one process must not overlap, so a connection needs one process for each
@@ -188,12 +207,12 @@ class _Lanes:
         self._free: dict[int, list[int]] = {}
         self._used: Counter[int] = Counter()  # by connection
 
-    def taken(self, connection: int) -> int:
+    def acquire(self, connection: int) -> int:
         free = self._free.setdefault(connection, [])
         if free:
             return heapq.heappop(free)
         self._used[connection] += 1
         return connection + CONNECTIONS_MAX * (self._used[connection] - 1)
 
-    def free(self, connection: int, process: int) -> None:
+    def release(self, connection: int, process: int) -> None:
         heapq.heappush(self._free[connection], process)

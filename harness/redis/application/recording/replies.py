@@ -15,8 +15,8 @@ from harness.history.operations import wrong_reply
 from harness.redis.application.recording.server import Server
 from harness.redis.resp import decode
 
-LONG: Final = 500  # minimum bytes of a reply that is cached
-SHORT: Final = 40  # strings with fewer characters probably recur, and are interned
+MIN_CACHED_REPLY_BYTES: Final = 500  # minimum bytes of a reply that is cached
+MAX_INTERNED_CHARS: Final = 40  # strings with fewer characters probably recur, and are interned
 
 # Replies that differ between RESP3 and RESP2. `_BY_NAME`: a map becomes a list of pairs. `_PAIRED`:
 # a list of pairs becomes a flat list.
@@ -27,7 +27,7 @@ _PAIRED: Final = frozenset(
 )  # fmt: skip
 
 
-def shaped(name: bytes, reply: Any) -> Any:
+def to_resp2_shape(name: bytes, reply: Any) -> Any:
     """Return a reply in its RESP2 shape. `name` is the command name in upper case."""
     if type(reply) is not list or not reply:
         return reply
@@ -38,14 +38,16 @@ def shaped(name: bytes, reply: Any) -> Any:
     return reply
 
 
-def shared(reply: Any) -> Any:
+def intern_strings(reply: Any) -> Any:
     """Intern the short strings of a reply: successive reads of a list repeat most elements."""
     if type(reply) not in (list, tuple):
         return reply
-    return type(reply)([intern(t) if type(t) is str and len(t) < SHORT else t for t in reply])
+    return type(reply)(
+        [intern(t) if type(t) is str and len(t) < MAX_INTERNED_CHARS else t for t in reply]
+    )
 
 
-class Replies:
+class ReplyConverter:
     """Converts raw replies to their stored form, and caches the long replies."""
 
     def __init__(self, server: Server) -> None:
@@ -54,11 +56,13 @@ class Replies:
 
     def of(self, f: str, args: Sequence[Any], name: bytes, data: bytes) -> Any:
         """Convert the reply to a single command. `name` is the command name in upper case."""
-        if len(data) < LONG:
-            return self._server.reply_to(f, args, shaped(name, decode(data)))
+        if len(data) < MIN_CACHED_REPLY_BYTES:
+            return self._server.reply_to(f, args, to_resp2_shape(name, decode(data)))
         cached = self._long.get((data, args))
         if cached is None:
-            cached = shared(self._server.reply_to(f, args, shaped(name, decode(data))))
+            cached = intern_strings(
+                self._server.reply_to(f, args, to_resp2_shape(name, decode(data)))
+            )
             self._long[data, args] = cached
         return cached
 
@@ -67,34 +71,34 @@ class Replies:
 # proxy that mixes up the replies to a pipeline, may send any other shape. That is an incorrect
 # reply, whatever the keys hold.
 
-SHOWN: Final = 60  # maximum bytes of an incorrect reply in the error message
+MAX_QUOTED_REPLY_BYTES: Final = 60  # maximum bytes of an incorrect reply in the error message
 
 
 def _is_number(reply: Any) -> bool:
     return type(reply) is int
 
 
-def _are_names(reply: Any) -> bool:
+def _is_key_list(reply: Any) -> bool:
     return type(reply) is list and all(type(name) is bytes for name in reply)
 
 
-def _is_step(reply: Any) -> bool:
+def _is_scan_reply(reply: Any) -> bool:
     """Return whether a reply has the shape of a SCAN reply: a cursor and key names."""
     is_pair = type(reply) is list and len(reply) == 2
-    return is_pair and type(reply[0]) is bytes and _are_names(reply[1])
+    return is_pair and type(reply[0]) is bytes and _is_key_list(reply[1])
 
 
 _SHAPES: Final[Mapping[bytes, Callable[[Any], bool]]] = {
     b"DBSIZE": _is_number,
     b"EXEC": lambda reply: reply is None or type(reply) is list,
-    b"KEYS": _are_names,
+    b"KEYS": _is_key_list,
     b"RANDOMKEY": lambda reply: reply is None or type(reply) is bytes,
-    b"SCAN": _is_step,
+    b"SCAN": _is_scan_reply,
     b"WAIT": _is_number,
 }
 
 
-def misshapen(name: bytes, reply: Any, data: bytes) -> str | None:
+def reply_shape_error(name: bytes, reply: Any, data: bytes) -> str | None:
     """Return an error message if a reply has a shape that its command never returns, else None.
 
     Args:
@@ -104,7 +108,7 @@ def misshapen(name: bytes, reply: Any, data: bytes) -> str | None:
     """
     if _SHAPES[name](reply):
         return None
-    excerpt = " ".join(data[:SHOWN].decode("ascii", "backslashreplace").split())
+    excerpt = " ".join(data[:MAX_QUOTED_REPLY_BYTES].decode("ascii", "backslashreplace").split())
     return wrong_reply(f"{name.decode()} returned {excerpt}")
 
 

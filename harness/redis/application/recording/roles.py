@@ -17,14 +17,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from harness.history.events import NodeRole
-from harness.redis.application.recording.performed import Performed
+from harness.redis.application.recording.collector import RecordedOperation
 
 MARGIN_NS: Final = 1_000_000_000  # time within which everyone is assumed to notice a failover
 # Changes of primary: (history time in ns, shard, new primary).
 Primaries = Sequence[tuple[int, str, str | None]]
 
 
-class Terms:
+class PrimaryTerms:
     """The intervals in which each node was certainly the primary of a shard.
 
     The harness observes a new primary only after its promotion. The end of the previous term is
@@ -54,7 +54,7 @@ class Terms:
         """Return whether a node was certainly a primary throughout an interval."""
         return any(since <= begin and end <= until for since, until in self._terms.get(node, ()))
 
-    def may_have(self, node: str, begin: int, end: int) -> bool:
+    def may_have_been_primary(self, node: str, begin: int, end: int) -> bool:
         """Return whether a node may have been a primary at any time in an interval."""
         return not self._terms or any(
             since - MARGIN_NS <= end and begin <= until + 2 * MARGIN_NS
@@ -87,13 +87,13 @@ class _ReportedRoles:
         return all(report.role != "primary" for report in reports[max(first, 0) : last + 1])
 
 
-def find_replicas(
-    performed: Sequence[Performed],
+def mark_replica_reads(
+    performed: Sequence[RecordedOperation],
     opened: Mapping[int, tuple[int, str]],
     primaries: Primaries,
     said: Sequence[NodeRole],
     since: Callable[[int], int],
-    refused: Callable[[Performed], bool],
+    refused: Callable[[RecordedOperation], bool],
 ) -> None:
     """Set `by_replica` on the operations that count as replica reads.
 
@@ -105,7 +105,7 @@ def find_replicas(
         since: Converts a time of the recorder's clock to history time.
         refused: Returns whether a replica would have refused an operation, regardless of its data.
     """
-    terms = Terms(primaries, _written(performed, since))
+    terms = PrimaryTerms(primaries, _write_times_by_node(performed, since))
     reported = _ReportedRoles(said)
     writers = {
         op.connection for op in performed if op.needs_primary and op.writes and op.type == "ok"
@@ -134,7 +134,7 @@ def find_replicas(
         if not op.writes:
             op.by_replica = True
         elif not refused(op):
-            if terms.may_have(op.node, called, returned) or not reported.was_replica(
+            if terms.may_have_been_primary(op.node, called, returned) or not reported.was_replica(
                 op.node, called, returned
             ):
                 op.f = "other"  # a script may have written on a primary, or read stale data
@@ -162,8 +162,8 @@ def _stayed_primary(
     return last >= 0 and all(report.role == "primary" for report in node_reports[last:])
 
 
-def _written(
-    operations: Sequence[Performed], to_history_time: Callable[[int], int]
+def _write_times_by_node(
+    operations: Sequence[RecordedOperation], to_history_time: Callable[[int], int]
 ) -> Mapping[str, Sequence[int]]:
     """Return, by node, the sorted times of accepted writes that a replica would refuse."""
     write_times: dict[str, list[int]] = {}

@@ -11,9 +11,9 @@ from collections.abc import Collection, Sequence
 from typing import Final, Protocol
 
 from harness.history.application_events import Verified
-from harness.redis.application.recording.conversations import Exchange
-from harness.redis.application.recording.performed import Collected
-from harness.redis.application.recording.sessions import Sent, Session, Watch
+from harness.redis.application.recording.collector import OperationCollector
+from harness.redis.application.recording.reply_matching import Exchange
+from harness.redis.application.recording.sessions import SentCommand, Session, Watch
 
 SAMPLE_SIZE: Final = 2_000
 # The sample includes operations that take this long or follow a gap this long, so that outages
@@ -42,7 +42,13 @@ class StreamingCheck(Protocol):
     def command(self, session: Session, exchange: Exchange, /) -> str | None: ...
 
     def transaction(
-        self, session: Session, exchange: Exchange, commands: Sequence[Sent], /, *, watched: bool
+        self,
+        session: Session,
+        exchange: Exchange,
+        commands: Sequence[SentCommand],
+        /,
+        *,
+        watched: bool,
     ) -> str | None: ...
 
     def reject(self, database: int, keys: Collection[bytes]) -> None:
@@ -77,7 +83,7 @@ class Sampler:
         sampled: The file positions of the verified operations that were passed on.
     """
 
-    def __init__(self, check: StreamingCheck, collected: Collected, commands: int) -> None:
+    def __init__(self, check: StreamingCheck, collected: OperationCollector, commands: int) -> None:
         """`commands`: the approximate size of the recording."""
         self.check = check
         self.sampled: set[int] = set()
@@ -93,7 +99,7 @@ class Sampler:
 
     def command(self, session: Session, exchange: Exchange, /) -> None:
         kind = self.check.command(session, exchange)
-        if self._keeps(kind, session, exchange):
+        if self._should_keep(kind, session, exchange):
             self._collected.command(session, exchange)
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
@@ -101,14 +107,14 @@ class Sampler:
         return self._collected.watch(session, exchange)
 
     def transaction(
-        self, session: Session, exchange: Exchange, commands: Sequence[Sent],
+        self, session: Session, exchange: Exchange, commands: Sequence[SentCommand],
         watches: Sequence[Watch], /,
     ) -> None:  # fmt: skip
         kind = self.check.transaction(session, exchange, commands, watched=bool(watches))
-        if self._keeps(kind, session, exchange):
+        if self._should_keep(kind, session, exchange):
             self._collected.transaction(session, exchange, commands, watches)
 
-    def _keeps(self, kind: str | None, session: Session, exchange: Exchange) -> bool:
+    def _should_keep(self, kind: str | None, session: Session, exchange: Exchange) -> bool:
         if kind is None:
             if exchange.reply is None or exchange.reply[0] in b"-!":
                 self._writing.discard(session.number)

@@ -13,8 +13,8 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from harness.history.script_events import ScriptCall, call_number, encoded_call
-from harness.redis.application.recording.conversations import Trace
-from harness.redis.application.recording.values import word_of
+from harness.redis.application.recording.reply_matching import Trace
+from harness.redis.application.recording.values import to_history_arg
 from harness.redis.resp import Command
 
 # Changes to function libraries are operations: `FUNCTION LOAD name sha`, `FUNCTION DELETE name`,
@@ -25,7 +25,7 @@ LISTING: Final = (b"FUNCTION", b"LIST", b"WITHCODE")
 _NAME: Final = re.compile(rb"#![^\n]*?\sname=(\w+)\s", re.IGNORECASE)
 
 
-class Period(NamedTuple):
+class InFlightPeriod(NamedTuple):
     """When a command was in flight on a node. `returned` is infinite if it got no reply."""
 
     node: str
@@ -33,25 +33,25 @@ class Period(NamedTuple):
     returned: float
 
 
-class Load(NamedTuple):
+class LibraryLoad(NamedTuple):
     """A command that may have defined functions. None stands for unknown code or functions."""
 
-    period: Period
+    period: InFlightPeriod
     sha: str | None
     functions: Container[bytes] | None
 
 
-def change_of(args: Command) -> tuple[Any, ...] | None:
+def library_change(args: Command) -> tuple[Any, ...] | None:
     """Return a command that changes libraries as an operation; None if it cannot be modelled."""
     action = args[1].upper()
     if action == b"LOAD" and (name := _NAME.match(args[-1])):
-        return "FUNCTION", "LOAD", word_of(name[1]), _sha(args[-1])
+        return "FUNCTION", "LOAD", to_history_arg(name[1]), _sha(args[-1])
     if action == b"DELETE" and len(args) == 3:
-        return "FUNCTION", "DELETE", word_of(args[2])
+        return "FUNCTION", "DELETE", to_history_arg(args[2])
     return ("FUNCTION", "FLUSH") if action == b"FLUSH" else None
 
 
-def listed(reply: Any) -> tuple[str, ...] | None:
+def parse_function_list(reply: Any) -> tuple[str, ...] | None:
     """Return the names and SHA-1s in a reply to FUNCTION LIST WITHCODE; None for another reply."""
     if type(reply) is not list:
         return None
@@ -65,7 +65,7 @@ def listed(reply: Any) -> tuple[str, ...] | None:
     return tuple(text for pair in sorted(pairs) for text in pair)
 
 
-def library_of(function: bytes, call: Period, loads: list[Load]) -> str | None:
+def library_of(function: bytes, call: InFlightPeriod, loads: list[LibraryLoad]) -> str | None:
     """Return the SHA-1 of the library whose function a call ran; None if that is not certain."""
     candidates = [
         load
@@ -101,7 +101,7 @@ _QUOTED: Final = re.compile(r"""['"\[](\w+)['"\]]""")
 _CALL: Final = re.compile(r"""call\s*\(\s*[^'"\s]""")  # a call with a computed command name
 
 
-class Scripts:
+class ScriptRegistry:
     """The scripts and function libraries of all connections.
 
     Attributes:
@@ -111,10 +111,10 @@ class Scripts:
 
     def __init__(self) -> None:
         self.used: set[str] = set()
-        self.loads: list[Load] = []
+        self.loads: list[LibraryLoad] = []
         self._calls: list[ScriptCall] = []
         self._numbers: dict[tuple[tuple[bytes, ...], ...], int] = {}  # call numbers, by trace
-        self._function_calls: list[tuple[ScriptCall, bytes, Period]] = []
+        self._function_calls: list[tuple[ScriptCall, bytes, InFlightPeriod]] = []
         self._texts: dict[str, str] = {}
         self._shas: dict[bytes, str] = {}
         # By SHA-1: the quoted words in the source, and whether it computes command names.
@@ -137,7 +137,7 @@ class Scripts:
             self._calls.append(_call(trace))
         return number
 
-    def function_call(self, name: bytes, period: Period, trace: Trace | None) -> int:
+    def function_call(self, name: bytes, period: InFlightPeriod, trace: Trace | None) -> int:
         """Note a call of a function; return its number."""
         self._calls.append(_call(trace))
         self._function_calls.append((self._calls[-1], name, period))
@@ -169,7 +169,7 @@ class Scripts:
             shas = {load.sha for load in self.loads}
         return [self._texts[sha].encode() for sha in shas if sha in self._texts]
 
-    def leaves(self, command: Sequence[Any]) -> frozenset[str] | None:
+    def cross_database_commands(self, command: Sequence[Any]) -> frozenset[str] | None:
         """Return the commands by which an untraced call may use other databases than its own; None
         if its text was not recorded."""
         number = call_number(command)
@@ -178,10 +178,10 @@ class Scripts:
         if sha is None or text is None:
             return None
         if sha not in self._named:
-            self._named[sha] = _lowered(_QUOTED.findall(text)), bool(_CALL.search(text))
+            self._named[sha] = _lowercase_set(_QUOTED.findall(text)), bool(_CALL.search(text))
         words, computes_command_names = self._named[sha]
         if computes_command_names:
-            words |= _lowered(word for word in command[2:] if type(word) is str)
+            words |= _lowercase_set(word for word in command[2:] if type(word) is str)
         return words & _ELSEWHERE | (_COPIED if words >= _COPIED else frozenset())
 
     @property
@@ -194,8 +194,8 @@ class Scripts:
 
 
 def _call(trace: Trace | None) -> ScriptCall:
-    return ScriptCall(None if trace is None else [[*map(word_of, each)] for each in trace])
+    return ScriptCall(None if trace is None else [[*map(to_history_arg, each)] for each in trace])
 
 
-def _lowered(words: Iterable[str]) -> frozenset[str]:
+def _lowercase_set(words: Iterable[str]) -> frozenset[str]:
     return frozenset(word.lower() for word in words)

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 class Server(Protocol):
     """A model of a server's commands. `words` are arguments as histories store them."""
 
-    def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
+    def key_access_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, the keys that it names); None if the server has no
         such command."""
         ...

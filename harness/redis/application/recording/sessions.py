@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from harness.redis.application.recording.conversations import Exchange
+from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.resp import Command, decode
 
 
-class Sent(NamedTuple):
+class SentCommand(NamedTuple):
     """A command, the database that it was sent to, and the file offset of its frame (`at`)."""
 
     database: int
@@ -39,7 +39,7 @@ class Listener(Protocol):
         self,
         session: Session,
         exchange: Exchange,
-        commands: Sequence[Sent],
+        commands: Sequence[SentCommand],
         watches: Sequence[Watch],
         /,
     ) -> None:
@@ -64,7 +64,7 @@ class Session:
         self.readonly = False
         self._watches: list[Watch] = []
         # The commands queued since MULTI; None outside a transaction.
-        self._queue: list[Sent] | None = None
+        self._queue: list[SentCommand] | None = None
         self._queued_change = False  # a queued command, such as SELECT, changes the session
         self._listener = listener
 
@@ -72,7 +72,7 @@ class Session:
     def in_transaction(self) -> bool:
         return self._queue is not None
 
-    def take(self, exchange: Exchange) -> None:
+    def process_exchange(self, exchange: Exchange) -> None:
         """Process an exchange.
 
         A command without a reply is assumed to have been executed, so that later commands can be
@@ -83,9 +83,9 @@ class Session:
             return
         name, reply = exchange.name, exchange.reply
         failed = reply is not None and reply[0] in b"-!"
-        if self._queue is not None and name not in _AT_ONCE:
+        if self._queue is not None and name not in _NEVER_QUEUED:
             if not failed:
-                self._queue.append(Sent(self.database, exchange.words, exchange.at))
+                self._queue.append(SentCommand(self.database, exchange.words, exchange.at))
                 self._queued_change = self._queued_change or name in _CHANGES
             return
         change = _CHANGES.get(name)
@@ -107,7 +107,7 @@ class Session:
             queue = self._apply_queued(queue, exchange.reply)
         self._listener.transaction(self, exchange, queue, watches)
 
-    def _apply_queued(self, queue: Sequence[Sent], reply: bytes | None) -> list[Sent]:
+    def _apply_queued(self, queue: Sequence[SentCommand], reply: bytes | None) -> list[SentCommand]:
         """Apply the state changes that succeeded in a transaction, and return its commands, each in
         the database in which it ran."""
         results = [b"OK"] * len(queue) if reply is None else decode(reply)
@@ -148,7 +148,7 @@ def _is_well_formed(change: Exchange) -> bool:
 
 
 # Commands that are executed at once in a transaction, not queued.
-_AT_ONCE: Final = frozenset({b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"RESET", b"QUIT"})
+_NEVER_QUEUED: Final = frozenset({b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"RESET", b"QUIT"})
 _CHANGES: Final[dict[bytes, Callable[[Session, Command], None]]] = {
     b"MULTI": Session._multi,
     b"DISCARD": Session._discard,

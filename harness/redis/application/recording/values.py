@@ -18,7 +18,7 @@ import msgspec
 from harness.redis.application.recording.frames import data_at
 from harness.redis.resp import Command, unpack
 
-LONG: Final = 100  # maximum bytes of a value that stored replies show in full
+MAX_INLINE_VALUE_BYTES: Final = 100  # maximum bytes of a value that stored replies show in full
 _INTERNED: Final = 40  # arguments with fewer bytes probably recur, and are interned
 # Commands that treat values as opaque: they only store, return or compare them.
 _TAKING_WHOLE: Final = """
@@ -33,7 +33,7 @@ _TAKING_WHOLE: Final = """
 _WHOLE: Final = frozenset(_TAKING_WHOLE.split())
 
 
-class Long(msgspec.Struct, frozen=True, gc=False):
+class LongArgument(msgspec.Struct, frozen=True, gc=False):
     """A reference to a long argument in the recording file.
 
     Attributes:
@@ -47,7 +47,7 @@ class Long(msgspec.Struct, frozen=True, gc=False):
     index: int
 
 
-def word_of(content: bytes) -> Any:
+def to_history_arg(content: bytes) -> Any:
     """Return an argument as histories store it: UTF-8 text, or else a 1-tuple of Latin-1 text."""
     try:
         text = content.decode()
@@ -56,7 +56,7 @@ def word_of(content: bytes) -> Any:
     return sys.intern(text) if len(content) < _INTERNED else text
 
 
-def with_long(
+def reference_long_args(
     words: Command, at: int, keys: Container[bytes], shown: Callable[[bytes], str]
 ) -> tuple[Any, ...]:
     """Convert the arguments of a command, replacing long ones with `LongArgument` references.
@@ -69,7 +69,9 @@ def with_long(
     """
     return tuple(
         [
-            word_of(arg) if len(arg) <= LONG or arg in keys else Long(shown(arg), at, index)
+            to_history_arg(arg)
+            if len(arg) <= MAX_INLINE_VALUE_BYTES or arg in keys
+            else LongArgument(shown(arg), at, index)
             for index, arg in enumerate(words)
         ]
     )
@@ -80,16 +82,16 @@ def commands_in(args: Sequence[Any]) -> Sequence[Sequence[Any]]:
     return args[2] if args[0] == "EXEC" else (args,)
 
 
-def has_long(args: Sequence[Any]) -> bool:
-    return any(type(arg) is Long for command in commands_in(args) for arg in command)
+def has_long_args(args: Sequence[Any]) -> bool:
+    return any(type(arg) is LongArgument for command in commands_in(args) for arg in command)
 
 
-def takes_whole(args: Sequence[Any]) -> bool:
+def treats_values_as_opaque(args: Sequence[Any]) -> bool:
     """Return whether all commands of an operation treat values as opaque."""
     return all(command[0].upper() in _WHOLE for command in commands_in(args))
 
 
-class Values:
+class LongValueResolver:
     """Resolves `LongArgument` references to digests or to the full values.
 
     Args:
@@ -103,7 +105,7 @@ class Values:
         self._looked_into = looked_into
         self._whole = whole
 
-    def filled(self, words: tuple[Any, ...], group: int, *, changed: bool) -> tuple[Any, ...]:
+    def resolve_args(self, words: tuple[Any, ...], group: int, *, changed: bool) -> tuple[Any, ...]:
         """Return the arguments of an operation on a key group, with long arguments resolved.
 
         `changed` means that the model will not execute the operation, so digests are sufficient.
@@ -117,11 +119,13 @@ class Values:
         return self._command(words, whole=whole)
 
     def _command(self, args: tuple[Any, ...], *, whole: bool) -> tuple[Any, ...]:
-        frame_offsets = {arg.at for arg in args if type(arg) is Long}
+        frame_offsets = {arg.at for arg in args if type(arg) is LongArgument}
         if not frame_offsets:
             return args
         if not whole:
-            return tuple([arg.shown if type(arg) is Long else arg for arg in args])
+            return tuple([arg.shown if type(arg) is LongArgument else arg for arg in args])
         with self._path.open("rb") as file:
             raw_args = unpack(data_at(file, frame_offsets.pop()))
-        return tuple([word_of(raw_args[w.index]) if type(w) is Long else w for w in args])
+        return tuple(
+            [to_history_arg(raw_args[w.index]) if type(w) is LongArgument else w for w in args]
+        )

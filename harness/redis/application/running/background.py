@@ -44,7 +44,7 @@ async def report_progress(run: RunContext, env: ServesApplications, over: asynci
     while not over.is_set():
         await wait(PROGRESS_INTERVAL_S, over)
         counts = await env.heard()
-        active = ", ".join(ended.fault for ended in run.nemesis.healing())
+        active = ", ".join(ended.fault for ended in run.nemesis.faults_to_heal())
         run.emit(
             StatusUpdate(
                 f"{run.now() / 1e9:3.0f} s  {counts.commands} commands, {counts.writes} possible "

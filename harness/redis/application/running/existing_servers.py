@@ -8,22 +8,22 @@ from typing import Final
 import redis.exceptions as rx
 
 from harness.environments.protocol import CanStart, ServesApplications
-from harness.history.application_events import OthersSeen
+from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.events import Doubt
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import Recording
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
 from harness.redis.probes.bypass import BypassProbe
-from harness.redis.probes.existing_keys import Existing, add_existing
+from harness.redis.probes.existing_keys import ExistingKeys, collect_existing_keys
 from harness.redis.redirections import REDIRECTIONS
 from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
 
-ASK_S: Final = 2.0  # timeout for a server's reply
+REPLY_TIMEOUT_S: Final = 2.0  # timeout for a server's reply
 
 
-class Beside:
+class ForeignActivityTracker:
     """Tracks the data and writes on existing servers that are not the application's.
 
     Args:
@@ -32,7 +32,7 @@ class Beside:
         existing: The keys that existed before the application started; None if unknown.
     """
 
-    def __init__(self, run: RunContext, others: BypassProbe, existing: Existing | None) -> None:
+    def __init__(self, run: RunContext, others: BypassProbe, existing: ExistingKeys | None) -> None:
         self._run, self._others, self._existing = run, others, existing
 
     @property
@@ -55,10 +55,12 @@ class Beside:
                 found.setdefault(str(database), []).append(name)
         return found
 
-    async def others(self, recording: Recording, *, whole: bool) -> OthersSeen:
+    async def others(self, recording: Recording, *, whole: bool) -> UnrecordedTrafficSeen:
         """Return the activity of other clients. `whole`: the recording is complete."""
         if not whole:
-            return OthersSeen(untold="some of the application's traffic was not recorded")
+            return UnrecordedTrafficSeen(
+                untold="some of the application's traffic was not recorded"
+            )
         own = Counter({(node, b"DEL"): count for node, count in self._run.tried.items()})
         seen = await self._others.seen(
             recording.executed + own, recording.unanswered, recording.seen.scripts.values()
@@ -84,7 +86,9 @@ class Beside:
         return None
 
 
-async def beside(run: RunContext, env: ServesApplications) -> Beside | None:
+async def track_foreign_activity(
+    run: RunContext, env: ServesApplications
+) -> ForeignActivityTracker | None:
     """List the existing keys and start the bypass probe, before the application runs.
 
     Returns None if the run started the servers itself: they are empty and have no other clients.
@@ -93,19 +97,21 @@ async def beside(run: RunContext, env: ServesApplications) -> Beside | None:
         return None
 
     def open_to(node: str) -> RedisConnection:
-        return RedisConnection(env.control_address(node), credentials_of(run.target), ASK_S)
+        return RedisConnection(
+            env.control_address(node), credentials_of(run.target), REPLY_TIMEOUT_S
+        )
 
     others = BypassProbe(env.nodes, open_to, env.origins)
     await run.undo.enter_async_context(others.watched())
-    existing: Existing | None = {}
+    existing: ExistingKeys | None = {}
     for primary in run.target.topology().primaries:
         connection = open_to(primary)
         try:
             await connection.open()
-            if existing is not None and not await add_existing(connection, existing):
+            if existing is not None and not await collect_existing_keys(connection, existing):
                 existing = None
         except (ConnectFailed, rx.RedisError, OSError, WrongReply):
             existing = None
         finally:
             await connection.close()
-    return Beside(run, others, existing)
+    return ForeignActivityTracker(run, others, existing)

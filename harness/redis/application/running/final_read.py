@@ -13,9 +13,9 @@ from harness.errors import EnvironmentFailed
 from harness.history.events import Doubt, FinalBegan
 from harness.host import Address
 from harness.inputs.addresses import is_socket
+from harness.redis.application.recording.collector import ANY
 from harness.redis.application.recording.final_read import FUNCTIONS, Key, read_all
 from harness.redis.application.recording.frames import Batch
-from harness.redis.application.recording.performed import ANY
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import Credentials
 from harness.redis.resp import pack, read_reply
@@ -23,7 +23,7 @@ from harness.running.context import RunContext
 
 TIMEOUT_S: Final = 10.0
 # Reads are retried because a key may be temporarily unreadable, as while a server loads its data.
-TRIES: Final = 4
+MAX_READ_ATTEMPTS: Final = 4
 RETRY_DELAY_S: Final = 1.0
 
 
@@ -35,7 +35,7 @@ def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> It
     run.note(FinalBegan())
     numbers = itertools.count(number)
     unread = dict.fromkeys(written, "")
-    for attempt in range(TRIES):
+    for attempt in range(MAX_READ_ATTEMPTS):
         if attempt and unread:
             time.sleep(RETRY_DELAY_S)
         unread = yield from _read(run, list(unread), numbers)
@@ -54,10 +54,10 @@ def _read(
 ) -> Generator[Batch, None, dict[Key, str]]:
     """Read keys once and yield the frames; return the unread keys, each with the reason."""
     credentials = credentials_of(run.target)
-    by_node, unread = _by_node(run, keys_to_read)
+    by_node, unread = _group_keys_by_primary(run, keys_to_read)
     for node, keys in by_node.items():
         try:
-            with connected(run.env.control_address(node), credentials) as server:
+            with open_authenticated_socket(run.env.control_address(node), credentials) as server:
                 refused = yield from read_all(server, node, keys, next(numbers))
                 unread.update({key: f"{node} replied {error}" for key, error in refused.items()})
         except (OSError, EnvironmentFailed) as e:
@@ -67,7 +67,7 @@ def _read(
     return unread
 
 
-def _by_node(
+def _group_keys_by_primary(
     run: RunContext, keys: Sequence[Key]
 ) -> tuple[dict[str, dict[int, list[bytes]]], dict[Key, str]]:
     """Return the keys grouped by primary and database, and the keys that have no primary."""
@@ -89,7 +89,7 @@ def _by_node(
     return by_primary, unroutable
 
 
-def connected(address: Address, credentials: Credentials) -> socket.socket:
+def open_authenticated_socket(address: Address, credentials: Credentials) -> socket.socket:
     """Return an authenticated connection. Raises `OSError` or `EnvironmentFailed`."""
     if is_socket(address):
         server = socket.socket(socket.AF_UNIX)

@@ -16,7 +16,7 @@ from typing import Final
 from harness.environments.protocol import Heard, ServesApplications
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Doubt
-from harness.nemesis.schedule import planned
+from harness.nemesis.schedule import schedule_faults
 from harness.redis.application.running.background import inject, report_progress, wait
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
@@ -50,20 +50,20 @@ async def apply(run: RunContext) -> None:
         finally:
             run.note(application.ended())
         if not application.heard.writes:
-            run.note(Doubt(what=unheard(application.heard)))
+            run.note(Doubt(what=no_writes_reason(application.heard)))
 
 
 @contextlib.asynccontextmanager
-async def recorded_on_request(run: RunContext) -> AsyncIterator[None]:
+async def record_user_programs(run: RunContext) -> AsyncIterator[None]:
     """Record the programs that the user starts during the block, as with `harness up`."""
     env = environment_of(run)
     async with recorded(run, env):
         yield
         if not (counts := await env.heard()).writes:
-            run.note(Doubt(what=unheard(counts)))
+            run.note(Doubt(what=no_writes_reason(counts)))
 
 
-def unheard(heard: Heard) -> str:
+def no_writes_reason(heard: Heard) -> str:
     """Return the reason for an unknown verdict when no write was recorded."""
     if heard.commands:
         return f"the application sent {heard.commands} commands, but none of them was a write"
@@ -79,7 +79,7 @@ class _ApplicationRun:
     def __init__(self, run: RunContext, env: ServesApplications, program: Program) -> None:
         self._run, self._env, self._program = run, env, program
         self._codes: list[int] = []
-        self._said: list[str] = []  # output of the first failed run, or else of the last run
+        self._output_tail: list[str] = []  # output of the first failed run, or else of the last run
         self._stopped = False
         self._over = asyncio.Event()
         self.heard = Heard()
@@ -113,7 +113,7 @@ class _ApplicationRun:
         while True:
             code = await self._program.run()
             if not any(self._codes):
-                self._said = self._program.said()
+                self._output_tail = self._program.output_tail()
             self._codes.append(code)
             sent_no_commands = not (await self._env.heard()).commands
             if self._run.spec.repeat_s is None or sent_no_commands:
@@ -126,7 +126,7 @@ class _ApplicationRun:
         if self._over.is_set():
             return
         until.reschedule(asyncio.get_running_loop().time() + limit_s)
-        await inject(self._run, planned(self._run.parts.plan.faults), self._over)
+        await inject(self._run, schedule_faults(self._run.parts.plan.faults), self._over)
 
     def ended(self) -> ApplicationEnded:
         """Return the event that describes how the application ended."""
@@ -137,5 +137,5 @@ class _ApplicationRun:
             failed=len(failed),
             stopped=self._stopped,
             seconds=round(self._run.now() / 1e9, 1),
-            output=self._said or self._program.said(),
+            output=self._output_tail or self._program.output_tail(),
         )

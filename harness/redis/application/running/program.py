@@ -25,7 +25,7 @@ from harness.redis.application.running.variables import users_environment
 from harness.running.redaction import Redactor
 
 FLAG: Final = "--application"
-MOMENT_S: Final = 1.0  # between closing stdin and SIGTERM
+STDIN_CLOSE_GRACE_S: Final = 1.0  # between closing stdin and SIGTERM
 GRACE_S: Final = 5.0  # between SIGTERM and SIGKILL
 # limits of the output tail: lines, characters per line, bytes read
 LINES, LINE, READ = 8, 240, 1 << 16
@@ -37,7 +37,7 @@ _WIDTH: Final = {"COLUMNS": "200"}  # without a terminal, pytest would truncate 
 Guard = Callable[[int, bool], Awaitable[None]]
 
 
-def words_of(command: str, flag: str = FLAG) -> Sequence[str]:
+def split_command_line(command: str, flag: str = FLAG) -> Sequence[str]:
     """Split a command line into the program and its arguments.
 
     Raises `UsageError`, which names the option `flag`, if the command is empty or malformed.
@@ -51,12 +51,12 @@ def words_of(command: str, flag: str = FLAG) -> Sequence[str]:
     return argv
 
 
-def program_of(command: str, flag: str = FLAG) -> str:
+def find_executable(command: str, flag: str = FLAG) -> str:
     """Return the path of a command's executable.
 
     Raises `UsageError`, which names the option `flag`, if it is not found.
     """
-    name = words_of(command, flag)[0]
+    name = split_command_line(command, flag)[0]
     found = shutil.which(name)
     if found is None:
         raise UsageError(
@@ -89,7 +89,7 @@ class Program:
         guard: Guard,
         flag: str = FLAG,
     ) -> None:
-        self._argv = [program_of(command, flag), *words_of(command, flag)[1:]]
+        self._argv = [find_executable(command, flag), *split_command_line(command, flag)[1:]]
         self._file, self._guard, self._flag = log, guard, flag
         self._env = {**_WIDTH, **users_environment(), **variables}
         self.hide = Redactor(variables.get("REDIS_PASSWORD"))
@@ -119,7 +119,7 @@ class Program:
                 await self._guard(process.pid, True)
                 yield process
             finally:
-                await _end(process)
+                await _terminate(process)
                 await self._guard(process.pid, False)
 
     def log(self, line: bytes) -> None:
@@ -127,7 +127,7 @@ class Program:
         with self._file.open("ab") as log:
             log.write(self.hide(line))
 
-    def said(self) -> list[str]:
+    def output_tail(self) -> list[str]:
         """Return the last lines of the program's log, without colour codes."""
         with contextlib.suppress(OSError), self._file.open("rb") as log:
             log.seek(max(0, log.seek(0, os.SEEK_END) - READ))
@@ -137,11 +137,11 @@ class Program:
         return []
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _terminate(process: asyncio.subprocess.Process) -> None:
     """Terminate a process if it is still running, and always kill its process group."""
     if process.stdin is not None:
         process.stdin.close()
-        await _wait(process, MOMENT_S)
+        await _wait(process, STDIN_CLOSE_GRACE_S)
     if process.returncode is None:
         _signal(process.pid, signal.SIGTERM)
         await _wait(process, GRACE_S)

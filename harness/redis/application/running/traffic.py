@@ -25,16 +25,24 @@ from harness.history import events
 from harness.history.events import Doubt
 from harness.history.operations import Op
 from harness.redis.application.checking.streaming import StreamingVerifier
-from harness.redis.application.recording.operations import Last, Recording, nothing_last, operations
-from harness.redis.application.running.existing_servers import Beside, beside
+from harness.redis.application.recording.operations import (
+    Last,
+    Recording,
+    no_final_read,
+    operations,
+)
+from harness.redis.application.running.existing_servers import (
+    ForeignActivityTracker,
+    track_foreign_activity,
+)
 from harness.redis.application.running.final_read import read_final_state
-from harness.redis.application.running.observer import Observer, observing
-from harness.redis.application.running.variables import has_one_address
+from harness.redis.application.running.monitor_observer import MonitorObserver, observe_nodes
+from harness.redis.application.running.variables import needs_fixed_address
 from harness.redis.client import RedisConnection, replies
 from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
 from harness.running.healing import heal
-from harness.running.record import begin_time
+from harness.running.record import start_history_clock
 from harness.running.resolving import model_of_commands
 from harness.spec import Spec
 
@@ -55,19 +63,19 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     after an error or cancellation.
     """
     run.owns_keys = False
-    begin_time(run)
+    start_history_clock(run)
     await run.probes.watch_clocks()
     ahead_ms = await _clock_ahead_ms(run)
     if ahead_ms is None:  # assume that the servers share this machine's wall clock
         ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
     model = model_of_commands(run.target.describe().version)
-    found = await beside(run, env)
-    observer = run.undo.enter_context(observing(run))
+    found = await track_foreign_activity(run, env)
+    observer = run.undo.enter_context(observe_nodes(run))
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
     run.recorder.hold()
     polling = asyncio.create_task(_poll_primaries(run, env))
-    last: Last = nothing_last
+    last: Last = no_final_read
     try:
         yield
         await heal(run)
@@ -89,7 +97,7 @@ async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
     while True:
         run.primaries.update()
         primary = next(iter(run.target.topology().primaries), None)
-        if has_one_address(run.target) and primary not in (None, routed_to):
+        if needs_fixed_address(run.target) and primary not in (None, routed_to):
             with contextlib.suppress(EnvironmentFailed):
                 await env.follow(primary)
                 routed_to = primary
@@ -124,8 +132,8 @@ async def write(
     last: Last,
     ahead_ms: float,
     model: Any,
-    found: Beside | None = None,
-    observer: Observer | None = None,
+    found: ForeignActivityTracker | None = None,
+    observer: MonitorObserver | None = None,
 ) -> None:
     """Write the recorded commands and the buffered events to the history.
 
@@ -141,7 +149,7 @@ async def write(
         await env.end_recording()
     except EnvironmentFailed as e:
         lost = f"some of the application's traffic was not recorded: {e}"
-        last = nothing_last  # a final read would find values from unrecorded writes
+        last = no_final_read  # a final read would find values from unrecorded writes
     if observer is not None:
         await asyncio.to_thread(observer.stop)
     ahead_now_ms = await _clock_ahead_ms(run)
@@ -149,7 +157,7 @@ async def write(
     offset = run.now() - time.monotonic_ns()
     file = run.folder.path / TRAFFIC
     check = StreamingVerifier(model, ahead_ms) if commands >= MIN_STREAMED_COMMANDS else None
-    with _rare_collections():
+    with _reduce_gc_frequency():
         recording = operations(
             file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
             primaries=run.primaries.changes, said=run.primaries.roles, whole=run.spec.keep_values,
@@ -165,17 +173,17 @@ async def write(
     # The summary contains script sources, so it may need several history lines.
     summary_ops = events.operations(seen, None, 0, run.now())
     run.recorder.release(
-        chain(_with_keys(run, widened(recording.operations, moved_ms)), summary_ops)
+        chain(_register_keys(run, widen_by_clock_jump(recording.operations, moved_ms)), summary_ops)
     )
     if found is not None:
         whole = not (lost or seen.lost or recording.cut)
         run.note(await found.others(recording, whole=whole))
-    for what in (*([lost] if lost else []), *_omissions(recording)):
+    for what in (*([lost] if lost else []), *_unchecked_reasons(recording)):
         run.note(Doubt(what=what))
 
 
 @contextlib.contextmanager
-def _rare_collections() -> Iterator[None]:
+def _reduce_gc_frequency() -> Iterator[None]:
     """Collect garbage less often. Reading a recording creates many long-lived objects, and the only
     reference cycles are those of the model's errors."""
     thresholds = gc.get_threshold()
@@ -193,7 +201,7 @@ def _may_sample(spec: Spec) -> bool:
     return not (spec.keep_values or spec.require_ok or any(each is not None for each in bounds))
 
 
-def _omissions(recording: Recording) -> Iterator[str]:
+def _unchecked_reasons(recording: Recording) -> Iterator[str]:
     """Yield the reasons why part of the recording is not checked."""
     if recording.cut is not None:
         yield (
@@ -211,7 +219,7 @@ def _omissions(recording: Recording) -> Iterator[str]:
         )
 
 
-def widened(ops: Iterable[Op], moved_ms: int) -> Iterator[Op]:
+def widen_by_clock_jump(ops: Iterable[Op], moved_ms: int) -> Iterator[Op]:
     """Yield operations with their server-time intervals widened by a clock jump.
 
     `moved_ms` is how far the servers' clock jumped during the run, or advanced while this machine
@@ -228,7 +236,7 @@ def widened(ops: Iterable[Op], moved_ms: int) -> Iterator[Op]:
         yield op
 
 
-def _with_keys(run: RunContext, ops: Iterable[Op]) -> Iterator[Op]:
+def _register_keys(run: RunContext, ops: Iterable[Op]) -> Iterator[Op]:
     """Yield operations, and register their keys for the queries at the end of the run."""
     for op in ops:
         if op.type == "invoke":

@@ -16,12 +16,12 @@ from harness.host import Address
 from harness.redis.client import Credentials
 
 # Variables that point to a database, or to the fault API of `harness up`.
-LEADING: Final = frozenset(
+DATABASE_VARIABLES: Final = frozenset(
     {"REDIS_URL", "REDIS_HOST", "REDIS_PORT", "REDIS_USERNAME", "REDIS_PASSWORD",
      "REDIS_SENTINELS", "REDIS_SENTINEL_MASTER", "REDIS_CLUSTER_NODES", "REDIS_TLS_CA",
      "HARNESS_URL", "HARNESS_TOKEN"}
 )  # fmt: skip
-TRUSTING: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
+CA_VARIABLES: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 
 
 def users_environment() -> dict[str, str]:
@@ -34,7 +34,7 @@ def users_environment() -> dict[str, str]:
     return {
         name: value
         for name, value in os.environ.items()
-        if name not in LEADING and not (name in TRUSTING and value == bundle)
+        if name not in DATABASE_VARIABLES and not (name in CA_VARIABLES and value == bundle)
     }
 
 
@@ -50,7 +50,7 @@ def variables(
     topology = target.topology()
     nodes = [node for shard in topology.shards for node in shard.nodes]
     first = next(iter(topology.primaries), nodes[0])
-    host, port = env.public_address(PRIMARY if has_one_address(target) else first)
+    host, port = env.public_address(PRIMARY if needs_fixed_address(target) else first)
     values = {
         "REDIS_URL": _url((host, port), credentials, tls=env.trusted is not None),
         "REDIS_HOST": host, "REDIS_PORT": str(port),
@@ -60,14 +60,16 @@ def variables(
     if credentials.password:
         values["REDIS_PASSWORD"] = credentials.password
     if sentinels := target.features.sentinels:
-        values["REDIS_SENTINELS"] = _listed(env, sentinels)
+        values["REDIS_SENTINELS"] = _address_list(env, sentinels)
         values["REDIS_SENTINEL_MASTER"] = getattr(target, "watched_as", "")
     elif isinstance(target, MovesSlots):
-        values["REDIS_CLUSTER_NODES"] = _listed(env, nodes)
+        values["REDIS_CLUSTER_NODES"] = _address_list(env, nodes)
     if env.trusted is not None:
         ca, bundle = str(env.trusted / CA), str(env.trusted / BUNDLE)
-        values |= {"REDIS_TLS_CA": ca, **dict.fromkeys(TRUSTING, bundle)}
-    return values | {name: _filled(name, text, values) for name, text in (asked or {}).items()}
+        values |= {"REDIS_TLS_CA": ca, **dict.fromkeys(CA_VARIABLES, bundle)}
+    return values | {
+        name: _expand_placeholders(name, text, values) for name, text in (asked or {}).items()
+    }
 
 
 def credentials_of(target: Database) -> Credentials:
@@ -76,7 +78,7 @@ def credentials_of(target: Database) -> Credentials:
     return options.credentials if isinstance(options, TargetOptions) else Credentials()
 
 
-def has_one_address(target: Database) -> bool:
+def needs_fixed_address(target: Database) -> bool:
     """Return whether applications need a fixed address that follows the primary.
 
     They do unless Sentinel or Cluster provides topology discovery.
@@ -93,11 +95,11 @@ def _url(address: Address, credentials: Credentials, *, tls: bool) -> str:
     return f"{scheme}://{login}{'@' if login else ''}{host}:{port}"
 
 
-def _listed(env: ServesApplications, processes: Sequence[str]) -> str:
+def _address_list(env: ServesApplications, processes: Sequence[str]) -> str:
     return ",".join("{}:{}".format(*env.public_address(process)) for process in processes)
 
 
-def _filled(name: str, text: str, values: Mapping[str, str]) -> str:
+def _expand_placeholders(name: str, text: str, values: Mapping[str, str]) -> str:
     """Expand the placeholders in a user-defined variable. Raises `UsageError`."""
     placeholders = {each.removeprefix("REDIS_").lower(): value for each, value in values.items()}
     try:

@@ -14,13 +14,15 @@ from harness.points import sometimes
 from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase
 from targets.memorydb_py.log.raft.membership import CommitIndex, Reply
-from targets.memorydb_py.log.raft.terms import Terms
+from targets.memorydb_py.log.raft.terms import ElectionState
 from targets.memorydb_py.log.store import Store
 
-PATIENCE_MS = 1000  # the most by which a leader may extend its followers' election timeout
+MAX_TIMEOUT_EXTENSION_MS = (
+    1000  # the most by which a leader may extend its followers' election timeout
+)
 
 
-class _Unanswered(NamedTuple):
+class _PendingAppendReply(NamedTuple):
     """An append whose reply waits for fsync. `match` is the index of its last record."""
 
     term: int
@@ -36,7 +38,7 @@ class Acceptor:
         self,
         store: Store,
         commit: CommitIndex,
-        terms: Terms,
+        terms: ElectionState,
         changed: Callable[[], None],
     ) -> None:
         """`changed`: called when the commit index has grown."""
@@ -45,11 +47,11 @@ class Acceptor:
         self._commit = commit
         self._terms = terms
         self._changed = changed
-        self._unanswered: _Unanswered | None = None
+        self._pending_ack: _PendingAppendReply | None = None
 
     async def install(self, install: InstallBase, reply: Reply) -> None:
         """Handle `InstallBase`: keep the log if it contains the base, else replace it."""
-        if install.term != self._terms.current and not await self._enters(install.term, reply):
+        if install.term != self._terms.current and not await self._accept_term(install.term, reply):
             return
         self._terms.follow()
         store, index = self._store, install.base.index
@@ -66,11 +68,11 @@ class Acceptor:
 
     async def append(self, append: Append, reply: Reply) -> None:
         """Handle AppendEntries."""
-        if append.term != self._terms.current and not await self._enters(append.term, reply):
+        if append.term != self._terms.current and not await self._accept_term(append.term, reply):
             return
         self._terms.follow()
         self.leader = append.name
-        self._terms.patience_s = min(append.patience_ms, PATIENCE_MS) / 1000
+        self._terms.patience_s = min(append.patience_ms, MAX_TIMEOUT_EXTENSION_MS) / 1000
         store, index = self._store, self._store.index
         previous, records = append.previous_index, append.records
         if previous < index.base.index:  # committed, so the logs match up to it
@@ -102,7 +104,7 @@ class Acceptor:
             self._commit.advance(min(append.commit, match))
             self._changed()
         if append.records and store.durable < match:
-            self._unanswered = _Unanswered(append.term, match, append.round, reply)
+            self._pending_ack = _PendingAppendReply(append.term, match, append.round, reply)
         elif append.answer:
             self._acknowledge(match, append.round, reply)
 
@@ -115,7 +117,7 @@ class Acceptor:
                 f"term {self._terms.current} sent a conflicting record with term {term}"
             )
 
-    async def _enters(self, term: int, reply: Reply) -> bool:
+    async def _accept_term(self, term: int, reply: Reply) -> bool:
         """Handle a message from another term; return whether to follow its sender.
 
         A later term is adopted. A sender with a stale term receives a rejection.
@@ -123,23 +125,25 @@ class Acceptor:
         if term < self._terms.current:
             self._reject(0, 0, reply)
             return False
-        return await self._terms.enter(term)
+        return await self._terms.enter_term(term)
 
     def _reject(self, agree: int, round: int, reply: Reply) -> None:
         """Reject an append. `agree` is the last index at which the logs may still match."""
         incarnation = self._store.meta.incarnation
         reply(AppendReply(self._terms.current, False, agree, round, incarnation))
 
-    def synced(self) -> None:
+    def on_fsync(self) -> None:
         """Acknowledge the records that have become durable."""
-        pending = self._unanswered
+        pending = self._pending_ack
         if pending is not None and pending.term == self._terms.current:
             self._acknowledge(pending.match, pending.round, pending.reply)
 
     def _acknowledge(self, match: int, round: int, reply: Reply) -> None:
         """Acknowledge the durable part of the leader's records now, the rest when it is durable."""
         durable, term = self._store.durable, self._terms.current
-        self._unanswered = None if durable >= match else _Unanswered(term, match, round, reply)
+        self._pending_ack = (
+            None if durable >= match else _PendingAppendReply(term, match, round, reply)
+        )
         self._store.check_durable(min(match, durable))
         incarnation = self._store.meta.incarnation
         reply(AppendReply(term, True, min(match, durable), round, incarnation))

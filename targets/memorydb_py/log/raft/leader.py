@@ -17,12 +17,12 @@ from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.log.messages import ENTRIES, MEMBERS, NOOP, AppendReply, Record
 from targets.memorydb_py.log.raft.membership import CommitIndex, Membership
 from targets.memorydb_py.log.raft.replication import (
-    BIG_BYTES,
+    LARGE_RECORD_BYTES,
     UNKNOWN_INCARNATION,
     Progress,
     Replication,
 )
-from targets.memorydb_py.log.raft.terms import CONTACT_S, Terms
+from targets.memorydb_py.log.raft.terms import CONTACT_TIMEOUT_S, ElectionState
 from targets.memorydb_py.log.store import Store
 
 HEARTBEAT_S = 0.03
@@ -38,7 +38,7 @@ class Leader:
         store: Store,
         commit: CommitIndex,
         members: Membership,
-        terms: Terms,
+        terms: ElectionState,
         replication: Replication,
         changed: Callable[[], None],
     ) -> None:
@@ -52,33 +52,34 @@ class Leader:
         self._quorum = terms.quorum
         self._changed = changed
         self._loop = asyncio.get_running_loop()
-        self._first = 0  # index of the first record of its term
-        self._furthest = 0  # highest index stored by another voting AZ
+        self._term_start_index = 0  # index of the first record of its term
+        self._highest_match = 0  # highest index stored by another voting AZ
 
     @property
     def commit_is_complete(self) -> bool:
         """Whether this AZ leads and has committed a record of its term, and so all earlier ones."""
-        return self._terms.leads and self._commit.index >= self._first
+        return self._terms.leads and self._commit.index >= self._term_start_index
 
     def begin(self) -> None:
         """Begin a term as its leader."""
         index = self._store.index
         self._replication.begin()
-        self._first, self._furthest = index.last + 1, 0
+        self._term_start_index, self._highest_match = index.last + 1, 0
         term = self._terms.current
         self._host.log(f"role: leads the log in term {term} from {index.last_id}")
         self._changed()
         self._append(NOOP, b"")
 
-    def keep_contact(self) -> None:
+    def heartbeat_or_step_down(self) -> None:
         """Send heartbeats; step down if no quorum responds or the disk rejects writes."""
         now = self._loop.time()
         replication = self._replication
         if now - replication.sent_at >= HEARTBEAT_S:
             replication.broadcast()
         in_contact = 1 + sum(
-            now - replication.heard(name) < CONTACT_S + replication.patience_ms(p) / 1000
-            and (p.incarnation == UNKNOWN_INCARNATION or self._counts(name, p))
+            now - replication.last_contact_time(name)
+            < CONTACT_TIMEOUT_S + replication.timeout_extension_ms(p) / 1000
+            and (p.incarnation == UNKNOWN_INCARNATION or self._is_voter(name, p))
             for name, p in replication.progress.items()
         )
         if in_contact < self._quorum:
@@ -99,7 +100,7 @@ class Leader:
         epoch = epoch if batch is None else batch.epoch
         term = self._terms.current
         record = Record(index.last + 1, term, kind, epoch, first, last, payload)
-        replication.is_busy = len(payload) > BIG_BYTES
+        replication.is_busy = len(payload) > LARGE_RECORD_BYTES
         if replication.is_busy:
             replication.broadcast()  # extends the followers' election timeout before the slow write
         try:
@@ -109,7 +110,7 @@ class Leader:
             return None
         finally:
             replication.is_busy = False
-        replication.spread(record)
+        replication.replicate_new_record(record)
         return record.index
 
     # --- committing
@@ -117,22 +118,22 @@ class Leader:
     def appended(self, name: str, answer: AppendReply) -> None:
         """Handle the response of another AZ to `Append` or `InstallBase`."""
         if answer.term > self._terms.current:
-            self._terms.adopt(answer.term)
+            self._terms.adopt_term(answer.term)
             return
         if not self._terms.leads or answer.term != self._terms.current:
             return
-        if not self._replication.answered(name, answer):
+        if not self._replication.on_append_reply(name, answer):
             return
         self._advance()
         progress = self._replication.progress[name]
-        if progress.match > self._furthest and self._counts(name, progress):
-            self._furthest, self._replication.quickest = progress.match, name
+        if progress.match > self._highest_match and self._is_voter(name, progress):
+            self._highest_match, self._replication.quickest = progress.match, name
         if progress.next <= self._store.index.last:
             self._replication.send(name)
         self._readmit(name, progress)
         self._changed()
 
-    def synced(self) -> None:
+    def on_fsync(self) -> None:
         """Try to advance the commit index after a local fsync."""
         self._advance()
         self._changed()
@@ -142,7 +143,7 @@ class Leader:
         self._store.check_durable(self._store.durable)
         matches = [self._store.durable]
         matches += [p.match for name, p in self._replication.progress.items()
-                    if self._counts(name, p)]  # fmt: skip
+                    if self._is_voter(name, p)]  # fmt: skip
         matches.sort(reverse=True)
         if len(matches) < self._quorum:
             return
@@ -151,16 +152,18 @@ class Leader:
             self._commit.advance(index)
             self._replication.commit_soon()
 
-    def _counts(self, name: str, progress: Progress) -> bool:
+    def _is_voter(self, name: str, progress: Progress) -> bool:
         return self._members.has(name, progress.incarnation)
 
     def _readmit(self, name: str, progress: Progress) -> None:
         """Make a wiped AZ that has caught up a voting member again."""
-        if self._counts(name, progress) or not self.commit_is_complete:
+        if self._is_voter(name, progress) or not self.commit_is_complete:
             return
         last = self._store.index.last
-        if progress.match >= max(self._first, self._commit.index, last - CAUGHT_UP_RECORDS):
-            members = self._members.readmitting(name, progress.incarnation)
+        if progress.match >= max(
+            self._term_start_index, self._commit.index, last - CAUGHT_UP_RECORDS
+        ):
+            members = self._members.readmission_payload(name, progress.incarnation)
             if members is not None:
                 sometimes("a wiped AZ was readmitted")
                 self._host.log(f"log: {name} has caught up and is readmitted")
@@ -168,7 +171,7 @@ class Leader:
 
     # --- confirming leadership
 
-    def ask_round(self) -> int:
+    def start_heartbeat_round(self) -> int:
         """Start a heartbeat round and return its number.
 
         An AZ that replies to the round recognised this leader after the call (Raft's ReadIndex).
@@ -177,8 +180,8 @@ class Leader:
         self._replication.broadcast()
         return self._replication.round
 
-    def confirmed(self, round: int) -> bool:
+    def is_round_confirmed(self, round: int) -> bool:
         """Return whether this AZ still leads and a quorum has replied to a round."""
-        agreed = 1 + sum(p.round >= round and self._counts(name, p)
+        agreed = 1 + sum(p.round >= round and self._is_voter(name, p)
                          for name, p in self._replication.progress.items())  # fmt: skip
         return self._terms.leads and agreed >= self._quorum

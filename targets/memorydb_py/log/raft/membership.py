@@ -83,7 +83,7 @@ class Membership:
         agreed = max(self._commit.index, self._store.meta.agreed)
         return self._store.index.members_at(agreed).get(name) == incarnation
 
-    def readmitting(self, name: str, incarnation: int) -> bytes | None:
+    def readmission_payload(self, name: str, incarnation: int) -> bytes | None:
         """Return the payload of a members record that readmits a wiped AZ.
 
         Return None while another members record is uncommitted.

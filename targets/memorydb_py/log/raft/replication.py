@@ -2,7 +2,7 @@
 
 The bytes in flight are bounded, and a message holds about a megabyte. A large record keeps both
 sides busy for longer than the heartbeat interval, so the leader extends its followers' election
-timeout (`patience_ms`) before it writes one.
+timeout (`timeout_extension_ms`) before it writes one.
 
 A commit needs the leader and one other AZ. Under heavy write load, only the fastest follower
 receives each record immediately. The other follower receives several records together, which costs
@@ -17,21 +17,21 @@ from collections.abc import Iterable
 
 from harness.points import sometimes
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Record
-from targets.memorydb_py.log.raft.acceptor import PATIENCE_MS
+from targets.memorydb_py.log.raft.acceptor import MAX_TIMEOUT_EXTENSION_MS
 from targets.memorydb_py.log.raft.membership import CommitIndex, Peers
-from targets.memorydb_py.log.raft.terms import Terms
+from targets.memorydb_py.log.raft.terms import ElectionState
 from targets.memorydb_py.log.store import Store
 
 APPEND_BYTES_MAX = 1 << 20
-UNANSWERED_BYTES_MAX = 8 << 20
+MAX_IN_FLIGHT_BYTES = 8 << 20
 # Records above this size can take longer to replicate than a heartbeat interval.
-BIG_BYTES = 1 << 20
-LONG_BYTES = 32 << 10  # larger messages can delay heartbeats on a slow link
+LARGE_RECORD_BYTES = 1 << 20
+LONG_MESSAGE_BYTES = 32 << 10  # larger messages can delay heartbeats on a slow link
 COMMIT_DELAY_S = 0.001  # how long a new commit index waits to piggyback on a record
 # A record of at least BUSY_BYTES indicates heavy write load. The commit index then waits
 # BUSY_DELAY_S for a record to piggyback on.
 BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008
-THRIFT_S = 0.02  # how long only the fastest follower gets records under load
+MAX_SINGLE_FOLLOWER_S = 0.02  # how long only the fastest follower gets records under load
 UNKNOWN_INCARNATION = -1  # until the AZ first replies to this leader
 
 
@@ -45,8 +45,8 @@ class Progress:
         self.round = 0
         self.heard = now
         self.unanswered = 0  # bytes in flight
-        self.big = 0  # last index of the latest message larger than BIG_BYTES
-        self.long = 0  # last index of the latest message larger than LONG_BYTES
+        self.big = 0  # last index of the latest message larger than LARGE_RECORD_BYTES
+        self.long = 0  # last index of the latest message larger than LONG_MESSAGE_BYTES
 
 
 class Replication:
@@ -66,7 +66,7 @@ class Replication:
         others: Iterable[str],
         store: Store,
         commit: CommitIndex,
-        terms: Terms,
+        terms: ElectionState,
         peers: Peers,
     ) -> None:
         self.progress: dict[str, Progress] = {}
@@ -96,10 +96,14 @@ class Replication:
         for other in self._others:
             self.send(other)
 
-    def spread(self, record: Record) -> None:
+    def replicate_new_record(self, record: Record) -> None:
         """Send a new record: to all, or to the quickest AZ now and to the other one soon."""
-        busy = BUSY_BYTES <= len(record.payload) <= BIG_BYTES
-        if not busy or self.quickest is None or self._loop.time() - self.sent_at >= THRIFT_S:
+        busy = BUSY_BYTES <= len(record.payload) <= LARGE_RECORD_BYTES
+        if (
+            not busy
+            or self.quickest is None
+            or self._loop.time() - self.sent_at >= MAX_SINGLE_FOLLOWER_S
+        ):
             self.broadcast()
             return
         sometimes("a record went to one other AZ alone at first")
@@ -145,27 +149,27 @@ class Replication:
         size = 0
         at, last = progress.next, index.last
         while at <= last and size < APPEND_BYTES_MAX:
-            if progress.unanswered + size > UNANSWERED_BYTES_MAX:
+            if progress.unanswered + size > MAX_IN_FLIGHT_BYTES:
                 break
             record = store.record(at)
             records.append(record)
             size += len(record.payload) + 64
             at += 1
         previous = progress.next - 1
-        if size > BIG_BYTES:
+        if size > LARGE_RECORD_BYTES:
             progress.big = records[-1].index
-        if size > LONG_BYTES:
+        if size > LONG_MESSAGE_BYTES:
             progress.long = records[-1].index
         progress.next = at
         progress.unanswered += size
         self._peers.send(
             other,
             Append(term, self._name, previous, index.term_at(previous), records,
-                   self._commit.index, self.round, self.patience_ms(progress),
+                   self._commit.index, self.round, self.timeout_extension_ms(progress),
                    answer or bool(records)),
         )  # fmt: skip
 
-    def answered(self, name: str, answer: AppendReply) -> bool:
+    def on_append_reply(self, name: str, answer: AppendReply) -> bool:
         """Handle a reply from the current term; return whether the append was accepted."""
         progress = self.progress[name]
         progress.heard = self._loop.time()
@@ -182,7 +186,7 @@ class Replication:
         progress.next = max(progress.next, progress.match + 1)
         return True
 
-    def heard(self, name: str) -> float:
+    def last_contact_time(self, name: str) -> float:
         """Return when a follower was last known to be alive.
 
         A follower cannot reply while it writes large records or receives a long message, so its
@@ -192,10 +196,10 @@ class Replication:
         if progress.match < progress.big:
             return max(progress.heard, self._peers.heard(name))
         if progress.match < progress.long:
-            latest = progress.heard + PATIENCE_MS / 1000
+            latest = progress.heard + MAX_TIMEOUT_EXTENSION_MS / 1000
             return max(progress.heard, min(self._peers.heard(name), latest))
         return progress.heard
 
-    def patience_ms(self, progress: Progress) -> int:
+    def timeout_extension_ms(self, progress: Progress) -> int:
         """Return by how much the leader and a follower extend their timeouts for each other."""
-        return PATIENCE_MS if self.is_busy or progress.match < progress.big else 0
+        return MAX_TIMEOUT_EXTENSION_MS if self.is_busy or progress.match < progress.big else 0

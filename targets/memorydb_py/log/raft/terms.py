@@ -34,11 +34,11 @@ from targets.memorydb_py.log.store import Store
 
 ELECTION_TIMEOUT_S = 0.1  # for the first AZ; each further AZ adds ELECTION_STEP_S
 ELECTION_STEP_S = 0.04
-CONTACT_S = 0.15
-SAVES = 4  # time allowed for an election, in multiples of the time to save a vote
+CONTACT_TIMEOUT_S = 0.15
+VOTE_SAVES_PER_ELECTION = 4  # time allowed for an election, in multiples of the time to save a vote
 
 
-class Terms:
+class ElectionState:
     """The election state of an AZ.
 
     Attributes:
@@ -92,7 +92,7 @@ class Terms:
     @property
     def is_fresh(self) -> bool:
         """Whether this AZ leads or has recent contact with a leader, so its commits are current."""
-        return self.leads or self._loop.time() - self.heard < CONTACT_S + self.patience_s
+        return self.leads or self._loop.time() - self.heard < CONTACT_TIMEOUT_S + self.patience_s
 
     def begin(self) -> None:
         """Start the election timer."""
@@ -107,7 +107,7 @@ class Terms:
             now - max(self.heard, self._waited_from) > self._timeout_s + self.patience_s
             and now > self._voting_until
             and self.is_member
-            and self._store.room.is_there()
+            and self._store.room.is_writable()
         ):
             self._waited_from = now
             self._request_votes(pre=True, term=self.current + 1)
@@ -121,15 +121,15 @@ class Terms:
             pre, term, self._host.name, self._store.meta.incarnation, index.term_at(index.last),
             index.last,
         )  # fmt: skip
-        self._votes = {self._host.name: None} if self._is_new_enough(vote) else {}
+        self._votes = {self._host.name: None} if self._is_log_up_to_date(vote) else {}
         for other in self._others:
             self._peers.send(other, vote)
 
-    def voted(self, name: str, vote: VoteReply) -> bool:
+    def on_vote_reply(self, name: str, vote: VoteReply) -> bool:
         """Count the vote of another AZ; return whether it wins this AZ the election."""
         if vote.now > self.current:
             sometimes("a candidate heard of a later term")
-            self.adopt(vote.now)
+            self.adopt_term(vote.now)
             return False
         if not vote.granted or self._requested != (vote.pre, vote.term):
             return False
@@ -140,21 +140,21 @@ class Terms:
             return False
         self._requested = None
         if vote.pre:
-            task = self._loop.create_task(self._stand(vote.term))
+            task = self._loop.create_task(self._become_candidate(vote.term))
             self._tasks = [t for t in self._tasks if not t.done()] + [task]
             return False
         sometimes("an AZ became the leader of the log")
         self.role = "leader"
         return True
 
-    async def _stand(self, term: int) -> None:
+    async def _become_candidate(self, term: int) -> None:
         """Become a candidate: save the new term and a vote for this AZ, then request votes."""
         if term != self.current + 1 or self.leads:
             return
         self.role = "candidate"
-        self._let_vote()
+        self._postpone_election()
         await self._store.file.save(term=term, vote=self._host.name)
-        self._let_vote()
+        self._postpone_election()
         if self.current == term and self.role == "candidate":
             self._request_votes(pre=False, term=term)
 
@@ -168,7 +168,7 @@ class Terms:
             # Damage may have removed the record that names this AZ as a member. The candidate
             # checks its own membership, and that of its voters.
             (self.is_member or store.needs_repair)
-            and self._is_new_enough(vote)
+            and self._is_log_up_to_date(vote)
             and vote.term >= self.current + vote.pre
         )
         if vote.pre:
@@ -177,11 +177,11 @@ class Terms:
             if eligible and not granted:
                 sometimes("an AZ kept to its leader while another one campaigned")
             if granted:
-                self._let_vote()
+                self._postpone_election()
         else:
             newer = vote.term > self.current
             if newer:
-                self._leave(vote.term)
+                self._revert_to_follower(vote.term)
             granted = eligible and (newer or store.meta.vote in (None, vote.name))
             if not granted:
                 sometimes("an AZ refused its vote")
@@ -193,7 +193,7 @@ class Terms:
                 store.file.check_vote(vote.term, vote.name)
         reply(VoteReply(vote.pre, vote.term, self.current, granted, store.meta.incarnation))
 
-    def _is_new_enough(self, vote: Vote) -> bool:
+    def _is_log_up_to_date(self, vote: Vote) -> bool:
         """Apply Raft's election restriction: is the candidate's log at least as up to date?
 
         The comparison includes records that this AZ may have acknowledged and lost to corruption.
@@ -202,24 +202,24 @@ class Terms:
         newest = max((index.term_at(index.last), index.last), self._store.meta.lost)
         return (vote.last_term, vote.last_index) >= newest
 
-    def _let_vote(self) -> None:
+    def _postpone_election(self) -> None:
         """Postpone the next election until the current one has had time to finish.
 
         The candidate and the voters save their votes one after the other, which on slow disks takes
         longer than the election timeout.
         """
-        self._voting_until = self._loop.time() + SAVES * self._store.file.save_s
+        self._voting_until = self._loop.time() + VOTE_SAVES_PER_ELECTION * self._store.file.save_s
 
     # --- later terms
 
-    def adopt(self, term: int) -> None:
+    def adopt_term(self, term: int) -> None:
         """Adopt a later term seen in a reply, and save it in the background."""
-        self._leave(term)
+        self._revert_to_follower(term)
         self._store.file.save_soon(term=term)
 
-    async def enter(self, term: int) -> bool:
+    async def enter_term(self, term: int) -> bool:
         """Adopt and save a leader's later term; return whether it is still the current term."""
-        self._leave(term)
+        self._revert_to_follower(term)
         await self._store.file.save(term=term)
         return term == self.current
 
@@ -230,7 +230,7 @@ class Terms:
         self.role, self._requested = "follower", None
         self.heard = self._loop.time()
 
-    def _leave(self, term: int) -> None:
+    def _revert_to_follower(self, term: int) -> None:
         """Revert to follower because a later term exists."""
         if self.leads:
             self.step_down(f"saw term {term}")

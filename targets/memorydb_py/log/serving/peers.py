@@ -6,7 +6,7 @@ A primary uses the positions to reply to WAIT.
 from __future__ import annotations
 
 from targets.memorydb_py.log.interface import NodeInfo
-from targets.memorydb_py.log.messages import GONE, Positions, Published, Told
+from targets.memorydb_py.log.messages import DISCONNECTED_POSITION, Positions, Published, Told
 from targets.memorydb_py.log.wire import Connection
 
 
@@ -21,7 +21,7 @@ class Registry:
         if connection not in self._nodes:
             connection.send(Told(list(self._nodes.values())))
         self._nodes[connection] = node
-        self._tell_others(connection, Told([node]))
+        self._broadcast(connection, Told([node]))
 
     def lost(self, connection: Connection) -> None:
         """Broadcast that a node has disconnected.
@@ -32,9 +32,7 @@ class Registry:
         node = self._nodes.pop(connection, None)
         if node is not None:
             reconnected = [other for other in self._nodes.values() if other.name == node.name]
-            self._tell_others(
-                connection, Told(reconnected) if reconnected else Told([], [node.name])
-            )
+            self._broadcast(connection, Told(reconnected) if reconnected else Told([], [node.name]))
 
     def publish(self, connection: Connection, message: Published) -> None:
         """Relay pub/sub messages to the nodes of other shards."""
@@ -43,13 +41,13 @@ class Registry:
             if sender is not None and node.shard != sender.shard:
                 other.send(message)
 
-    def _tell_others(self, connection: Connection, message: Told) -> None:
+    def _broadcast(self, connection: Connection, message: Told) -> None:
         for other in self._nodes:
             if other is not connection:
                 other.send(message)
 
 
-class Reports:
+class AppliedPositions:
     """The applied positions of the connected nodes, and the subscribers to them."""
 
     def __init__(self) -> None:
@@ -60,12 +58,12 @@ class Reports:
     def joined(self, connection: Connection, name: str) -> None:
         self._names[connection] = name
 
-    def note(self, connection: Connection, n: int) -> None:
+    def record_position(self, connection: Connection, n: int) -> None:
         """Note that a node has applied the entries up to n."""
         name = self._names[connection]
         if self._positions.get(name) != n:
             self._positions[name] = n
-            self._tell(name, n)
+            self._notify_watchers(name, n)
 
     def watch(self, connection: Connection, on: bool) -> None:
         if on:
@@ -79,9 +77,9 @@ class Reports:
         name = self._names.pop(connection, None)
         if name is not None and name not in self._names.values():  # unless it has reconnected
             self._positions.pop(name, None)
-            self._tell(name, GONE)
+            self._notify_watchers(name, DISCONNECTED_POSITION)
 
-    def _tell(self, name: str, n: int) -> None:
+    def _notify_watchers(self, name: str, n: int) -> None:
         for watcher in self._watchers:
             if self._names[watcher] != name:
                 watcher.send(Positions({name: n}))

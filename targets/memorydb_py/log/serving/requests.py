@@ -49,7 +49,7 @@ class Proposals:
                 sometimes("an append came before the one that it follows")
                 connection.send(Gap(proposal.number))
         elif proposal.first <= last.n:
-            self._again(connection, proposal)
+            self._handle_retry_or_conflict(connection, proposal)
         elif last != Id(proposal.after_epoch, proposal.first - 1) or not may_follow(
             proposal, last.epoch
         ):
@@ -63,7 +63,7 @@ class Proposals:
     def _accept(self, connection: Connection, proposal: Propose, index: int) -> None:
         self._accepted.setdefault(connection, deque()).append((index, proposal.number))
 
-    def _again(self, connection: Connection, proposal: Propose) -> None:
+    def _handle_retry_or_conflict(self, connection: Connection, proposal: Propose) -> None:
         """Handle a proposal for positions that are taken: either a retry or a conflict."""
         store = self._store
         index = store.index.index_of(proposal.last)
@@ -130,7 +130,7 @@ def may_follow(proposal: Propose, epoch: int) -> bool:
 # AZ has acknowledged its leadership since the request arrived.
 
 
-class Question(NamedTuple):
+class PendingTailRead(NamedTuple):
     """A pending tail read. `round` is the heartbeat round that confirms it, 0 if not started."""
 
     round: int
@@ -138,36 +138,38 @@ class Question(NamedTuple):
     connection: Connection
 
 
-class Tails:
+class TailReads:
     """The pending tail reads on this AZ, while it is the leader."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._questions: list[Question] = []
+        self._pending_reads: list[PendingTailRead] = []
 
     def ask(self, connection: Connection, number: int) -> None:
         if self._replica.terms.leads:
             leader = self._replica.leader
-            round = leader.ask_round() if leader.commit_is_complete else 0
-            self._questions.append(Question(round, number, connection))
+            round = leader.start_heartbeat_round() if leader.commit_is_complete else 0
+            self._pending_reads.append(PendingTailRead(round, number, connection))
 
     def answer(self) -> None:
         """Reply to the tail reads whose heartbeat round is confirmed."""
         leader = self._replica.leader
-        if not self._questions or not leader.commit_is_complete:
+        if not self._pending_reads or not leader.commit_is_complete:
             return
-        round = leader.ask_round() if any(q.round == 0 for q in self._questions) else 0
+        round = (
+            leader.start_heartbeat_round() if any(q.round == 0 for q in self._pending_reads) else 0
+        )
         waiting = []
-        for read_round, number, connection in self._questions:
-            if read_round and leader.confirmed(read_round):
+        for read_round, number, connection in self._pending_reads:
+            if read_round and leader.is_round_confirmed(read_round):
                 connection.send(Tail(number, *self._replica.commit.id))
             else:
-                waiting.append(Question(read_round or round, number, connection))
-        self._questions = waiting
+                waiting.append(PendingTailRead(read_round or round, number, connection))
+        self._pending_reads = waiting
 
     def forget(self) -> None:
         """Drop all pending reads: nodes resend them to the next leader."""
-        self._questions.clear()
+        self._pending_reads.clear()
 
     def lost(self, connection: Connection) -> None:
-        self._questions = [q for q in self._questions if q.connection is not connection]
+        self._pending_reads = [q for q in self._pending_reads if q.connection is not connection]

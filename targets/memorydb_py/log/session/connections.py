@@ -23,16 +23,16 @@ from targets.memorydb_py.log.messages import (
     Trim,
     Trimmed,
 )
-from targets.memorydb_py.log.service import SILENCE_S
+from targets.memorydb_py.log.service import IDLE_TIMEOUT_S
 from targets.memorydb_py.log.session.azs import Az
-from targets.memorydb_py.log.session.following import Following
+from targets.memorydb_py.log.session.entry_stream import EntryStream
 from targets.memorydb_py.log.session.peers import NodeDirectory, NodePositions
 from targets.memorydb_py.log.session.requests import Requests
 from targets.memorydb_py.log.wire import Connection, keep_connected
 
-CHECK_S = 0.05
-UNLED_CHECKS = 200  # consecutive checks without a leader before a warning is logged
-PING_S = 0.1
+CHECK_INTERVAL_S = 0.05
+MAX_LEADERLESS_CHECKS = 200  # consecutive checks without a leader before a warning is logged
+PING_INTERVAL_S = 0.1
 
 
 class Connections:
@@ -45,7 +45,7 @@ class Connections:
         secret: bytes,
         azs: Sequence[Az],
         requests: Requests,
-        following: Following,
+        following: EntryStream,
         positions: NodePositions,
         directory: NodeDirectory,
     ) -> None:
@@ -60,7 +60,7 @@ class Connections:
         self._positions = positions
         self._directory = directory
         loop = asyncio.get_running_loop()
-        self._tasks = [loop.create_task(self._keep(az)) for az in azs]
+        self._tasks = [loop.create_task(self._keep_connected(az)) for az in azs]
         self._tasks.append(loop.create_task(self._check()))
         self._tasks.append(loop.create_task(self._ping()))
 
@@ -71,7 +71,7 @@ class Connections:
             if az.connection is not None:
                 az.connection.abort()
 
-    async def _keep(self, az: Az) -> None:
+    async def _keep_connected(self, az: Az) -> None:
         def opened(connection: Connection) -> None:
             az.connection = connection
             az.send(self._hello)
@@ -81,19 +81,19 @@ class Connections:
                 az.send(Trim(self.trim_to))
             self._directory.connected(az)
 
-        await keep_connected(self._host, az.name, self, opened, SILENCE_S, self._secret)
+        await keep_connected(self._host, az.name, self, opened, IDLE_TIMEOUT_S, self._secret)
 
     async def _check(self) -> None:
         """Periodically switch away from a stale AZ, and log a long absence of a leader once."""
         leaderless_checks = 0
         while True:
-            await asyncio.sleep(CHECK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             leaderless_checks = leaderless_checks + 1 if self._requests.leader is None else 0
-            if leaderless_checks == UNLED_CHECKS:
-                self._tell_who_is_missing()
+            if leaderless_checks == MAX_LEADERLESS_CHECKS:
+                self._log_missing_quorum()
             self._following.check()
 
-    def _tell_who_is_missing(self) -> None:
+    def _log_missing_quorum(self) -> None:
         reached = ", ".join(az.name for az in self._azs if az.up) or "none"
         self._host.log(
             f"log: waits until two of {', '.join(az.name for az in self._azs)} run that have the "
@@ -107,14 +107,14 @@ class Connections:
         waiting for TCP to retransmit.
         """
         while True:
-            await asyncio.sleep(PING_S)
+            await asyncio.sleep(PING_INTERVAL_S)
             self._following.ping()
 
-    def _of(self, connection: Connection) -> Az | None:
+    def _az_for_connection(self, connection: Connection) -> Az | None:
         return next((az for az in self._azs if az.connection is connection), None)
 
     def lost(self, connection: Connection) -> None:
-        az = self._of(connection)
+        az = self._az_for_connection(connection)
         if az is None:
             return
         az.connection, az.leads, az.fresh = None, False, False
@@ -124,7 +124,7 @@ class Connections:
         self._following.lost(az)
 
     def received(self, connection: Connection, message: Message) -> None:
-        az = self._of(connection)
+        az = self._az_for_connection(connection)
         if az is None:
             return
         match message:
@@ -132,7 +132,7 @@ class Connections:
                 self._requests.answered(az, message)
             case Gap():
                 # This AZ lacks acknowledged entries, so it cannot be the current leader.
-                if self._requests.is_wrong(az, message):
+                if self._requests.is_leader_stale(az, message):
                     connection.abort()
             case Entries() | Trimmed():
                 self._following.received(message)
@@ -142,7 +142,7 @@ class Connections:
                 az.term, az.leads = message.term, message.leads
                 if message.leads:
                     self._following.note_fresh(az, True)
-                self._requests.led(az)
+                self._requests.on_leadership_change(az)
             case ReportAt():
                 self._following.report_at(message.n)
             case Told() | Published():

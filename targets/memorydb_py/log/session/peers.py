@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from targets.memorydb_py.log.interface import NodeInfo
-from targets.memorydb_py.log.messages import GONE, Published, Tell, Told, Watch
+from targets.memorydb_py.log.messages import DISCONNECTED_POSITION, Published, Tell, Told, Watch
 from targets.memorydb_py.log.session.azs import Az
 
 Heard = Callable[[Sequence[NodeInfo], Collection[str]], None]
@@ -18,7 +18,7 @@ class NodeDirectory:
     def __init__(self, azs: Sequence[Az]) -> None:
         self._azs = azs
         self._info: NodeInfo | None = None
-        self._heard: Heard | None = None
+        self._on_announcements: Heard | None = None
         self._published: Callable[[Messages], None] | None = None
         self._others: dict[str, dict[str, None]] = {}  # the nodes that are connected, by AZ
 
@@ -28,7 +28,7 @@ class NodeDirectory:
             az.send(Tell(node))
 
     def hear(self, heard: Heard, published: Callable[[Messages], None]) -> None:
-        self._heard, self._published = heard, published
+        self._on_announcements, self._published = heard, published
 
     def publish(self, messages: Messages) -> None:
         az = next((az for az in self._azs if az.up and az.fresh), None)
@@ -41,7 +41,7 @@ class NodeDirectory:
 
     def lost(self, az: Az) -> None:
         if self._others.pop(az.name, None):
-            self._hear(())
+            self._notify_subscriber(())
 
     def received(self, az: Az, message: Told | Published) -> None:
         if isinstance(message, Published):
@@ -52,11 +52,13 @@ class NodeDirectory:
         others.update(dict.fromkeys(node.name for node in message.nodes))
         for name in message.gone:
             others.pop(name, None)
-        self._hear(message.nodes)
+        self._notify_subscriber(message.nodes)
 
-    def _hear(self, nodes: Sequence[NodeInfo]) -> None:
-        if self._heard is not None:
-            self._heard(nodes, dict.fromkeys(n for names in self._others.values() for n in names))
+    def _notify_subscriber(self, nodes: Sequence[NodeInfo]) -> None:
+        if self._on_announcements is not None:
+            self._on_announcements(
+                nodes, dict.fromkeys(n for names in self._others.values() for n in names)
+            )
 
 
 class NodePositions:
@@ -90,7 +92,7 @@ class NodePositions:
         merged: dict[str, int] = {}
         for by_node in self._by_az.values():
             for node, n in by_node.items():
-                if n != GONE:
+                if n != DISCONNECTED_POSITION:
                     merged[node] = max(n, merged.get(node, 0))
         merged.pop(self._name, None)
         return merged

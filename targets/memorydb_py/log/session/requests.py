@@ -64,13 +64,13 @@ class Requests:
 
     # --- the leader
 
-    def led(self, az: Az) -> None:
+    def on_leadership_change(self, az: Az) -> None:
         """Handle a change in an AZ's leadership, which voids the requests sent to that AZ."""
         if self.leader is az:
             self.leader = None
         self._choose_leader()
 
-    lost = led
+    lost = on_leadership_change
 
     def _choose_leader(self) -> None:
         """Choose the leader of the latest term; resend all requests to a new one."""
@@ -122,7 +122,7 @@ class Requests:
                 if _is_open(number, other.future):
                     other.future.set_exception(Refused(tail))
 
-    def is_wrong(self, az: Az, gap: Gap) -> bool:
+    def is_leader_stale(self, az: Az, gap: Gap) -> bool:
         """Return whether a `Gap` shows that the supposed leader lacks acknowledged entries."""
         return az is self.leader and gap.number in self._proposals
 

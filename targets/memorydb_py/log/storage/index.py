@@ -19,7 +19,7 @@ from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, members_of
 CACHE_BYTES = 32 << 20
 
 
-class Place(NamedTuple):
+class RecordLocation(NamedTuple):
     """The position of a record on disk: segment number, byte offset and size."""
 
     segment: int
@@ -27,7 +27,7 @@ class Place(NamedTuple):
     size: int
 
 
-class Latest:
+class RecordCache:
     """A cache of the newest consecutive records, limited to `CACHE_BYTES`."""
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ class Latest:
         while self.records and (index := next(reversed(self.records))) > last:
             self._drop(index)
 
-    def begin_after(self, index: int) -> None:
+    def trim_through(self, index: int) -> None:
         """Forget the records up to an index."""
         while self.records and self._first <= index:
             self._drop(self._first)
@@ -77,7 +77,7 @@ class Index:
         self._segments = array("L")
         self._offsets = array("Q")
         self._sizes = array("L")
-        self._latest = Latest()
+        self._latest = RecordCache()
 
     def _columns(self) -> tuple[array[int], ...]:
         return (self._terms, self._epochs, self._lasts, self._segments, self._offsets,
@@ -113,11 +113,11 @@ class Index:
                 return members
         return {}
 
-    def place_of(self, index: int) -> Place:
+    def location_of(self, index: int) -> RecordLocation:
         i = index - self.base.index - 1
-        return Place(self._segments[i], self._offsets[i], self._sizes[i])
+        return RecordLocation(self._segments[i], self._offsets[i], self._sizes[i])
 
-    def latest(self, index: int) -> Record | None:
+    def cached_record(self, index: int) -> Record | None:
         """Return a record from the cache, or None."""
         return self._latest.records.get(index)
 
@@ -154,21 +154,21 @@ class Index:
         return Base(index, self.term_at(index), *self.id_at(index), at, members,
                     self.base.generation)  # fmt: skip
 
-    def begin_after(self, base: Base, segments: int) -> None:
+    def trim_to_base(self, base: Base, segments: int) -> None:
         """Drop the records up to a later base, which filled the first `segments` segments."""
         count = base.index - self.base.index
         for column in self._columns():
             del column[:count]
         for i, segment in enumerate(self._segments):
             self._segments[i] = segment - segments
-        self._latest.begin_after(base.index)
+        self._latest.trim_through(base.index)
         self.members = [(base.named, base.members), *(m for m in self.members if m[0] > base.index)]
         self.base = base
 
-    def begin_anew(self, base: Base) -> None:
+    def reset_to_base(self, base: Base) -> None:
         """Drop all records and restart the index after `base`."""
         for column in self._columns():
             del column[:]
-        self._latest = Latest()
+        self._latest = RecordCache()
         self.members = [(base.named, base.members)] if base.index else []
         self.base, self.last = base, base.index

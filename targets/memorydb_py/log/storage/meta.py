@@ -21,11 +21,11 @@ import msgspec
 from harness.host import Disk, Host
 from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.log.messages import Base
+from targets.memorydb_py.log.storage.disk_writability import DiskWritability
 from targets.memorydb_py.log.storage.records import Damaged
-from targets.memorydb_py.log.storage.room import Room
 
 FORMAT = 3
-_FORMAT_AT = 5
+_FORMAT_FIELD_INDEX = 5
 META = "meta"
 NEW_META = "meta-new"
 RETRY_S = 0.1
@@ -62,7 +62,7 @@ def read_meta(disk: Disk, name: str = META) -> Meta:
         if int.from_bytes(body[:4], "big") != zlib.crc32(body[4:]):
             raise Damaged(f"{name} is damaged")
         fields = msgspec.msgpack.decode(body[4:], type=list[Any])
-        number = fields[_FORMAT_AT] if len(fields) > _FORMAT_AT else 2
+        number = fields[_FORMAT_FIELD_INDEX] if len(fields) > _FORMAT_FIELD_INDEX else 2
         if number == 2:  # or 1, which has the same contents
             return msgspec.structs.replace(msgspec.convert(fields, Meta), format=2)
         if number != FORMAT:
@@ -70,7 +70,7 @@ def read_meta(disk: Disk, name: str = META) -> Meta:
                 f"{name} has format {number}, but this release reads only formats 1 to {FORMAT}; "
                 "use the release that wrote the file, or a later one"
             )
-        return msgspec.convert(fields[_FORMAT_AT + 1 :], Meta)
+        return msgspec.convert(fields[_FORMAT_FIELD_INDEX + 1 :], Meta)
     except msgspec.MsgspecError as e:
         raise Damaged(f"{name} is damaged") from e
 
@@ -88,7 +88,7 @@ async def replace_meta(disk: Disk, body: bytes) -> None:
 class MetaFile:
     """The `meta` file: `now` is the current state in memory, `saved` the state on disk."""
 
-    def __init__(self, host: Host, room: Room) -> None:
+    def __init__(self, host: Host, room: DiskWritability) -> None:
         self.now = self.saved = Meta(0, 0, None, 0)
         self.save_s = 0.0  # how long the last call of `save` took
         self._host = host
@@ -142,7 +142,7 @@ class MetaFile:
                     await self.write()
                     break
                 except OSError as e:
-                    self._room.note(e)
+                    self._room.record_write_failure(e)
                 if not waits:
                     refused = self._room.refused
                     self._host.log(f"log: waits until the disk accepts its term: {refused}")
@@ -158,7 +158,7 @@ class MetaFile:
     async def write(self) -> None:
         """Write `now` to disk. Raises OSError; a retry is safe, because it writes a new file."""
         meta = self.now
-        fields = (*[None] * _FORMAT_AT, FORMAT, *msgspec.structs.astuple(meta))
+        fields = (*[None] * _FORMAT_FIELD_INDEX, FORMAT, *msgspec.structs.astuple(meta))
         await replace_meta(self._host.disk, msgspec.msgpack.encode(fields))
         self.saved = meta
 

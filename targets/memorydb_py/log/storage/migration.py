@@ -20,15 +20,17 @@ from targets.memorydb_py.log.storage.meta import FORMAT, MetaFile
 from targets.memorydb_py.log.storage.records import Damaged, decode, encode
 from targets.memorydb_py.log.storage.segments import SEGMENT
 
-CONVERTED = "converted-"  # prefix of the copies
+CONVERTED_PREFIX = "converted-"  # prefix of the copies
 # CRC of all that follows, payload length, index, term, kind, epoch, first, last
-HEADER_2 = struct.Struct(">IIQQBQQQ")
+FORMAT_2_HEADER = struct.Struct(">IIQQBQQQ")
 _CRC_POLYNOMIAL = 0xEDB88320
 
 
 def is_copy(name: str) -> bool:
     """Return whether a file is the converted copy of a segment."""
-    return name.startswith(CONVERTED) and bool(SEGMENT.fullmatch(name.removeprefix(CONVERTED)))
+    return name.startswith(CONVERTED_PREFIX) and bool(
+        SEGMENT.fullmatch(name.removeprefix(CONVERTED_PREFIX))
+    )
 
 
 async def migrate(host: Host, file: MetaFile, segments: Sequence[str]) -> None:
@@ -47,7 +49,7 @@ async def migrate(host: Host, file: MetaFile, segments: Sequence[str]) -> None:
         host.log(f"log: converted to format {FORMAT}, which earlier releases can't open")
     copies = list(filter(is_copy, disk.names()))
     for name in copies:
-        disk.rename(name, name.removeprefix(CONVERTED))
+        disk.rename(name, name.removeprefix(CONVERTED_PREFIX))
     if copies:
         await disk.fsync_dir()
 
@@ -58,8 +60,8 @@ async def _write_copies(host: Host, segments: Sequence[str]) -> None:
         disk.remove(name)
     for name in segments:
         records = _records(host, name, is_last=name == segments[-1])
-        disk.append(CONVERTED + name, b"".join(map(encode, records)))
-        await disk.fsync(CONVERTED + name)
+        disk.append(CONVERTED_PREFIX + name, b"".join(map(encode, records)))
+        await disk.fsync(CONVERTED_PREFIX + name)
     await disk.fsync_dir()
 
 
@@ -74,17 +76,17 @@ def _records(host: Host, name: str, *, is_last: bool) -> Iterator[Record]:
             host.log(f"log: {name}: truncated at a torn write, byte {offset}")
             return
         yield record
-        offset += HEADER_2.size + len(record.payload)
+        offset += FORMAT_2_HEADER.size + len(record.payload)
 
 
 def _decode(data: bytes, offset: int = 0) -> Record | None:
-    if len(data) - offset < HEADER_2.size:
+    if len(data) - offset < FORMAT_2_HEADER.size:
         return None
-    crc, length, index, term, kind, epoch, first, last = HEADER_2.unpack_from(data, offset)
-    end = offset + HEADER_2.size + length
+    crc, length, index, term, kind, epoch, first, last = FORMAT_2_HEADER.unpack_from(data, offset)
+    end = offset + FORMAT_2_HEADER.size + length
     if end > len(data) or zlib.crc32(memoryview(data)[offset + 4 : end]) != crc:
         return None
-    return Record(index, term, kind, epoch, first, last, data[offset + HEADER_2.size : end])
+    return Record(index, term, kind, epoch, first, last, data[offset + FORMAT_2_HEADER.size : end])
 
 
 def _is_torn(tail: bytes) -> bool:
@@ -93,10 +95,10 @@ def _is_torn(tail: bytes) -> bool:
     It is if the record is cut short or ends with zeros, unless one flipped bit explains that too:
     the length may be wrong, and a payload may end with zeros of its own.
     """
-    if len(tail) < HEADER_2.size:
+    if len(tail) < FORMAT_2_HEADER.size:
         return True
-    crc, length, *_ = HEADER_2.unpack_from(tail)
-    end = HEADER_2.size + length
+    crc, length, *_ = FORMAT_2_HEADER.unpack_from(tail)
+    end = FORMAT_2_HEADER.size + length
     if len(tail.rstrip(b"\0")) >= end:
         return False
     for bit in range(32):
@@ -106,8 +108,8 @@ def _is_torn(tail: bytes) -> bool:
         return False
     return not any(
         _decode(tail, at) is not None
-        for at in range(1, len(tail) - HEADER_2.size + 1)
-        if int.from_bytes(tail[at + 4 : at + 8], "big") <= len(tail) - at - HEADER_2.size
+        for at in range(1, len(tail) - FORMAT_2_HEADER.size + 1)
+        if int.from_bytes(tail[at + 4 : at + 8], "big") <= len(tail) - at - FORMAT_2_HEADER.size
     )
 
 

@@ -90,7 +90,7 @@ def extent_at(data: bytes, offset: int, index: int) -> Extent | None:
     return None
 
 
-def is_followed(data: bytes, offset: int) -> bool:
+def has_later_intact_record(data: bytes, offset: int) -> bool:
     """Return whether an intact record begins somewhere after an offset."""
     while (offset := data.find(MAGIC, offset + 1)) >= 0:
         if decode(data, offset) is not None:

@@ -31,12 +31,12 @@ from targets.memorydb_py.log.storage.records import (
     Extent,
     decode,
     extent_at,
-    is_followed,
+    has_later_intact_record,
     trailer,
 )
-from targets.memorydb_py.log.storage.segments import BrokenRecord, named
+from targets.memorydb_py.log.storage.segments import BrokenRecord, parse_segment_name
 
-DAMAGED = "damaged-"  # prefix of the files that were set aside
+DAMAGED_PREFIX = "damaged-"  # prefix of the files that were set aside
 
 
 async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Sequence[str]) -> bool:
@@ -48,10 +48,10 @@ async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Seque
     disk, name, offset = host.disk, broken.segment, broken.offset
     data = disk.read(name)
     last = _last_written(data, name, offset, broken.index)
-    is_torn = last is None and (not later or named(later[0])[1] == broken.index)
+    is_torn = last is None and (not later or parse_segment_name(later[0])[1] == broken.index)
     if not is_torn:
         for other in later:
-            first = named(other)[1]
+            first = parse_segment_name(other)[1]
             if last is None or first != last.record_index + 1:
                 raise broken
             last = _last_written(disk.read(other), other, 0, first) or last
@@ -94,7 +94,11 @@ def _last_written(data: bytes, name: str, offset: int, index: int) -> Extent | N
 def _is_stale(data: bytes, offset: int) -> bool:
     """Return whether the bytes after the records of a segment resemble no record: some file systems
     expose stale blocks there after a crash."""
-    return offset > 0 and not data.startswith(MAGIC, offset) and not is_followed(data, offset)
+    return (
+        offset > 0
+        and not data.startswith(MAGIC, offset)
+        and not has_later_intact_record(data, offset)
+    )
 
 
 def _written_bytes(data: bytes) -> int:
@@ -120,12 +124,12 @@ def _rewrite_trailer(disk: Disk, data: bytes, broken: BrokenRecord) -> bool:
 async def _set_aside(disk: Disk, data: bytes, broken: BrokenRecord, later: Sequence[str]) -> None:
     """Remove the broken record and all later ones from the log. They stay in other files, as they
     may be the last copy if other AZs are damaged too."""
-    copy = f"{DAMAGED}{broken.segment}-from-{broken.offset}"
+    copy = f"{DAMAGED_PREFIX}{broken.segment}-from-{broken.offset}"
     if copy in disk.names():
         disk.remove(copy)
     disk.append(copy, data[broken.offset :])
     await disk.fsync(copy)
     for name in reversed(later):
-        disk.rename(name, DAMAGED + name)
+        disk.rename(name, DAMAGED_PREFIX + name)
     await disk.fsync_dir()
     disk.truncate(broken.segment, broken.offset)

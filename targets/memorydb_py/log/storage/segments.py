@@ -18,7 +18,7 @@ from typing import NoReturn
 
 from harness.host import Host
 from targets.memorydb_py.log.messages import Record
-from targets.memorydb_py.log.storage.index import Place
+from targets.memorydb_py.log.storage.index import RecordLocation
 from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, Damaged, decode, encode
 
 SEGMENT = re.compile(r"segment-(\d+)-(\d+)")
@@ -32,7 +32,7 @@ class BrokenRecord(Damaged):
         self.segment, self.offset, self.index = segment, offset, index
 
 
-def named(segment: str) -> tuple[int, int]:
+def parse_segment_name(segment: str) -> tuple[int, int]:
     """Return (generation, index of the first record) of a segment."""
     _, generation, first = segment.split("-")
     return int(generation), int(first)
@@ -71,7 +71,7 @@ class Segments:
 
         Raises `BrokenRecord`, or plain `Damaged` if segments are missing.
         """
-        if named(name)[1] != after + 1:
+        if parse_segment_name(name)[1] != after + 1:
             raise Damaged(f"records between {after} and {name} are missing")
         data = self._disk.read(name)
         records: list[Record] = []
@@ -90,32 +90,32 @@ class Segments:
     def begin(self, generation: int, first: int) -> None:
         """Begin a segment. `first`: the index of its first record. Raises OSError."""
         if self._torn:
-            self._mend()
+            self._truncate_partial_write()
         self._names.append(f"segment-{generation:06d}-{first:020d}")
         self.size, self._synced_size, self.ended, self._new = 0, 0, False, True
 
     def append(self, records: Sequence[Record]) -> None:
         """Append records to the last segment. On OSError, none of them is appended."""
         if self._torn:
-            self._mend()
+            self._truncate_partial_write()
         data = b"".join(map(encode, records))
         try:
             self._disk.append(self._names[-1], data)
         except OSError:
             self._torn = True
             with contextlib.suppress(OSError):
-                self._mend()
+                self._truncate_partial_write()
             raise
         self.size += len(data)
         self._written = records[-1].index
 
-    def _mend(self) -> None:
+    def _truncate_partial_write(self) -> None:
         """Truncate the partial data left by a failed write."""
         if self._names[-1] in self._disk.names():
             self._disk.truncate(self._names[-1], self.size)
         self._torn = False
 
-    def read(self, index: int, place: Place) -> Record:
+    def read(self, index: int, place: RecordLocation) -> Record:
         """Return the record of an index. Raises `Damaged`."""
         name = self._names[place.segment]
         record = decode(self._disk.read(name, place.offset, place.size))
@@ -135,11 +135,11 @@ class Segments:
                 self._disk.truncate(name, self._synced_size)
             self._stop(f"fsync of {name}", e)
         if self._new:
-            await self.sync_names()
+            await self.sync_directory()
             self._new = False
         self.synced, self._synced_size = last, size
 
-    async def sync_names(self) -> None:
+    async def sync_directory(self) -> None:
         """Make the names of all files durable."""
         try:
             await self._disk.fsync_dir()
@@ -150,7 +150,7 @@ class Segments:
         self._host.log(f"log: {what} failed: {error.strerror}")
         raise SystemExit(1) from error
 
-    async def sync_found(self) -> None:
+    async def sync_at_startup(self) -> None:
         """Fsync the last segment and the directory at startup. Raises OSError."""
         await self._disk.fsync(self._names[-1])
         await self._disk.fsync_dir()
@@ -160,10 +160,10 @@ class Segments:
 
     def drop(self) -> int:
         """Remove the last segment; returns the index of the last record before it. Raises OSError,
-        and has removed nothing then. Call `sync_names` before another file gets its name."""
+        and has removed nothing then. Call `sync_directory` before another file gets its name."""
         size = self._disk.size(self._names[-2])
         self._remove(self._names[-1])
-        last = named(self._names.pop())[1] - 1
+        last = parse_segment_name(self._names.pop())[1] - 1
         self._synced_size = size
         self._end_at(last, size)
         return last

@@ -15,13 +15,13 @@ from targets.memorydb_py.node.access.selector import Denial
 from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.connection import Connection
 
-LOGGED_MAX = 128
+MAX_ACL_LOG_ENTRIES = 128
 NAME_BYTES_MAX = 1024  # limits ACL LOG entries, which unauthenticated clients can create
 SAME_MS, SAME_AMONG = 60_000, 10  # equal entries are merged within this time and this many entries
 
 
 @dataclass
-class Refusal:
+class AclLogEntry:
     """An ACL LOG entry.
 
     Attributes:
@@ -35,7 +35,7 @@ class Refusal:
     count: int = 1
 
 
-def explained(denial: Denial) -> str:
+def describe_denial(denial: Denial) -> str:
     if denial.reason == "command":
         return f"user has no permissions to run the '{printable(denial.name)}' command"
     return f"user has no permissions to access one of the {denial.reason}s used as arguments"
@@ -48,14 +48,14 @@ class Guard:
         self, users: Users, time_ms: Callable[[], int], described: Callable[[Connection], bytes]
     ) -> None:
         self.users = users
-        self.log: deque[Refusal] = deque(maxlen=LOGGED_MAX)
+        self.log: deque[AclLogEntry] = deque(maxlen=MAX_ACL_LOG_ENTRIES)
         self._time_ms = time_ms
-        self._described = described
+        self._describe_client = described
 
-    def logs_in(self, session: Connection, name: bytes, password: bytes) -> bool:
+    def authenticate(self, session: Connection, name: bytes, password: bytes) -> bool:
         user = self.users.get(name)
         if user is None or not user.accepts(password):
-            self._note(session, b"auth", b"toplevel", b"AUTH", name)
+            self._log_denial(session, b"auth", b"toplevel", b"AUTH", name)
             return False
         session.user, session.trusted = user, True
         return True
@@ -66,7 +66,9 @@ class Guard:
         """Return why a client may not send a command, or None. `context`: for the log."""
         denial = session.user.denial(spec, command)
         if denial is not None:
-            self._note(session, denial.reason.encode(), context, denial.name, session.user.name)
+            self._log_denial(
+                session, denial.reason.encode(), context, denial.name, session.user.name
+            )
         return denial
 
     def refusal(
@@ -75,11 +77,11 @@ class Guard:
         """Return NOPERM if a client may not send a command."""
         context = b"toplevel" if session.queued is None else b"multi"
         denial = self.denial(session, spec, command, context)
-        return None if denial is None else Error(f"NOPERM this {explained(denial)}")
+        return None if denial is None else Error(f"NOPERM this {describe_denial(denial)}")
 
-    def _note(self, session: Connection, *words: bytes) -> None:
+    def _log_denial(self, session: Connection, *words: bytes) -> None:
         what = tuple(word[:NAME_BYTES_MAX] for word in words)
-        entry = Refusal(what, self._time_ms(), self._described(session))
+        entry = AclLogEntry(what, self._time_ms(), self._describe_client(session))
         for earlier in islice(self.log, SAME_AMONG):
             if earlier.what == what and entry.time_ms - earlier.time_ms < SAME_MS:
                 entry.count += earlier.count

@@ -11,13 +11,13 @@ from targets.engine.introspection.permissions import CATEGORIES, categories_of, 
 from targets.engine.table import CommandSpec
 
 Table = Mapping[bytes, CommandSpec[Any]]
-UNKNOWN = "Unknown command or category name in ACL"
+UNKNOWN_NAME_ERROR = "Unknown command or category name in ACL"
 SYNTAX = "Syntax error"
-_AFTER_ALL = (
+_PATTERN_AFTER_WILDCARD_ERROR = (
     "Adding a pattern after the * pattern (or the 'all{0}' flag) is not valid and does not have "
     "any effect. Try 'reset{0}' to start with an empty list of {1}"
 )
-_WORDS = {
+_RULE_ALIASES = {
     b"allkeys": b"~*",
     b"allchannels": b"&*",
     b"allcommands": b"+@all",
@@ -62,7 +62,7 @@ class Selector:
 
     def apply(self, rule: bytes) -> None:
         """Apply an ACL rule. Raises ValueError with Redis's error message."""
-        rule = _WORDS.get(rule.lower(), rule)
+        rule = _RULE_ALIASES.get(rule.lower(), rule)
         if rule.lower() == b"resetkeys":
             self.keys, self._has_all_keys = {}, False
         elif rule.lower() == b"resetchannels":
@@ -73,7 +73,7 @@ class Selector:
             if rule == b"&*":
                 self.channels.clear()
             elif b"*" in self.channels:
-                raise ValueError(_AFTER_ALL.format("channels", "channels"))
+                raise ValueError(_PATTERN_AFTER_WILDCARD_ERROR.format("channels", "channels"))
             self.channels[_pattern(rule[1:])] = None
         elif rule[:1] in (b"+", b"-"):
             self._change_commands(rule.lower())
@@ -88,11 +88,11 @@ class Selector:
         if rule == b"~*":
             self.keys, self._has_all_keys = {}, True
         elif self._has_all_keys:
-            raise ValueError(_AFTER_ALL.format("keys", "patterns"))
+            raise ValueError(_PATTERN_AFTER_WILDCARD_ERROR.format("keys", "patterns"))
         self.keys[pattern] = self.keys.get(_pattern(pattern), frozenset()) | allowed
 
     def _change_commands(self, rule: bytes) -> None:
-        names = self._named(rule[1:].upper(), adding=rule[:1] == b"+")
+        names = self._expand_command_name(rule[1:].upper(), adding=rule[:1] == b"+")
         if rule[:1] == b"+":
             self._commands.update(names)
         else:
@@ -102,7 +102,7 @@ class Selector:
     def _is_among(self, command: bytes, names: set[bytes]) -> bool:
         return (command if command in self._table else command.partition(b"|")[0]) in names
 
-    def _named(self, name: bytes, *, adding: bool) -> set[bytes]:
+    def _expand_command_name(self, name: bytes, *, adding: bool) -> set[bytes]:
         """Expand a command or category name into the commands that it covers."""
         table, category = self._table, name[1:].lower().decode("latin-1")
         if name == b"@ALL":
@@ -114,9 +114,9 @@ class Selector:
         family, _, first = name.partition(b"|")
         if adding and first and family in table and not table[family].container:
             return {name}
-        raise ValueError(UNKNOWN)
+        raise ValueError(UNKNOWN_NAME_ERROR)
 
-    def described(self) -> tuple[bytes, bytes, bytes]:
+    def describe_rules(self) -> tuple[bytes, bytes, bytes]:
         """Return the rules of commands, keys and channels."""
         keys = (
             b"~" + pattern
@@ -128,7 +128,7 @@ class Selector:
 
     def line(self) -> bytes:
         """Return all rules, as ACL LIST has them."""
-        commands, keys, channels = self.described()
+        commands, keys, channels = self.describe_rules()
         if b"*" not in self.channels:
             channels = (b"resetchannels " + channels).strip()
         return b" ".join(filter(None, (keys, channels, commands)))

@@ -43,7 +43,7 @@ class User:
         trial = User(self.name, self._table)
         trial.on, trial.nopass, trial.passwords = self.on, self.nopass, {**self.passwords}
         trial.selectors = [each.copy() for each in self.selectors]
-        for rule in _joined(rules):
+        for rule in _join_selector_rules(rules):
             try:
                 trial._apply(rule)
             except ValueError as e:
@@ -114,7 +114,7 @@ class User:
         )
 
 
-def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
+def _join_selector_rules(rules: Iterable[bytes]) -> Iterator[bytes]:
     """Yield ACL rules, joining the arguments of a parenthesized selector into one rule."""
     group: list[bytes] = []
     for rule in rules:
@@ -156,7 +156,7 @@ class Users(dict[bytes, User]):
             except ValueError as e:
                 raise ValueError(f"line {number}: {e}") from None
         if password:
-            self.require(password)
+            self.set_default_password(password)
 
     def _read(self, words: Sequence[bytes], *, unique: bool) -> None:
         if words and not words[0].startswith(b"#"):
@@ -173,7 +173,7 @@ class Users(dict[bytes, User]):
         """Replace all users by those of a file, or raise ValueError and change nothing. A user that
         remains is changed in place, so its connections follow the new rules."""
         loaded = Users(self._table, password, file, unique=True)
-        if loaded.are_open and not may_be_open:
+        if loaded.allow_anonymous and not may_be_open:
             raise ValueError(
                 "the default user needs a password, because other machines can connect to this node"
             )
@@ -191,12 +191,12 @@ class Users(dict[bytes, User]):
         self[name] = user
         return user
 
-    def require(self, password: str) -> None:
+    def set_default_password(self, password: str) -> None:
         """Give the default user this password alone; none if it is empty."""
         text = password.encode(errors="surrogateescape")
         self.default.change((b"resetpass", b">" + text if text else b"nopass"))
 
     @property
-    def are_open(self) -> bool:
+    def allow_anonymous(self) -> bool:
         """Whether a client needs no password."""
         return self.default.on and self.default.nopass

@@ -11,7 +11,12 @@ from targets.engine.parsing import integer, printable
 from targets.engine.table import find, wrong_number, wrong_subcommand_args
 from targets.memorydb_py.node.access.selector import Selector
 from targets.memorydb_py.node.access.users import DEFAULT
-from targets.memorydb_py.node.commands.table import Commands, add_container, disconnect, replying
+from targets.memorydb_py.node.commands.table import (
+    Commands,
+    add_container,
+    as_command_handler,
+    disconnect,
+)
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -19,7 +24,7 @@ COMMANDS: Commands = Commands()
 
 _FLAGS = "noscript loading stale"
 _ADMIN = f"admin {_FLAGS}"
-_OF_A_REFUSAL = (b"reason", b"context", b"object", b"username")
+_ACL_LOG_FIELDS = (b"reason", b"context", b"object", b"username")
 
 add_container(COMMANDS, "ACL")
 
@@ -43,7 +48,7 @@ def _list(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("ACL|GETUSER", 3, _ADMIN)
-@replying
+@as_command_handler
 def _getuser(node: Node, session: Connection, command: Command) -> Map | None:
     """<name>: return the flags, passwords and rules of a user."""
     user = node.guard.users.get(command[2])
@@ -55,7 +60,7 @@ def _getuser(node: Node, session: Connection, command: Command) -> Map | None:
 
 
 def _rules(selector: Selector) -> Map:
-    return Map(zip((b"commands", b"keys", b"channels"), selector.described(), strict=True))
+    return Map(zip((b"commands", b"keys", b"channels"), selector.describe_rules(), strict=True))
 
 
 @COMMANDS.command("ACL|SETUSER", -3, _ADMIN)
@@ -111,7 +116,7 @@ def _enforce(node: Node, caller: Connection, sessions: Sequence[Connection]) -> 
     """
     users = node.guard.users
     for each in sessions:
-        each.check_rest()
+        each.update_idle_state()
     disconnect(caller, [s for s in sessions if s.user.name not in users or not _may_listen(s)])
 
 
@@ -135,7 +140,7 @@ def _deluser(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("ACL|CAT", -2, _FLAGS)
-@replying
+@as_command_handler
 def _cat(node: Node, session: Connection, command: Command) -> list[bytes]:
     """[<category>]: return the categories, or the commands of one."""
     if len(command) > 3:
@@ -149,7 +154,7 @@ def _cat(node: Node, session: Connection, command: Command) -> list[bytes]:
 
 
 @COMMANDS.command("ACL|GENPASS", -2, _FLAGS)
-@replying
+@as_command_handler
 def _genpass(node: Node, session: Connection, command: Command) -> bytes:
     """[<bits>]: return a random password, of 256 bits by default."""
     if len(command) > 3:
@@ -165,7 +170,7 @@ def _genpass(node: Node, session: Connection, command: Command) -> bytes:
 
 
 @COMMANDS.command("ACL|DRYRUN", -4, _ADMIN)
-@replying
+@as_command_handler
 def _dryrun(node: Node, session: Connection, command: Command) -> bytes:
     """<name> <command> [<arg> ...]: return whether a user may send a command."""
     user, spec = node.guard.users.get(command[2]), find(node.table, command[3:])
@@ -184,7 +189,7 @@ def _dryrun(node: Node, session: Connection, command: Command) -> bytes:
 
 
 @COMMANDS.command("ACL|LOG", -2, _ADMIN)
-@replying
+@as_command_handler
 def _log(node: Node, session: Connection, command: Command) -> Any:
     """[<count>|RESET]: return what was refused, the newest first."""
     log = node.guard.log
@@ -196,7 +201,7 @@ def _log(node: Node, session: Connection, command: Command) -> Any:
     count = max(0, integer(command[2])) if len(command) == 3 else 10
     return [
         Map([
-            (b"count", each.count), *zip(_OF_A_REFUSAL, each.what, strict=True),
+            (b"count", each.count), *zip(_ACL_LOG_FIELDS, each.what, strict=True),
             (b"age-seconds", Double((node.time_ms() - each.time_ms) / 1000)),
             (b"client-info", each.client),
         ])

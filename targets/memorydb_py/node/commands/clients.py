@@ -8,7 +8,12 @@ from collections.abc import Callable
 from harness.redis.resp import OK, BadSyntax, Command, Error, pack
 from targets.engine.parsing import integer
 from targets.engine.table import wrong_subcommand_args
-from targets.memorydb_py.node.commands.table import Commands, add_container, disconnect, replying
+from targets.memorydb_py.node.commands.table import (
+    Commands,
+    add_container,
+    as_command_handler,
+    disconnect,
+)
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -20,7 +25,9 @@ _TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 PAUSE_MS_MAX = 1 << 40
 Filter = Callable[[Connection], bool]
 
-NO_NAME = Error("ERR Client names cannot contain spaces, newlines or special characters.")
+INVALID_CLIENT_NAME = Error(
+    "ERR Client names cannot contain spaces, newlines or special characters."
+)
 
 add_container(COMMANDS, "CLIENT")
 
@@ -46,7 +53,7 @@ def _getname(node: Node, session: Connection, command: Command) -> None:
 def _setname(node: Node, session: Connection, command: Command) -> None:
     """<name>: give this connection a name."""
     if not is_name(command[2]):
-        session.reply(NO_NAME)
+        session.reply(INVALID_CLIENT_NAME)
     else:
         session.name = command[2]
         session.reply(OK)
@@ -68,7 +75,7 @@ def _setinfo(node: Node, session: Connection, command: Command) -> None:
 @COMMANDS.command("CLIENT|INFO", 2, _FLAGS)
 def _info(node: Node, session: Connection, command: Command) -> None:
     """Return the state of this connection."""
-    session.reply(_described(node, session, command).encode())
+    session.reply(_client_list_line(node, session, command).encode())
 
 
 @COMMANDS.command("CLIENT|LIST", -2, _ADMIN)
@@ -83,19 +90,19 @@ def _list(node: Node, session: Connection, command: Command) -> None:
         elif words:
             if words[0].upper() != b"TYPE" or len(words) != 2:
                 raise BadSyntax
-            fits = _of_type(words[1])
+            fits = _type_filter(words[1])
     except Error as e:
         session.reply(e)
         return
     lines = [
-        _described(node, each, command if each is session else ())
+        _client_list_line(node, each, command if each is session else ())
         for each in node.sessions.values()
         if fits(each)
     ]
     session.reply("".join(lines).encode())
 
 
-def _of_type(word: bytes) -> Filter:
+def _type_filter(word: bytes) -> Filter:
     """Return the filter of a TYPE. Raises `Error`. Nodes don't connect to each other, so there are
     no connections of type `master` or `replica`."""
     wanted = word.lower()
@@ -104,12 +111,16 @@ def _of_type(word: bytes) -> Filter:
     return lambda each: wanted == (b"pubsub" if each.subscriptions else b"normal")
 
 
-def _described(node: Node, session: Connection, executing: Command) -> str:
+def _client_list_line(node: Node, session: Connection, executing: Command) -> str:
     in_buffer = executing and not node.settings.version.since(valkey=(8, 0))
     # Not `session.blocked`, which also covers postponed commands that have not started.
-    flags = "O" * (session.number in node.activity.monitors) + "b" * node.blocking.waits(session)
+    flags = "O" * (session.number in node.activity.monitors) + "b" * node.blocking.is_blocked(
+        session
+    )
     return (
-        session.described(node.host.spent_ns(), flags, len(pack(executing)) if in_buffer else 0)
+        session.client_list_line(
+            node.host.spent_ns(), flags, len(pack(executing)) if in_buffer else 0
+        )
         + "\n"
     )
 
@@ -120,7 +131,9 @@ def _kill(node: Node, session: Connection, command: Command) -> None:
     words = command[2:]
     old_form = len(words) == 1
     try:
-        filters, skips_me = ([_at(words[0])], False) if old_form else _filters(node, words)
+        filters, skips_me = (
+            ([_address_filter(words[0])], False) if old_form else _filters(node, words)
+        )
     except Error as e:
         session.reply(e)
         return
@@ -136,7 +149,7 @@ def _kill(node: Node, session: Connection, command: Command) -> None:
     disconnect(session, victims)
 
 
-def _at(word: bytes, end: str = "peername") -> Filter:
+def _address_filter(word: bytes, end: str = "peername") -> Filter:
     return lambda each: each.address(end).encode() == word
 
 
@@ -152,15 +165,15 @@ def _filters(node: Node, words: Command) -> tuple[list[Filter], bool]:
                 number = _positive(value, "client-id")
                 filters.append(lambda each, number=number: each.number == number)  # type: ignore[misc]
             case b"ADDR":
-                filters.append(_at(value))
+                filters.append(_address_filter(value))
             case b"LADDR":
-                filters.append(_at(value, "sockname"))
+                filters.append(_address_filter(value, "sockname"))
             case b"MAXAGE" if node.settings.version.since((7, 4), (8, 0)):
                 integer(value, "ERR maxage is not an integer or out of range")
                 before = asyncio.get_running_loop().time() - _positive(value, "maxage")
                 filters.append(lambda each, before=before: each.since <= before)  # type: ignore[misc]
             case b"TYPE":
-                filters.append(_of_type(value))
+                filters.append(_type_filter(value))
             case b"USER":
                 if value not in node.guard.users:
                     raise Error(f"ERR No such user '{value.decode('latin-1')}'")
@@ -180,7 +193,7 @@ def _positive(word: bytes, what: str) -> int:
 
 
 @COMMANDS.command("CLIENT|PAUSE", -3, _ADMIN)
-@replying
+@as_command_handler
 def _pause(node: Node, session: Connection, command: Command) -> bytes:
     """<ms> [WRITE|ALL]: let commands wait, all or those that may write."""
     mode = command[3].upper() if len(command) > 3 else b"ALL"
@@ -217,7 +230,7 @@ def _unblock(node: Node, session: Connection, command: Command) -> None:
     except Error as e:
         session.reply(e)
         return
-    if other is None or not node.blocking.waits(other):
+    if other is None or not node.blocking.is_blocked(other):
         session.reply(0)
         return
     error = Error("UNBLOCKED client unblocked via CLIENT UNBLOCK") if how == b"ERROR" else None

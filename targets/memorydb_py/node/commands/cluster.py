@@ -214,7 +214,7 @@ def _forget(node: Node, session: Connection, command: Command) -> None:
         session.reply(Error("ERR I tried hard but I can't forget myself..."))
     elif node.cluster.is_connected(name):
         session.reply(Error("ERR The node is connected to the log: stop it first"))
-    elif node.cluster.needs(name):
+    elif node.cluster.is_last_node_of_shard(name):
         session.reply(Error("ERR It is the last node of a shard that owns slots"))
     else:
         node.cluster.forget(name)

@@ -15,7 +15,7 @@ from targets.engine.introspection.descriptions import (
 )
 from targets.engine.introspection.permissions import categories_of, key_flags
 from targets.engine.table import find
-from targets.memorydb_py.node.commands.table import Commands, add_container, replying
+from targets.memorydb_py.node.commands.table import Commands, add_container, as_command_handler
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -71,14 +71,14 @@ def _command_docs(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("COMMAND|GETKEYS", -4, _FLAGS)
-@replying
+@as_command_handler
 def _getkeys(node: Node, session: Connection, command: Command) -> list[bytes]:
     """<command> <arg> ...: return the keys of a command."""
     return [key for key, _ in _keys_of(node.table, command[2:])]
 
 
 @COMMANDS.command("COMMAND|GETKEYSANDFLAGS", -4, _FLAGS)
-@replying
+@as_command_handler
 def _getkeysandflags(node: Node, session: Connection, command: Command) -> list[Any]:
     """<command> <arg> ...: return the keys of a command, and what it does to each."""
     return [

@@ -9,12 +9,12 @@ from harness.redis.resp import OK, BadSyntax, Command, Error, Map
 from targets.engine.datatypes.keys import matches
 from targets.engine.encodings import Encodings
 from targets.engine.parsing import integer, printable
-from targets.memorydb_py.node.channels import normalized
-from targets.memorydb_py.node.commands.table import Commands, add_container, replying
+from targets.memorydb_py.node.channels import normalize_event_flags
+from targets.memorydb_py.node.commands.table import Commands, add_container, as_command_handler
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
-from targets.servers.output_limits import output_limits, shown
+from targets.servers.output_limits import format_output_limits, output_limits
 
 COMMANDS: Commands = Commands()
 
@@ -56,7 +56,7 @@ def parameters(node: Node) -> dict[str, str]:
     port = node.cluster.addresses.get(node.host.name, ("", 0))[1]
     found = {**FIXED, **WITHOUT_EFFECT, **node.unheeded, "port": str(port)}
     found |= _texts(node.encodings._asdict()) | _texts(asdict(node.settings))
-    found[EVENTS] = normalized(found[EVENTS])
+    found[EVENTS] = normalize_event_flags(found[EVENTS])
     return found | {alias: found[name] for alias, name in _ALIASES.items()}
 
 
@@ -74,7 +74,7 @@ def _get(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("CONFIG|SET", -4, _FLAGS)
-@replying
+@as_command_handler
 def _set(node: Node, session: Connection, command: Command) -> bytes:
     """<name> <value> ...: change parameters, all or none."""
     if len(command) % 2:
@@ -82,10 +82,10 @@ def _set(node: Node, session: Connection, command: Command) -> bytes:
     changes = _changes(node, command[2:])
     settings, encodings = _settings(node.settings, changes), _encodings(node.encodings, changes)
     if settings.requirepass != node.settings.requirepass:
-        node.guard.users.require(settings.requirepass)
+        node.guard.users.set_default_password(settings.requirepass)
     node.encodings = encodings
     node.unheeded |= {name: text for name, text in changes.items() if name in WITHOUT_EFFECT}
-    node.adjust(settings)
+    node.apply_settings(settings)
     return OK
 
 
@@ -117,7 +117,9 @@ def _settings(before: Settings, changes: Mapping[str, str]) -> Settings:
             except ValueError as e:
                 raise _failed(name, str(e)) from e
             # Classes of clients that are not named keep their limits.
-            given[name] = text if name != LIMITS else shown(output_limits(text, given[name]))
+            given[name] = (
+                text if name != LIMITS else format_output_limits(output_limits(text, given[name]))
+            )
     return Settings.parse(given)
 
 

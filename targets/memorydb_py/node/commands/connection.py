@@ -5,8 +5,8 @@ from __future__ import annotations
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Simple
 from targets.engine.parsing import integer, printable
 from targets.engine.table import ALL
-from targets.memorydb_py.node.commands.clients import NO_NAME, is_name
-from targets.memorydb_py.node.commands.information import compatible
+from targets.memorydb_py.node.commands.clients import INVALID_CLIENT_NAME, is_name
+from targets.memorydb_py.node.commands.information import emulated_redis_version
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -30,7 +30,7 @@ def _auth(node: Node, session: Connection, command: Command) -> None:
         )
         return
     user, password = (b"default", command[1]) if len(command) == 2 else command[1:3]
-    session.reply(OK if node.guard.logs_in(session, user, password) else WRONG_PASSWORD)
+    session.reply(OK if node.guard.authenticate(session, user, password) else WRONG_PASSWORD)
 
 
 @COMMANDS.command("HELLO", -1, "noscript loading stale fast no_auth no_multi allow_busy")
@@ -52,13 +52,13 @@ def _hello(node: Node, session: Connection, command: Command) -> None:
     while words:
         word = words.pop(0).upper()
         if word == b"AUTH" and len(words) >= 2:
-            if not node.guard.logs_in(session, words.pop(0), words.pop(0)):
+            if not node.guard.authenticate(session, words.pop(0), words.pop(0)):
                 session.reply(WRONG_PASSWORD)
                 return
         elif word == b"SETNAME" and words:
             name = words.pop(0)
             if not is_name(name):
-                session.reply(NO_NAME)
+                session.reply(INVALID_CLIENT_NAME)
                 return
         else:
             session.reply(Error(f"ERR Syntax error in HELLO option '{printable(word)}'"))
@@ -79,7 +79,7 @@ def _hello(node: Node, session: Connection, command: Command) -> None:
         Map(
             [
                 (b"server", b"redis"),
-                (b"version", compatible(node).encode()),
+                (b"version", emulated_redis_version(node).encode()),
                 (b"proto", version),
                 (b"id", session.number),
                 (b"mode", b"cluster"),
@@ -104,7 +104,7 @@ def _reset(node: Node, session: Connection, command: Command) -> None:
     node.channels.forget(session)
     node.caches.end(session)
     node.activity.stop_monitoring(session)
-    session.user, session.trusted = node.guard.users.default, node.guard.users.are_open
+    session.user, session.trusted = node.guard.users.default, node.guard.users.allow_anonymous
     session.reply(Simple(b"RESET"))
 
 
@@ -130,7 +130,7 @@ def _readwrite(node: Node, session: Connection, command: Command) -> None:
     session.reply(OK)
 
 
-def _nest(node: Node, session: Connection) -> None:
+def _reject_inside_multi(node: Node, session: Connection) -> None:
     """In Valkey 8 MULTI or WATCH within a transaction aborts it."""
     if session.queued is not None and node.settings.version.since(valkey=(8, 0)):
         session.aborted = True
@@ -138,7 +138,7 @@ def _nest(node: Node, session: Connection) -> None:
 
 @COMMANDS.command("MULTI", 1, "noscript loading stale fast allow_busy")
 def _multi(node: Node, session: Connection, command: Command) -> None:
-    _nest(node, session)
+    _reject_inside_multi(node, session)
     session.reply(node.transactions.multi(session))
 
 
@@ -158,7 +158,7 @@ def _discard(node: Node, session: Connection, command: Command) -> None:
 @COMMANDS.command("WATCH", -2, "noscript loading stale fast allow_busy", ALL)
 def _watch(node: Node, session: Connection, command: Command) -> None:
     if session.queued is not None:
-        _nest(node, session)
+        _reject_inside_multi(node, session)
         session.reply(NESTED_WATCH)
         return
     error = node.admission.redirect(session, command, COMMANDS[b"WATCH"])

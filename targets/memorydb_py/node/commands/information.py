@@ -17,10 +17,10 @@ COMMANDS: Commands = Commands()
 
 VERSION = "0.4.0.dev0"  # as in pyproject.toml; simulated code cannot read package metadata
 PERCENTILES = (50, 99, 99.9)
-_ON_REQUEST = ("commandstats", "latencystats")
+_NON_DEFAULT_SECTIONS = ("commandstats", "latencystats")
 
 
-def compatible(node: Node) -> str:
+def emulated_redis_version(node: Node) -> str:
     """Return the version of Redis whose replies a node imitates."""
     return ".".join(map(str, compatible_with(node.settings.version)))
 
@@ -31,7 +31,7 @@ def information(node: Node, sections: Sequence[str]) -> str:
     wants_defaults = not sections or "default" in sections
     parts = []
     for name, lines in _SECTIONS.items():
-        if everything or name in sections or (wants_defaults and name not in _ON_REQUEST):
+        if everything or name in sections or (wants_defaults and name not in _NON_DEFAULT_SECTIONS):
             fields = [f"{key}:{value}" for key, value in lines(node).items()]
             parts.append("\r\n".join([f"# {name.capitalize()}", *fields, ""]))
     return "\r\n".join(parts)
@@ -40,7 +40,7 @@ def information(node: Node, sections: Sequence[str]) -> str:
 def _server(node: Node) -> dict[str, Any]:
     up_s = int(asyncio.get_running_loop().time() - node.since)
     return {
-        "redis_version": compatible(node),
+        "redis_version": emulated_redis_version(node),
         "memorydb_py_version": VERSION,
         "engine_version": node.settings.engine_version,
         "native_front": int(node.front is not None),
@@ -80,10 +80,10 @@ def _memory(node: Node) -> dict[str, Any]:
     scripts, libraries, functions = engine.scripts() if isinstance(engine, Scripted) else (0, 0, 0)
     return {
         "used_memory": usage.memory,
-        "used_memory_human": _human(usage.memory),
+        "used_memory_human": _format_bytes(usage.memory),
         "used_memory_rss": usage.memory,
         "used_memory_peak": usage.memory_peak,
-        "used_memory_peak_human": _human(usage.memory_peak),
+        "used_memory_peak_human": _format_bytes(usage.memory_peak),
         "used_memory_startup": node.first_memory,
         "number_of_cached_scripts": scripts,
         "number_of_functions": functions,
@@ -95,7 +95,7 @@ def _memory(node: Node) -> dict[str, Any]:
     }
 
 
-def _human(size: int) -> str:
+def _format_bytes(size: int) -> str:
     value = float(size)
     for unit in "BKMG":
         if value < 1024 or unit == "G":
@@ -169,7 +169,7 @@ def _latencystats(node: Node) -> dict[str, Any]:
     """Return percentiles, each rounded up to a power of two."""
     fields = {}
     for name, calls in node.statistics.by_name.items():
-        if below := calls.below():
+        if below := calls.cumulative_histogram():
             times = (
                 (p, next(ns for ns, count in below if 100 * count >= p * below[-1][1]))
                 for p in PERCENTILES

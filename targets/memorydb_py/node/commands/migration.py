@@ -10,13 +10,13 @@ from targets.memorydb_py.node.commands.cluster import leader_of, node_id, subcom
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.slots.moves import among
+from targets.memorydb_py.slots.moves import slot_in_ranges
 from targets.memorydb_py.slots.ownership import SLOTS
 
 COMMANDS: Commands = Commands()
 
 _FLAGS = "admin noscript stale no_multi"
-_ID = 40  # digits of a node's id
+_NODE_ID_LENGTH = 40  # digits of a node's id
 Slots = list[tuple[int, int]]
 
 
@@ -24,7 +24,7 @@ Slots = list[tuple[int, int]]
 def _migrateslots(node: Node, session: Connection, command: Command) -> None:
     """SLOTSRANGE <first> <last> [...] NODE <id> [...]: move slots to the shard of another node."""
     try:
-        wanted = _wanted(node, [*command[2:]])
+        wanted = _parse_migrations(node, [*command[2:]])
     except Error as e:
         session.reply(e)
         return
@@ -33,7 +33,7 @@ def _migrateslots(node: Node, session: Connection, command: Command) -> None:
     session.reply(OK)
 
 
-def _wanted(node: Node, words: list[bytes]) -> list[tuple[Slots, str]]:
+def _parse_migrations(node: Node, words: list[bytes]) -> list[tuple[Slots, str]]:
     """Return the slots and target shard of each migration. Raises `Error` if one is invalid."""
     if not node.serving:
         raise Error("ERR Slot migration can only be used on primary nodes.")
@@ -41,7 +41,7 @@ def _wanted(node: Node, words: list[bytes]) -> list[tuple[Slots, str]]:
     while words:
         if words.pop(0).upper() != b"SLOTSRANGE":
             raise BadSyntax
-        slots = _taken_from(words)
+        slots = _pop_slot_ranges(words)
         _check_owner(node, slots)
         if any(_overlap(slots, others) for others, _ in wanted):
             raise Error("ERR Slot ranges in migrations overlap")
@@ -51,7 +51,7 @@ def _wanted(node: Node, words: list[bytes]) -> list[tuple[Slots, str]]:
     return wanted
 
 
-def _taken_from(words: list[bytes]) -> Slots:
+def _pop_slot_ranges(words: list[bytes]) -> Slots:
     """Consume (first, last) slot ranges from the front of the arguments."""
     slots: Slots = []
     while len(words) > 1 and words[0].isdigit():
@@ -84,10 +84,10 @@ def _check_owner(node: Node, slots: Slots) -> None:
         raise Error("ERR Slots are not served by this node.")
     if not all(own):
         raise Error("ERR Requested slots span multiple shards")
-    leaving = node.mover.exports.leaving()
+    leaving = node.mover.exports.outgoing_slots()
     for first, last in slots:
         for slot in range(first, last + 1):
-            if among(slot, leaving):
+            if slot_in_ranges(slot, leaving):
                 raise Error(f"ERR I am already migrating slot {slot}.")
 
 
@@ -97,7 +97,7 @@ def _overlap(some: Slots, others: Slots) -> bool:
 
 def _shard_named(node: Node, id: bytes) -> str:
     """Return the shard of the node with an id, if slots can be moved there."""
-    if len(id) != _ID:
+    if len(id) != _NODE_ID_LENGTH:
         raise Error(f"ERR Invalid node name: {printable(id)}")
     shards = {node_id(name): node.cluster.shard_of(name) for name in node.cluster.addresses}
     if id not in shards:

@@ -7,7 +7,7 @@ from typing import Any
 from harness.redis.resp import OK, Command, Error, Map
 from targets.engine.parsing import integer, printable
 from targets.engine.table import wrong_subcommand_args
-from targets.memorydb_py.node.commands.table import Commands, add_container, replying
+from targets.memorydb_py.node.commands.table import Commands, add_container, as_command_handler
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -16,7 +16,7 @@ COMMANDS: Commands = Commands()
 _SLOWLOG = "admin loading stale"
 _ADMIN = "admin noscript loading stale"
 _WRONG_COUNT = "ERR count should be greater than or equal to -1"
-BAR = 40  # width of the longest bar, in characters
+MAX_BAR_WIDTH = 40  # width of the longest bar, in characters
 
 add_container(COMMANDS, "SLOWLOG")
 add_container(COMMANDS, "LATENCY")
@@ -25,7 +25,7 @@ add_container(COMMANDS, "LATENCY")
 # MONITOR disables the native fast path. MONITOR-SCRIPTS does not, and shows only scripts and PING.
 @COMMANDS.command("MONITOR-SCRIPTS", 1, _ADMIN)
 @COMMANDS.command("MONITOR", 1, _ADMIN)
-@replying
+@as_command_handler
 def _monitor(node: Node, session: Connection, command: Command) -> bytes:
     if session.diverted is not None:
         raise Error("ERR MONITOR isn't allowed for DENY BLOCKING client")
@@ -36,7 +36,7 @@ def _monitor(node: Node, session: Connection, command: Command) -> bytes:
 
 
 @COMMANDS.command("SLOWLOG|GET", -2, _SLOWLOG)
-@replying
+@as_command_handler
 def _slowlog(node: Node, session: Connection, command: Command) -> list[Any]:
     """[<count>]: return the last slow commands, 10 by default, all for -1."""
     if len(command) > 3:
@@ -82,7 +82,7 @@ def _reset(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("LATENCY|GRAPH", 3, _ADMIN)
-@replying
+@as_command_handler
 def _graph(node: Node, session: Connection, command: Command) -> bytes:
     """<event>: return the samples of an event as bars."""
     spikes, name = node.activity.spikes.get(command[2]), printable(command[2])
@@ -91,7 +91,10 @@ def _graph(node: Node, session: Connection, command: Command) -> bytes:
     times, now_s = [ms for _, ms in spikes.samples], node.time_ms() // 1000
     high = max(times)
     lines = [f"{name} - high {high} ms, low {min(times)} ms (all time high {spikes.most_ms} ms)"]
-    lines += [f"{now_s - s:>6} s ago {'#' * (BAR * ms // high)} {ms}" for s, ms in spikes.samples]
+    lines += [
+        f"{now_s - s:>6} s ago {'#' * (MAX_BAR_WIDTH * ms // high)} {ms}"
+        for s, ms in spikes.samples
+    ]
     return "".join(f"{line}\n" for line in lines).encode()
 
 
@@ -114,7 +117,7 @@ def _histogram(node: Node, session: Connection, command: Command) -> None:
     wanted = {word.upper().decode("latin-1") for word in command[2:]}
     found = Map()
     for name, calls in node.statistics.by_name.items():
-        below = {max(1, ns >> 10): count for ns, count in calls.below()}
+        below = {max(1, ns >> 10): count for ns, count in calls.cumulative_histogram()}
         if below and (not wanted or wanted & {name, name.partition("|")[0]}):
             counts = [(b"calls", sum(calls.by_bits)), (b"histogram_usec", Map(below.items()))]
             found.append((name.lower().encode(), Map(counts)))

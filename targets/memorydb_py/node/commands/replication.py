@@ -28,7 +28,7 @@ def wait_for_replicas(node: Node, session: Connection, command: Command, reply: 
         session.reply(e)
         return
     if session.diverted is not None:  # within EXEC it does not wait
-        session.reply(reply(node.waits.reached(session.written)))
+        session.reply(reply(node.waits.count_replicas_at(session.written)))
     elif timeout_ms < 0:
         session.reply(Error("ERR timeout is negative"))
     elif not node.serving and not node.admission.waits_for_renewal(session, command):
@@ -48,21 +48,21 @@ def _role(node: Node, session: Connection, command: Command) -> None:
     if node.serving:
         nodes = node.cluster.addresses
         replicas = tuple((nodes.get(name), n) for name, n in sorted(node.waits.positions.items()))
-        session.reply([b"master", node.shard.progress.n, _described(replicas)])
+        session.reply([b"master", node.shard.progress.n, _encode_replicas(replicas)])
         return
     # The next command would wait for a late renewal, and then be executed by a "replica".
     if session.diverted is None and node.admission.waits_for_renewal(session, command):
         return
     shard, election = node.shard, node.shard.election
-    host, port = _where(node.cluster.addresses.get(election.leader or ""))
+    host, port = _encode_address(node.cluster.addresses.get(election.leader or ""))
     link = b"connected" if shard.follower.ready and election.knows_leader else b"connect"
     session.reply([b"slave", host, int(port), link, shard.progress.n])
 
 
 @lru_cache(maxsize=100)
-def _described(replicas: tuple[tuple[tuple[str, int] | None, int], ...]) -> Encoded:
+def _encode_replicas(replicas: tuple[tuple[tuple[str, int] | None, int], ...]) -> Encoded:
     """Encode the addresses and positions of replicas; cached because some clients poll ROLE."""
-    return Encoded(encode([[*_where(address), b"%d" % n] for address, n in replicas]))
+    return Encoded(encode([[*_encode_address(address), b"%d" % n] for address, n in replicas]))
 
 
 @COMMANDS.command("REPLICAOF", 3, "admin noscript stale no_async_loading no_multi")
@@ -109,5 +109,5 @@ def _shutdown(node: Node, session: Connection, command: Command) -> None:
     node.shut_down()
 
 
-def _where(address: tuple[str, int] | None) -> tuple[bytes, bytes]:
+def _encode_address(address: tuple[str, int] | None) -> tuple[bytes, bytes]:
     return (b"", b"0") if address is None else (address[0].encode(), b"%d" % address[1])

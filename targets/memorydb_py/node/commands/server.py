@@ -7,8 +7,8 @@ from typing import Any
 from harness.redis.resp import OK, Command, Double, Error, Map, Simple
 from targets.engine.parsing import integer
 from targets.engine.table import ONE
-from targets.memorydb_py.node.commands.information import VERSION, compatible
-from targets.memorydb_py.node.commands.table import Commands, add_container, replying
+from targets.memorydb_py.node.commands.information import VERSION, emulated_redis_version
+from targets.memorydb_py.node.commands.table import Commands, add_container, as_command_handler
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -79,11 +79,11 @@ def _modules(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("LOLWUT", -1, "readonly fast")
-@replying
+@as_command_handler
 def _lolwut(node: Node, session: Connection, command: Command) -> bytes:
     if len(command) > 2 and command[1].upper() == b"VERSION":
         integer(command[2])
-    return f"memorydb_py {VERSION}, Redis ver. {compatible(node)}\n".encode()
+    return f"memorydb_py {VERSION}, Redis ver. {emulated_redis_version(node)}\n".encode()
 
 
 @COMMANDS.command("ASKING", 1, "fast")

@@ -18,7 +18,7 @@ COMMANDS: Commands = Commands()
 
 _FLAGS = "pubsub noscript loading stale"
 _PUBSUB = "pubsub loading stale"
-_EVERY = (1, -1, 1)
+_ALL_ARGS_KEY_SPEC = (1, -1, 1)
 
 
 def _count(session: Connection, kind: bytes) -> int:
@@ -41,14 +41,14 @@ def _confirm(session: Connection, message: Push) -> None:
 
 @COMMANDS.command("SUBSCRIBE", -2, _FLAGS)
 @COMMANDS.command("PSUBSCRIBE", -2, _FLAGS)
-@COMMANDS.command("SSUBSCRIBE", -2, _FLAGS, _EVERY)
+@COMMANDS.command("SSUBSCRIBE", -2, _FLAGS, _ALL_ARGS_KEY_SPEC)
 def _subscribe(node: Node, session: Connection, command: Command) -> None:
     done = command[0].lower()
     kind = done.removesuffix(b"subscribe")
     error = None
     if kind == b"s":
         slot = slot_of(command[1])
-        error = CROSSSLOT if crosses_slots(command[1:]) else node.routing.elsewhere(slot)
+        error = CROSSSLOT if crosses_slots(command[1:]) else node.routing.moved_error(slot)
     if error is not None:
         session.reply(error)
         return
@@ -59,7 +59,7 @@ def _subscribe(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("UNSUBSCRIBE", -1, _FLAGS)
 @COMMANDS.command("PUNSUBSCRIBE", -1, _FLAGS)
-@COMMANDS.command("SUNSUBSCRIBE", -1, _FLAGS, _EVERY)
+@COMMANDS.command("SUNSUBSCRIBE", -1, _FLAGS, _ALL_ARGS_KEY_SPEC)
 def _unsubscribe(node: Node, session: Connection, command: Command) -> None:
     done = command[0].lower()
     kind = done.removesuffix(b"unsubscribe")

@@ -15,7 +15,7 @@ from targets.memorydb_py.node.node import Node, Run
 Commands = Table[Run]
 
 
-def replying(reply_to: Callable[[Node, Connection, Command], Any]) -> Run:
+def as_command_handler(reply_to: Callable[[Node, Connection, Command], Any]) -> Run:
     """Wrap a function that returns its reply or raises `Error` as a command handler."""
 
     @wraps(reply_to)

@@ -7,7 +7,7 @@ from itertools import combinations, product
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Members
 from targets.engine.parsing import integer, printable
-from targets.memorydb_py.node.commands.table import Commands, replying
+from targets.memorydb_py.node.commands.table import Commands, as_command_handler
 from targets.memorydb_py.node.connection import Connection, Tracking
 from targets.memorydb_py.node.node import Node
 
@@ -18,7 +18,7 @@ PREFIXES_MAX = 1000  # per client, because every write is compared with all pref
 
 
 @COMMANDS.command("CLIENT|TRACKING", -3, _FLAGS)
-@replying
+@as_command_handler
 def _tracking(node: Node, session: Connection, command: Command) -> bytes:
     """(ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <text>] [OPTIN|OPTOUT] [NOLOOP]: tell of writes."""
     redirect, prefixes, flags = _options(node, list(command[3:]))
@@ -91,7 +91,7 @@ def _check(before: Tracking | None, prefixes: list[bytes], bcast: bool, modes: l
 
 
 @COMMANDS.command("CLIENT|CACHING", 3, _FLAGS)
-@replying
+@as_command_handler
 def _caching(node: Node, session: Connection, command: Command) -> bytes:
     """(YES|NO): track the keys of the next command, or do not."""
     tracking, word = session.tracking, command[2].upper()

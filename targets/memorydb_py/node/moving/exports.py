@@ -23,31 +23,31 @@ from harness.redis.resp import Command
 from targets.engine.parsing import printable
 from targets.engine.protocol import Engine, Movable
 from targets.memorydb_py import entries
-from targets.memorydb_py.node.caches import Caches
-from targets.memorydb_py.node.cluster import HANDED_OVER_S, Cluster
+from targets.memorydb_py.node.caches import TrackingTable
+from targets.memorydb_py.node.cluster import NEW_OWNER_TIMEOUT_S, Cluster
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.lease import LONG_WORK
-from targets.memorydb_py.node.moving.jobs import Job, Jobs, State, Work
-from targets.memorydb_py.node.moving.routing import News, Routing
+from targets.memorydb_py.node.moving.jobs import Job, Jobs, MigrationTasks, State
+from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.sizes import elements
-from targets.memorydb_py.slots.moves import Outgoing, among, concerning
+from targets.memorydb_py.slots.moves import Outgoing, slot_in_ranges, split_migrating_effects
 from targets.memorydb_py.slots.ownership import Range, slot_of, to_text
 
-KNOWS_MOVES = 3  # the first engine version that supports slot migration
-LOOK_S = 0.02
-KEYS_AT_ONCE = 64  # keys scanned before yielding to clients
+MIGRATION_MIN_VERSION = 3  # the first engine version that supports slot migration
+POLL_INTERVAL_S = 0.02
+KEYS_PER_SCAN = 64  # keys scanned before yielding to clients
 COPIED_BYTES = 1 << 18  # approximate size limit of a `Copied` entry
-FOLLOWS_S = 10.0  # abort if the target takes longer to receive an entry
-CLOSE_S = 0.02  # replication lag at which the target counts as caught up
+TARGET_TIMEOUT_S = 10.0  # abort if the target takes longer to receive an entry
+CAUGHT_UP_LAG_S = 0.02  # replication lag at which the target counts as caught up
 
 
 class TooBig(Exception):
     """A key has more bytes than an entry of the log may have."""
 
 
-class Exporting(Protocol):
+class ExportNode(Protocol):
     """The part of a node that `Exports` uses."""
 
     host: Host
@@ -57,14 +57,14 @@ class Exporting(Protocol):
     shard: Shard
     cluster: Cluster
     routing: Routing
-    news: News
-    caches: Caches
+    news: NodeAnnouncer
+    caches: TrackingTable
 
 
 class Exports:
     """Outgoing migrations. `under_way` names those whose slots this node still serves."""
 
-    def __init__(self, node: Exporting, work: Work, jobs: Jobs) -> None:
+    def __init__(self, node: ExportNode, work: MigrationTasks, jobs: Jobs) -> None:
         self.under_way: dict[str, None] = {}
         self._node = node
         self._work = work
@@ -93,7 +93,7 @@ class Exports:
         suffices, because a shard's version never decreases.
         """
         version = self._node.settings.engine_version
-        if not isinstance(self._node.engine, Movable) or version < KNOWS_MOVES:
+        if not isinstance(self._node.engine, Movable) or version < MIGRATION_MIN_VERSION:
             return "this shard can't move slots"
         known = self._node.cluster.shards.get(target)
         if known is None or known.version is None:
@@ -102,7 +102,7 @@ class Exports:
             return f"{target} has engine version {known.version}, this shard {version}: upgrade it"
         return ""
 
-    def leaving(self) -> list[Range]:
+    def outgoing_slots(self) -> list[Range]:
         """Return the slots that are being moved to other shards."""
         return [each for out in self._moves.outgoing.values() for each in out.slots]
 
@@ -111,7 +111,7 @@ class Exports:
         owned = self._moves.slots.within(slots)
         move = f"{self._node.host.rng.getrandbits(160):040x}"
         job = self._jobs.begin(move, "EXPORT", owned, self._node.context.shard, target)
-        n = self._work.note(entries.Export(move, target, to_text(owned)))
+        n = self._work.append_and_apply(entries.Export(move, target, to_text(owned)))
         self.under_way[move] = None
         self._work.start(move, partial(self._hand_over, move, target, n, job))
         return move
@@ -126,16 +126,16 @@ class Exports:
         sometimes("a move of slots was aborted by its source")
         del self.under_way[move]
         self._big = {key: key_move for key, key_move in self._big.items() if key_move != move}
-        self._work.note(entries.Abort(move))
+        self._work.append_and_apply(entries.Abort(move))
         job = self._jobs.named(move)
         assert job is not None, "a primary knows the moves that it has begun"
         self._jobs.tell(job, state, why)
-        self._node.news.learned()
+        self._node.news.announce_change()
 
     async def _hand_over(self, move: str, target: str, began: int, job: Job) -> None:
         node, slots = self._node, job.slots
         await self._work.committed(began)
-        node.news.learned()
+        node.news.announce_change()
         try:
             await self._replicate(move, job)
         except TimeoutError:
@@ -153,9 +153,9 @@ class Exports:
         n = self._work.append(commit)
         await self._work.committed(n)
         self._moves.apply(n, commit)
-        node.news.learned()
-        await self._work.wait_for_owner(slots, HANDED_OVER_S)
-        node.news.learned()
+        node.news.announce_change()
+        await self._work.wait_for_owner(slots, NEW_OWNER_TIMEOUT_S)
+        node.news.announce_change()
         node.routing.frozen = [each for each in node.routing.frozen if each not in slots]
         node.routing.release()
         await self.close(move, self._moves.outgoing[move])
@@ -165,9 +165,9 @@ class Exports:
         job = self._jobs.named(move) or self._jobs.begin(
             move, "EXPORT", out.slots, self._node.context.shard, out.target
         )
-        while not await self._work.wait_for_owner(out.slots, HANDED_OVER_S):  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_S)
-        self._work.note(entries.Closed(move))
+        while not await self._work.wait_for_owner(out.slots, NEW_OWNER_TIMEOUT_S):  # noqa: ASYNC110
+            await asyncio.sleep(POLL_INTERVAL_S)
+        self._work.append_and_apply(entries.Closed(move))
         self._jobs.tell(job, "success")
 
     # --- copies
@@ -177,7 +177,7 @@ class Exports:
         engine = self._node.engine
         for move in list(self.under_way):
             out = self._moves.outgoing[move]
-            _, missing = concerning(effects, out.slots, out.copied, engine.commands)
+            _, missing = split_migrating_effects(effects, out.slots, out.copied, engine.commands)
             for key in [k for k in missing if elements(engine, k) >= LONG_WORK]:
                 if key not in out.copied:  # a longer lease is necessary
                     self._big[key] = move
@@ -195,8 +195,8 @@ class Exports:
         copied = await self._copy_all(move, job.slots)
         self._jobs.tell(job, "replicating")
         while True:
-            await self._come_close(move)
-            await self._work.prepare_for(copied)  # to delete them here
+            await self._wait_for_small_lag(move)
+            await self._work.wait_for_lease(copied)  # to delete them here
             if move not in self._big.values():
                 return
             copied += await self._copy_big(move)
@@ -206,7 +206,9 @@ class Exports:
         total = 0
         for keys in chunks(list(self._node.engine.keys)):
             await self._work.wait_for_log()
-            total += await self._copy_left(move, [k for k in keys if among(slot_of(k), slots)])
+            total += await self._copy_remaining(
+                move, [k for k in keys if slot_in_ranges(slot_of(k), slots)]
+            )
             await asyncio.sleep(0)
         return total
 
@@ -215,13 +217,13 @@ class Exports:
         keys = [key for key in self._big if self._big[key] == move]
         for key in keys:
             del self._big[key]
-        return await self._copy_left(move, keys)
+        return await self._copy_remaining(move, keys)
 
-    async def _copy_left(self, move: str, keys: Sequence[bytes]) -> int:
+    async def _copy_remaining(self, move: str, keys: Sequence[bytes]) -> int:
         """Copy keys that were not copied yet; return how many elements they had."""
         copied = self._moves.outgoing[move].copied
         size = sum(elements(self._node.engine, key) for key in keys if key not in copied)
-        await self._work.prepare_for(size)
+        await self._work.wait_for_lease(size)
         left = [key for key in keys if key not in copied]
         if left:
             self._copy(move, left)
@@ -241,30 +243,30 @@ class Exports:
             commands.append(command)
             size += length
             if size > COPIED_BYTES:
-                self._work.note(entries.Copied(move, entries.encode_commands(commands)))
+                self._work.append_and_apply(entries.Copied(move, entries.encode_commands(commands)))
                 commands, size = [], 0
         if commands:
-            self._work.note(entries.Copied(move, entries.encode_commands(commands)))
+            self._work.append_and_apply(entries.Copied(move, entries.encode_commands(commands)))
 
     # --- the target's replication lag
 
-    async def _come_close(self, move: str) -> None:
+    async def _wait_for_small_lag(self, move: str) -> None:
         """Wait until the target's lag is small or has stopped shrinking. Raises TimeoutError.
 
         The lag stops shrinking when the log is slow or the load is high.
         """
-        loop, before, no_closer = asyncio.get_running_loop(), FOLLOWS_S, 0
+        loop, before, no_closer = asyncio.get_running_loop(), TARGET_TIMEOUT_S, 0
         while True:
             began = loop.time()
-            async with asyncio.timeout(FOLLOWS_S):
-                await self._reach(move, self._node.shard.progress.n)
+            async with asyncio.timeout(TARGET_TIMEOUT_S):
+                await self._wait_until_received(move, self._node.shard.progress.n)
             took = loop.time() - began
             no_closer += took > 0.8 * before
-            if took <= CLOSE_S or no_closer == 2:
+            if took <= CAUGHT_UP_LAG_S or no_closer == 2:
                 return
             before = took
 
-    async def _reach(self, move: str, n: int) -> None:
+    async def _wait_until_received(self, move: str, n: int) -> None:
         """Wait until the other shard has received entry n for a move, durably."""
         self._node.shard.log.report_at(n)
         while self._positions.get(move, 0) < n:
@@ -273,4 +275,4 @@ class Exports:
 
 
 def chunks(keys: Sequence[bytes]) -> Iterable[Sequence[bytes]]:
-    return (keys[i : i + KEYS_AT_ONCE] for i in range(0, len(keys), KEYS_AT_ONCE))
+    return (keys[i : i + KEYS_PER_SCAN] for i in range(0, len(keys), KEYS_PER_SCAN))

@@ -13,15 +13,15 @@ from targets.engine.protocol import Engine
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch, TransactionLog
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.node.moving.jobs import Jobs, Work
-from targets.memorydb_py.node.moving.routing import News, Routing
+from targets.memorydb_py.node.moving.jobs import Jobs, MigrationTasks
+from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.moves import Incoming, concerning
+from targets.memorydb_py.slots.moves import Incoming, split_migrating_effects
 
 SMALL_ELEMENT = 20  # assumed minimum bytes per element, to estimate work
 
 
-class Importing(Protocol):
+class ImportNode(Protocol):
     """The part of a node that `Imports` uses."""
 
     host: Host
@@ -29,7 +29,7 @@ class Importing(Protocol):
     context: NodeContext
     shard: Shard
     routing: Routing
-    news: News
+    news: NodeAnnouncer
     committed: int
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None: ...
@@ -39,7 +39,11 @@ class Imports:
     """Takes over slots from other shards."""
 
     def __init__(
-        self, node: Importing, work: Work, jobs: Jobs, logs: Callable[[str, str], TransactionLog]
+        self,
+        node: ImportNode,
+        work: MigrationTasks,
+        jobs: Jobs,
+        logs: Callable[[str, str], TransactionLog],
     ) -> None:
         """`logs`: opens the log of another shard, under the name of a move."""
         self._node = node
@@ -64,20 +68,20 @@ class Imports:
                     owns = False
                     break
                 size += len(batch.payload) // SMALL_ELEMENT
-                await self._work.prepare_for(len(batch.payload) // SMALL_ELEMENT)
+                await self._work.wait_for_lease(len(batch.payload) // SMALL_ELEMENT)
                 owns = self._receive(move, its, log, batch)
             if owns:
-                await self._work.prepare_for(max(size, len(its.copied)))
+                await self._work.wait_for_lease(max(size, len(its.copied)))
                 sometimes("a primary began to take over slots")
                 n = self._work.append(entries.Own(move))
                 slots = node.shard.moves.take(move)
                 await self._work.committed(n)
                 node.shard.slots.add(slots)
-                node.news.learned()
+                node.news.announce_change()
                 self._jobs.tell(job, "success")
             else:
                 sometimes("a shard dropped slots that it was taking over")
-                self._work.note(entries.Drop(move))
+                self._work.append_and_apply(entries.Drop(move))
                 node.routing.release()
                 self._jobs.tell(job, "failed", f"{its.source} has aborted the move")
         finally:
@@ -105,12 +109,14 @@ class Imports:
                     break
                 case _ if not isinstance(entry, entries.Control):
                     copied = ChainMap(fresh, its.copied)
-                    wanted, _ = concerning(entry, its.slots, copied, self._node.engine.commands)
+                    wanted, _ = split_migrating_effects(
+                        entry, its.slots, copied, self._node.engine.commands
+                    )
                     if wanted:
                         parts.append((False, wanted))
         if parts:
             self._node.host.charge(sum(len(effects) for _, effects in parts))
-            self._work.note(entries.Received(move, upto, entries.encode_parts(parts)))
+            self._work.append_and_apply(entries.Received(move, upto, entries.encode_parts(parts)))
         last = self._node.shard.progress.n
         if self._node.committed >= last:
             log.applied(upto)

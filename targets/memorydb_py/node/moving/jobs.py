@@ -14,14 +14,14 @@ from typing import Any, Literal, Protocol
 from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py import entries
-from targets.memorydb_py.entries import Inapplicable
+from targets.memorydb_py.entries import InapplicableEntry
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.lease import LONG_WORK
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range
 
-KEPT = 20  # finished jobs retained
-ENDED = ("success", "failed", "cancelled")
+MAX_FINISHED_JOBS = 20  # finished jobs retained
+FINAL_STATES = ("success", "failed", "cancelled")
 Operation = Literal["EXPORT", "IMPORT"]
 State = Literal["snapshotting", "replicating", "failover-paused", "success", "failed", "cancelled"]
 
@@ -42,7 +42,8 @@ class Job:
 
 
 class Jobs:
-    """The migration jobs, newest first in `all`. Only the last `KEPT` finished ones stay."""
+    """The migration jobs, newest first in `all`. Only the last `MAX_FINISHED_JOBS` finished ones
+    stay."""
 
     def __init__(self, now_ms: Callable[[], int], log: Callable[[str], None]) -> None:
         self.all: list[Job] = []
@@ -54,7 +55,7 @@ class Jobs:
     ) -> Job:
         now = self._now_ms()
         job = Job(name, operation, slots, source, target, now, now)
-        forgotten = [each for each in self.all if each.state in ENDED][KEPT:]
+        forgotten = [each for each in self.all if each.state in FINAL_STATES][MAX_FINISHED_JOBS:]
         self.all = [job, *(each for each in self.all if each not in forgotten)]
         return job
 
@@ -68,19 +69,19 @@ class Jobs:
         because = f": {message}" if message else ""
         self._log(f"slots: {slots} from {job.source} to {job.target}: {state}{because}")
 
-    def give_up(self) -> None:
+    def fail_unfinished(self) -> None:
         """Mark all unfinished jobs as failed on demotion."""
         for job in self.all:
-            if job.state not in ENDED:
+            if job.state not in FINAL_STATES:
                 sometimes("a primary was demoted while slots moved")
                 self.tell(job, "failed", "another node goes on, or aborts")
 
 
-AGAIN_S = 1.0  # retry delay after an inapplicable entry in the other shard's log
+RETRY_DELAY_S = 1.0  # retry delay after an inapplicable entry in the other shard's log
 
 
-class Working(Protocol):
-    """The part of a node that `Work` uses."""
+class MigrationTaskNode(Protocol):
+    """The part of a node that `MigrationTasks` uses."""
 
     host: Host
     shard: Shard
@@ -90,10 +91,10 @@ class Working(Protocol):
     def wait_for(self, position: int, then: Callable[[int], None]) -> None: ...
 
 
-class Work:
+class MigrationTasks:
     """The primary's migration tasks, and helpers for them."""
 
-    def __init__(self, node: Working) -> None:
+    def __init__(self, node: MigrationTaskNode) -> None:
         self._node = node
         self._tasks: dict[str, asyncio.Task[None]] = {}  # by move
 
@@ -104,9 +105,12 @@ class Work:
         async def whole() -> None:  # a task may be cancelled before it begins
             try:
                 await work()
-            except (entries.Undecodable, Inapplicable) as e:  # in the log of the other shard
+            except (
+                entries.UndecodableBatch,
+                InapplicableEntry,
+            ) as e:  # in the log of the other shard
                 self._node.host.log(f"slots: the move {move} can't go on: {e}")
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_DELAY_S)
             self._tasks.pop(move, None)
 
         self._tasks[move] = asyncio.get_running_loop().create_task(whole())
@@ -119,7 +123,7 @@ class Work:
             task.cancel()
         self._tasks.clear()
 
-    def note(self, entry: entries.Moving) -> int:
+    def append_and_apply(self, entry: entries.Moving) -> int:
         """Append an entry and apply it; return its position."""
         n = self.append(entry)
         self._node.shard.moves.apply(n, entry)
@@ -127,7 +131,7 @@ class Work:
 
     def append(self, entry: entries.Moving) -> int:
         """Append an entry, to be applied when it is committed; return its position."""
-        return self._node.shard.appends.note(entry)
+        return self._node.shard.appends.append_migration_entry(entry)
 
     async def committed(self, n: int) -> None:
         """Wait until entry n is committed. If it never is, the node is demoted."""
@@ -141,10 +145,10 @@ class Work:
         appends = self._node.shard.appends
         if appends.is_full:
             room = asyncio.Event()
-            appends.when_room(room.set)
+            appends.call_when_window_opens(room.set)
             await room.wait()
 
-    async def prepare_for(self, size: int) -> None:
+    async def wait_for_lease(self, size: int) -> None:
         """Wait for a lease that outlasts work on `size` elements, if that work is slow."""
         renewed = asyncio.Event()
         while size >= LONG_WORK and not self._node.shard.lease.outlasts(size, renewed.set):

@@ -13,10 +13,10 @@ from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import TransactionLog
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.node.moving.exports import LOOK_S, Exporting, Exports
-from targets.memorydb_py.node.moving.imports import Importing, Imports
-from targets.memorydb_py.node.moving.jobs import Jobs, Work
-from targets.memorydb_py.node.moving.routing import News, Routing
+from targets.memorydb_py.node.moving.exports import POLL_INTERVAL_S, ExportNode, Exports
+from targets.memorydb_py.node.moving.imports import ImportNode, Imports
+from targets.memorydb_py.node.moving.jobs import Jobs, MigrationTasks
+from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
 from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range, from_text
@@ -24,7 +24,7 @@ from targets.memorydb_py.slots.ownership import Range, from_text
 TELL_S = 1.0
 
 
-class MovingNode(Exporting, Importing, Protocol):
+class MovingNode(ExportNode, ImportNode, Protocol):
     """The part of a node that `Mover` and its components use."""
 
     host: Host
@@ -32,7 +32,7 @@ class MovingNode(Exporting, Importing, Protocol):
     shard: Shard
     cluster: Cluster
     routing: Routing
-    news: News
+    news: NodeAnnouncer
     scripts: Scripts
 
     def time_ms(self) -> int: ...
@@ -45,7 +45,7 @@ class Mover:
         """`logs`: opens another shard's log under a migration's name; None disables migration."""
         self.jobs = Jobs(node.time_ms, node.host.log)
         self._node = node
-        self._work = Work(node)
+        self._work = MigrationTasks(node)
         self.exports = Exports(node, self._work, self.jobs)
         self._imports = None if logs is None else Imports(node, self._work, self.jobs, logs)
 
@@ -56,7 +56,7 @@ class Mover:
     def demoted(self) -> None:
         """Stop all work on demotion. The next primary completes or aborts the migrations."""
         self._work.cancel_all()
-        self.jobs.give_up()
+        self.jobs.fail_unfinished()
         self.exports.forget()
         self._node.routing.frozen.clear()
         self._node.routing.release()
@@ -72,17 +72,17 @@ class Mover:
         loop, node = asyncio.get_running_loop(), self._node
         announced_at = loop.time()
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             node.routing.give_up()
             if not node.shard.serves() or node.scripts.running is not None:
                 continue
-            self._look()
+            self._poll_migrations()
             # Announcements can be lost or describe uncommitted entries, so repeat them.
             if len(node.cluster.shards) > 1 and loop.time() - announced_at > TELL_S:
                 announced_at = loop.time()
-                node.news.learned()
+                node.news.announce_change()
 
-    def _look(self) -> None:
+    def _poll_migrations(self) -> None:
         node, moves = self._node, self._node.shard.moves
         for move, out in list(moves.outgoing.items()):
             if move in self._work:
@@ -92,13 +92,13 @@ class Mover:
                 self._work.start(move, partial(self.exports.close, move, out))
             else:
                 sometimes("a new primary aborted a move of an earlier one")
-                self._work.note(entries.Abort(move))  # of an earlier primary
+                self._work.append_and_apply(entries.Abort(move))  # of an earlier primary
         if self._imports is None:
             return
         for source in node.cluster.shards.values():
             for move, target, slots, began in source.exports:
                 if target == node.context.shard and self._may_import(move, from_text(slots)):
-                    self._work.note(entries.Import(move, source.shard, began, slots))
+                    self._work.append_and_apply(entries.Import(move, source.shard, began, slots))
         for move, incoming in list(moves.incoming.items()):
             if move not in self._work:
                 self._work.start(move, partial(self._imports.take_over, move, incoming))
@@ -109,7 +109,7 @@ class Mover:
         It may not if it has already ended, or an earlier migration of these slots is still open.
         """
         moves = self._node.shard.moves
-        if move in moves.incoming or move in self._work or moves.slots.knows_later(slots):
+        if move in moves.incoming or move in self._work or moves.slots.has_newer_migration(slots):
             return False
         return not any(overlap(slots, out.slots) for out in moves.outgoing.values())
 

@@ -22,12 +22,12 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.moves import FLUSHES, among
+from targets.memorydb_py.slots.moves import FLUSHES, slot_in_ranges
 from targets.memorydb_py.slots.ownership import Range, slot_of, to_text
 from targets.servers.transactions import Transactions
 
 
-class Routed(Protocol):
+class RoutingNode(Protocol):
     """The part of a node that `Routing` uses."""
 
     context: NodeContext
@@ -46,7 +46,7 @@ class Routing:
     clients wait. Clients of other primaries also wait while a slot has no known owner.
     """
 
-    def __init__(self, node: Routed) -> None:
+    def __init__(self, node: RoutingNode) -> None:
         self.frozen: list[Range] = []
         self._node = node
         self._shard = node.shard
@@ -58,32 +58,37 @@ class Routing:
     def is_local(self, key: bytes) -> bool:
         """Return whether this shard serves the slot of a key."""
         slot = slot_of(key)
-        return self._shard.slots.owns(slot) and not among(slot, self.frozen)
+        return self._shard.slots.owns(slot) and not slot_in_ranges(slot, self.frozen)
 
     def is_foreign(self, slot: int) -> bool:
         """Return whether this shard does not own a slot."""
         slots = self._shard.slots
         return slots.known and not slots.owns(slot)
 
-    def elsewhere(self, slot: int) -> Error | None:
+    def moved_error(self, slot: int) -> Error | None:
         """Return MOVED for another shard's slot, otherwise None.
 
-        A slot without a known owner gives None at first, and CLUSTERDOWN after `HANDED_OVER_S`.
+        A slot without a known owner gives None at first, and CLUSTERDOWN after
+        `NEW_OWNER_TIMEOUT_S`.
         """
         if not self.is_foreign(slot):
             return None
         owner = self._cluster.owner_of(slot)
         known = owner is not None and owner.shard != self._node.context.shard
-        return self._cluster.moved(slot) if known or slot in self._cluster.given_up() else None
+        return (
+            self._cluster.moved(slot) if known or slot in self._cluster.orphaned_slots() else None
+        )
 
     # --- postponing commands
 
     @property
     def unsettled(self) -> bool:
-        """Whether some commands may have to wait; see `holds`."""
+        """Whether some commands may have to wait; see `postpone_if_migrating`."""
         return bool(self.frozen) or self._cluster.unowned or bool(self._shard.moves.incoming)
 
-    def holds(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> bool:
+    def postpone_if_migrating(
+        self, session: Connection, command: Command, spec: CommandSpec[Any]
+    ) -> bool:
         """Return whether a command waits until a shard serves the slot of its keys."""
         if not self._must_wait(command, spec):
             return False
@@ -100,8 +105,8 @@ class Routing:
             data = spec.write or spec.nested or "readonly" in spec.flags
             return data and bool(self.frozen)
         slot = slot_of(keys[0])
-        unowned = self.is_foreign(slot) and self.elsewhere(slot) is None
-        return unowned or among(slot, self.frozen)
+        unowned = self.is_foreign(slot) and self.moved_error(slot) is None
+        return unowned or slot_in_ranges(slot, self.frozen)
 
     def holds_transaction(self, session: Connection) -> bool:
         """Return whether the session's transaction waits until another shard serves its slot."""
@@ -123,7 +128,7 @@ class Routing:
 
     def give_up(self) -> None:
         """Release the waiting clients if some slots have had no owner for too long."""
-        if self._held and self._cluster.given_up():
+        if self._held and self._cluster.orphaned_slots():
             sometimes("a slot had no owner for so long that its clients were sent away")
             self.release()
 
@@ -131,10 +136,10 @@ class Routing:
 
     def settle(self) -> None:
         """Redirect clients whose slots have moved, now that it may be known where they are."""
-        self._redirect_strangers()
+        self._redirect_clients_of_moved_slots()
         self.release()
 
-    def _redirect_strangers(self) -> None:
+    def _redirect_clients_of_moved_slots(self) -> None:
         """Notify clients that watch, block on or subscribe to keys whose slots have moved away."""
         node, slots = self._node, self._shard.slots
         if not slots.known or slots.whole:
@@ -155,8 +160,8 @@ class Routing:
         return not self._shard.slots.owns(slot) and self._cluster.owner_of(slot) is not None
 
 
-class Telling(Protocol):
-    """The part of a node that `News` uses."""
+class AnnouncerNode(Protocol):
+    """The part of a node that `NodeAnnouncer` uses."""
 
     host: Host
     settings: Settings
@@ -167,15 +172,15 @@ class Telling(Protocol):
     committed: int
 
 
-class News:
+class NodeAnnouncer:
     """Announces this node to the others, and handles their announcements."""
 
-    def __init__(self, node: Telling, directory: Directory | None) -> None:
+    def __init__(self, node: AnnouncerNode, directory: Directory | None) -> None:
         """`directory`: relays announcements; None if the log does not support that."""
         self._node = node
         self._directory = directory
 
-    def learned(self) -> None:
+    def announce_change(self) -> None:
         """Announce a change of this shard's primary or slots."""
         info = self.info()
         self._node.cluster.hear([info])
@@ -183,7 +188,7 @@ class News:
             self._directory.tell(info)
         self._node.routing.settle()
 
-    def heard(self, nodes: Sequence[NodeInfo], connected: Collection[str]) -> None:
+    def on_announcements(self, nodes: Sequence[NodeInfo], connected: Collection[str]) -> None:
         """Handle other nodes' announcements. `connected` names all connected nodes."""
         self._node.cluster.hear(nodes, connected)
         self._node.routing.settle()

@@ -24,7 +24,7 @@ from harness.topology import Shard
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.exploration import amount
-from tests.support.served import Served
+from tests.support.server_histories import ServerWithClients
 
 MS = 1_000_000
 BEGAN_MS = 1_800_000_000_000
@@ -91,7 +91,7 @@ def test_a_key_that_was_changed_in_an_unknown_way_is_judged_from_its_next_value_
 # --- histories of several clients
 
 
-def judged(served: Served) -> dict[str, Verdict]:
+def judged(served: ServerWithClients) -> dict[str, Verdict]:
     recorded = served.recorded()
     return {name: claim.check(recorded) for name, claim in application().claims().items()}
 
@@ -111,7 +111,7 @@ CLIENTS = st.fixed_dictionaries(
 @given(st.integers(0, 10**9), CLIENTS)
 @settings(max_examples=amount(20, 200), deadline=None)
 def test_a_right_server_is_never_accused(seed: int, options: dict[str, Any]) -> None:
-    served = Served(random.Random(seed), **options)
+    served = ServerWithClients(random.Random(seed), **options)
     served.run(120)
     assert all(verdict.valid is not False for verdict in judged(served).values())
 
@@ -138,7 +138,7 @@ def test_a_wrong_reply_is_found(seed: int) -> None:
         lied.append(words)
         return wrong_reply(reply)
 
-    served = Served(rng, clients=3, lie=lie, transactions=0.0)
+    served = ServerWithClients(rng, clients=3, lie=lie, transactions=0.0)
     served.run(150)
     valid = worst(verdict.valid for verdict in judged(served).values())
     assert valid is not True or not lied
@@ -156,7 +156,7 @@ def unique(rng: random.Random, number: int) -> list[Any]:
 @given(st.integers(0, 10**9), st.integers(1, 12))
 @settings(max_examples=25, deadline=None)
 def test_the_writes_that_a_failover_lost_are_named_and_no_others(seed: int, count: int) -> None:
-    served = Served(random.Random(seed), clients=3, late=2)
+    served = ServerWithClients(random.Random(seed), clients=3, late=2)
     saved = {}
 
     def heard(executed: int) -> None:
@@ -166,7 +166,7 @@ def test_the_writes_that_a_failover_lost_are_named_and_no_others(seed: int, coun
     served.run(40 + count, unique, heard)
     ((known, before),) = saved.items()
     lost = [op.value[1][0] for op in served.history[known:] if op.type == "ok"]
-    served.go_back(before, "n2")
+    served.roll_back(before, "n2")
     keys = sorted({op.value[1][0][1] for op in served.history})
     reads = {"l": ["LRANGE", "l", "0", "-1"], "z": ["SMEMBERS", "z"], "h": ["HGETALL", "h"]}
     served.run(len(keys), lambda rng, i: reads.get(keys[i], ["GET", keys[i]]))
@@ -352,16 +352,16 @@ def counted(rng: random.Random, number: int) -> list[Any]:
 @given(st.integers(0, 10**9), st.integers(1, 5), st.sampled_from([0.0, 0.02]))
 @settings(max_examples=40, deadline=None)
 def test_a_right_count_of_keys_is_never_accused(seed: int, clients: int, unheard: float) -> None:
-    served = Served(random.Random(seed), clients=clients, unheard=unheard)
+    served = ServerWithClients(random.Random(seed), clients=clients, unheard=unheard)
     served.run(150, counted)
     assert Analyzer(RecordedCommands()).of(served.recorded()).found.count == 0
 
 
 def test_a_wrong_count_is_found_when_writes_no_longer_overlap() -> None:
-    served = Served(random.Random(1), clients=5)
+    served = ServerWithClients(random.Random(1), clients=5)
     served.run(200, counted)
     served.now_ms += 10
-    served.go_back(served.state, "n1")
+    served.roll_back(served.state, "n1")
     served._free = {1: served.now_ms}
     served.run(7, lambda rng, i: ["GET", f"k{i}"] if i < 6 else ["LLEN", "l"])
     served.lie = lambda words, reply: reply + 1

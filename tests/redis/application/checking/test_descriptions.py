@@ -9,8 +9,8 @@ import pytest
 from harness.history import events
 from harness.history.application_events import TrafficSeen
 from harness.history.script_events import ScriptCall, encoded_call
-from harness.redis.application.checking.effects import effective
 from harness.redis.application.checking.formatting import command_text, reply_text
+from harness.redis.application.checking.loss_effects import effective_lost_writes
 from harness.redis.application.checking.operations import by_database
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.test_checks import MS, application, sent
@@ -75,7 +75,7 @@ def test_the_effect_names_what_differs(kept: list[str], lost: list[str], effect:
     (operations,) = by_database(pairs, model).values()
     for op in operations[: len(kept)]:
         keyspace.execute(op.f, op.value, False)
-    found = effective(
+    found = effective_lost_writes(
         model, keyspace, lambda op: keyspace.execute(op.f, op.value, False), operations[len(kept) :]
     )
     assert {losses[b"k"].effect_at(0) for _, losses in found} == {effect}

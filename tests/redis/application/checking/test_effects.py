@@ -14,7 +14,7 @@ from harness.history.events import Primaries
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.checks import Analyzer
-from harness.redis.application.checking.failovers import Failovers
+from harness.redis.application.checking.failovers import FailoverExplainer
 from harness.redis.application.checking.operations import by_database
 from harness.redis.resp import to_resp2
 from targets.engine.commands import COMMANDS
@@ -24,7 +24,7 @@ from targets.engine.protocol import Context
 from targets.engine.state import State
 from tests.redis.application.checking.test_failovers import lost_by
 from tests.support.exploration import amount
-from tests.support.served import Served
+from tests.support.server_histories import ServerWithClients
 
 MS = 10**6
 TAKING_ALL = {"DEL", "GETDEL", "LTRIM", "RENAME"}  # what is there, whoever left it
@@ -80,16 +80,16 @@ def test_a_write_is_lost_if_its_effect_is_gone(seed: int, kept: int, lost: int) 
     commands = [command(rng, number) for number in range(1, kept + lost + 1)]
     before, after = commands[:kept], commands[kept:]
     changing = [i for i in range(lost) if shown(before, after[:i]) != shown(before, after[: i + 1])]
-    served = Served(random.Random(1), clients=1, late=2)
+    served = ServerWithClients(random.Random(1), clients=1, late=2)
     served.run(kept, lambda rng, i: before[i])
     old = served.saved()
     served.run(lost, lambda rng, i: after[i])
     served.now_ms += 3000
     changes = [(0, "s1", "n1"), (served.now_ms * MS, "s1", "n2")]
-    served.go_back(old, "n2")
+    served.roll_back(old, "n2")
     served.run(len(READS), lambda rng, i: READS[i])
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
-    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
     assert not explained.unexplained
     named = [operations.index(each.write) - kept for each in explained.lost]
     assert bool(named) == (shown(before, []) != shown(before, after))
@@ -103,10 +103,10 @@ def test_a_write_is_lost_if_its_effect_is_gone(seed: int, kept: int, lost: int) 
 @given(st.integers(0, 10**9), st.integers(1, 5))
 @settings(max_examples=40, deadline=None)
 def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -> None:
-    served = Served(random.Random(seed), clients=clients, late=2)
+    served = ServerWithClients(random.Random(seed), clients=clients, late=2)
     for node in ("n1", "n2", "n1"):
         served.now_ms += 3000
-        served.go_back(served.state, node)
+        served.roll_back(served.state, node)
         served.run(25, lambda rng, i: command(rng, i + 1))
     served.run(len(READS), lambda rng, i: READS[i])
     assert Analyzer(RecordedCommands()).of(served.recorded()).found.count == 0
@@ -125,7 +125,7 @@ def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -
 def test_what_has_expired_since_is_not_lost(
     kept: list[list[str]], lost: list[list[str]], told: list[int]
 ) -> None:
-    before = Served(random.Random(1), clients=1)
+    before = ServerWithClients(random.Random(1), clients=1)
     before.run(len(kept), lambda rng, i: kept[i])
     named = lost_by((None, [*kept, *lost]), (before.state, [["GET", "a"]]))
     assert named == sorted(lost[i] for i in told)

@@ -14,13 +14,13 @@ from harness.history.events import FaultBegan, Primaries
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.checks import Analyzer
-from harness.redis.application.checking.failovers import Failovers, terms_of
+from harness.redis.application.checking.failovers import FailoverExplainer, terms_of
 from harness.redis.application.checking.operations import by_database
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.state import State
 from tests.redis.application.checking.test_checks import sent, unique
 from tests.support.exploration import amount
-from tests.support.served import Served
+from tests.support.server_histories import ServerWithClients
 
 MS = 10**6
 
@@ -30,7 +30,7 @@ def push_or_pop(rng: random.Random, number: int) -> list[Any]:
     return rng.choice([["LPUSH", "q", f"job{number}-{rng.random()}"], ["RPOP", "q"], ["INCR", "n"]])
 
 
-def failed_over(served: Served, draw: Any, lost: int) -> list[Any]:
+def failed_over(served: ServerWithClients, draw: Any, lost: int) -> list[Any]:
     """Have a server execute commands of which the next primary lacks the last ones; return these as
     (time, words)."""
     saved = {}
@@ -42,11 +42,13 @@ def failed_over(served: Served, draw: Any, lost: int) -> list[Any]:
     served.run(40 + lost, draw, heard)
     ((known, before),) = saved.items()
     done = [op for op in served.history[known:] if op.type == "ok" and op.value[1][1] is not None]
-    served.go_back(before, "n2" if served.node == "n1" else "n1")
+    served.roll_back(before, "n2" if served.node == "n1" else "n1")
     return [(op.time, op.value[1][0]) for op in done]
 
 
-def with_primaries(served: Served, changes: list[tuple[int, str, str | None]]) -> Recorded:
+def with_primaries(
+    served: ServerWithClients, changes: list[tuple[int, str, str | None]]
+) -> Recorded:
     recorded = served.recorded()
     last = recorded.history[-1]
     for op in events.operations(Primaries(changes=changes), None, last.index + 1, last.time + 1):
@@ -64,14 +66,14 @@ def test_several_failovers_lose_what_is_named_and_nothing_else(
     seed: int, counts: list[int]
 ) -> None:
     """The same two nodes take turns, and a queue binds what they did."""
-    served = Served(random.Random(seed), clients=3, late=2)
+    served = ServerWithClients(random.Random(seed), clients=3, late=2)
     changes: list[tuple[int, str, str | None]] = [(0, "s1", "n1")]
     lost = []
     for count in counts:
         lost += failed_over(served, push_or_pop, count)
         changes.append((served.now_ms * MS, "s1", served.node))
         served.now_ms += 3000
-        served.go_back(served.state, served.node)
+        served.roll_back(served.state, served.node)
     reads = [["LRANGE", "q", "0", "-1"], ["GET", "n"]]
     served.run(2, lambda rng, i: reads[i])
     found = Analyzer(RecordedCommands()).of(with_primaries(served, changes)).found
@@ -82,7 +84,7 @@ def test_several_failovers_lose_what_is_named_and_nothing_else(
 
 
 def test_thousands_of_lost_keys_take_no_search_each() -> None:
-    served = Served(random.Random(1), clients=3, late=2)
+    served = ServerWithClients(random.Random(1), clients=3, late=2)
     lost = failed_over(served, unique, 2000)
     keys = sorted({op.value[1][0][1] for op in served.history} - {"l", "z", "h"})
     served.run(len(keys), lambda rng, i: ["GET", keys[i]])
@@ -93,15 +95,15 @@ def test_thousands_of_lost_keys_take_no_search_each() -> None:
 
 def test_a_node_that_returns_has_a_new_term_after_its_silence() -> None:
     """It is seen as the primary only some time after its first answers."""
-    served = Served(random.Random(1), clients=1)
+    served = ServerWithClients(random.Random(1), clients=1)
     served.run(3)
-    served.go_back(served.state, "n2")
+    served.roll_back(served.state, "n2")
     served.run(3)
     served.now_ms = 5000
-    served.go_back(served.state, "n1")
+    served.roll_back(served.state, "n1")
     served.run(3)
     served.now_ms = 60_000  # a longer silence later is none before its term
-    served.go_back(served.state, "n1")
+    served.roll_back(served.state, "n1")
     served.run(1)
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     changes = [(0, "s1", "n1"), (40 * MS, "s1", "n2"), (5010 * MS, "s1", "n1")]
@@ -138,24 +140,24 @@ def test_a_node_that_was_replaced_answers_with_old_values(
 @pytest.mark.parametrize("primaries", [["n1"], ["n2", "n1"]])
 def test_a_primary_that_is_back_without_its_data_has_lost_all(primaries: list[str]) -> None:
     """Also what the one before had left to it."""
-    served = Served(random.Random(1), clients=2, late=2)
+    served = ServerWithClients(random.Random(1), clients=2, late=2)
     changes: list[tuple[int, str, str | None]] = []
     for node in primaries:
         served.now_ms += 3000
         changes.append((served.now_ms * MS, "s1", node))
-        served.go_back(served.state, node)
+        served.roll_back(served.state, node)
         served.run(150, unique)
     written = [op for op in served.history if op.type == "ok"]
     served.now_ms += 3000
     changes.append((served.now_ms * MS, "s1", "n1"))
-    served.go_back(State(sharded=True), "n1")
+    served.roll_back(State(sharded=True), "n1")
     served.run(
         3, lambda rng, i: [["SET", "new", "1"], ["LRANGE", "l", "0", "-1"], ["GET", "e1"]][i]
     )
     keys = sorted({op.value[1][0][1] for op in written if op.value[1][0][0] == "SET"})
     served.run(len(keys), lambda rng, i: ["GET", keys[i]])
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
-    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
     shown = [op for op in written if op.value[1][0][0] in ("SET", "RPUSH")]
     assert len(explained.lost) == len(shown)
     assert not explained.unexplained
@@ -183,7 +185,7 @@ def test_an_unanswered_write_of_a_former_primary_may_be_seen_late() -> None:
         op.index = index
     (operations,) = by_database(Recorded(History(ops)).pairs, RecordedCommands()).values()
     changes = [(0, "s1", "n1"), (9 * MS, "s1", "n2")]
-    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
     assert not explained.unexplained
     assert not explained.lost
 
@@ -215,10 +217,10 @@ def test_the_latest_moment_that_explains_all_keys_is_found() -> None:
 
 
 def test_a_later_silence_begins_no_term() -> None:
-    served = Served(random.Random(1), clients=1)
+    served = ServerWithClients(random.Random(1), clients=1)
     for now_ms, node in ((0, "n1"), (3000, "n2"), (4500, "n1"), (9000, "n1")):
         served.now_ms = max(served.now_ms, now_ms)
-        served.go_back(served.state, node)
+        served.roll_back(served.state, node)
         served.run(3)
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     changes = [(0, "s1", "n1"), (3000 * MS, "s1", "n2"), (4200 * MS, "s1", "n1")]
@@ -228,19 +230,19 @@ def test_a_later_silence_begins_no_term() -> None:
 
 def test_what_two_primaries_did_to_a_key_is_lost_with_a_third_that_began_empty() -> None:
     """No single moment explains that: the second one had what the first one did."""
-    served = Served(random.Random(1), clients=1, late=2)
+    served = ServerWithClients(random.Random(1), clients=1, late=2)
     changes: list[tuple[int, str, str | None]] = []
     for node in ("n1", "n2"):
         served.now_ms += 3000
         changes.append((served.now_ms * MS, "s1", node))
-        served.go_back(served.state, node)
+        served.roll_back(served.state, node)
         served.run(3, lambda rng, i: ["INCR", "a"])
     served.now_ms += 3000
     changes.append((served.now_ms * MS, "s1", "n2"))
-    served.go_back(State(sharded=True), "n2")
+    served.roll_back(State(sharded=True), "n2")
     served.run(1, lambda rng, i: ["GET", "a"])
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
-    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
     assert len(explained.lost) == 6
     assert not explained.unexplained
 
@@ -248,15 +250,15 @@ def test_what_two_primaries_did_to_a_key_is_lost_with_a_third_that_began_empty()
 def lost_by(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
     """Return the words of the writes that are lost. Each primary begins with a state, or goes on
     with that of the one before, and executes some commands."""
-    served = Served(random.Random(1), clients=1, late=2)
+    served = ServerWithClients(random.Random(1), clients=1, late=2)
     changes: list[tuple[int, str, str | None]] = []
     for number, (state, commands) in enumerate(terms):
         served.now_ms += 3000
         changes.append((served.now_ms * MS, "s1", f"n{number}"))
-        served.go_back(served.state if state is None else state, f"n{number}")
+        served.roll_back(served.state if state is None else state, f"n{number}")
         served.run(len(commands), lambda rng, i, its=commands: its[i])
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
-    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
     assert not explained.unexplained
     return sorted([*each.write.value[0]] for each in explained.lost)
 
@@ -276,7 +278,7 @@ def test_what_the_application_had_replaced_itself_is_not_lost(
 ) -> None:
     """Neither before the data was lost, nor before anybody saw that."""
     kept, lost = ["SET", "c", "1"], [["SET", "b", "2"], ["SET", "c", "2"]]
-    other = Served(random.Random(1), clients=1)
+    other = ServerWithClients(random.Random(1), clients=1)
     other.run(1, lambda rng, i: kept)
     shown = [["GET", "c"], ["GET", "b"], *after, ["EXISTS", "a"]]
     assert lost_by((None, [kept, lost[1], *before, lost[0]]), (other.state, shown)) == lost
@@ -286,7 +288,7 @@ def test_a_write_that_changed_something_after_all_is_lost() -> None:
     """It seemed to be kept, until a later primary showed what was there before it. What was
     trimmed is not there again."""
     push, trim, read = ["RPUSH", "q", "a", "b"], ["LTRIM", "q", "0", "0"], ["LRANGE", "q", "0", "9"]
-    other = Served(random.Random(1), clients=1)
+    other = ServerWithClients(random.Random(1), clients=1)
     other.run(1, lambda rng, i: push)
     lost = lost_by(
         (None, [push, ["DEL", "q"]]), (other.state, [trim]), (None, [read]),
@@ -296,6 +298,6 @@ def test_a_write_that_changed_something_after_all_is_lost() -> None:
 
 
 def test_a_history_without_a_failover_is_not_replayed_term_by_term(monkeypatch: Any) -> None:
-    monkeypatch.delattr(Failovers, "explain")
+    monkeypatch.delattr(FailoverExplainer, "explain")
     recorded = sent((["INCR", "a"], 1), (["INCR", "a"], 3))
     assert len(Analyzer(RecordedCommands()).of(recorded).found.wrong) == 1

@@ -14,9 +14,13 @@ from harness.history.events import (
 )
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
-from harness.redis.application.checking.effects import Lost
-from harness.redis.application.checking.loss_summary import MAX_KEYS, alike, terms
-from harness.redis.application.checking.operations import Done, by_database
+from harness.redis.application.checking.loss_effects import LostWrite
+from harness.redis.application.checking.loss_summary import (
+    MAX_KEYS,
+    key_name_pattern,
+    losses_by_term,
+)
+from harness.redis.application.checking.operations import AppOperation, by_database
 from targets.engine.models.recorded import RecordedCommands
 
 S = 1_000_000_000
@@ -31,7 +35,7 @@ S = 1_000_000_000
     ],
 )  # fmt: skip
 def test_names_of_keys_are_alike_but_for_what_has_digits(key: str, name: str) -> None:
-    assert alike(key) == name
+    assert key_name_pattern(key) == name
 
 
 def write(at_s: float, node: str, key: str, value: str = "paid") -> Pair:
@@ -53,11 +57,11 @@ def recorded(roles: list[tuple[float, str, str | None]], *events: tuple[float, o
     return Recorded(history)
 
 
-def lost(*pairs: tuple[Pair, Pair]) -> list[Lost]:
-    def done(pair: Pair) -> Done:
+def lost(*pairs: tuple[Pair, Pair]) -> list[LostWrite]:
+    def done(pair: Pair) -> AppOperation:
         return by_database([pair], RecordedCommands())["0"][0]
 
-    return [Lost(done(write), done(shown)) for write, shown in pairs]
+    return [LostWrite(done(write), done(shown)) for write, shown in pairs]
 
 
 def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
@@ -70,7 +74,7 @@ def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
         (7, FaultBegan(fault="kill", number=1, did={"node": "n2"})),
     )  # fmt: skip
     last = write(30, "n1", "x")
-    found = terms(
+    found = losses_by_term(
         run,
         lost(
             (write(5, "n1", "order:2"), last), (write(3, "n1", "order:1"), last),
@@ -96,7 +100,7 @@ def test_the_writes_of_a_stale_primary_are_blamed_on_the_fault_that_replaced_it(
         (6, FaultEnded(fault="partition", number=0, effective=True)),
         (7, FaultBegan(fault="pause", number=1)),
     )
-    (term,) = terms(run, lost((write(8, "n1", "a"), write(20, "n2", "a"))))
+    (term,) = losses_by_term(run, lost((write(8, "n1", "a"), write(20, "n2", "a"))))
     assert str(term).endswith("at 8.000 s, after partition; n2 was promoted at 4.000 s")
 
 
@@ -104,11 +108,11 @@ def test_a_primary_that_came_back_without_its_data_is_its_own_successor() -> Non
     run = recorded(
         [(0, "n1", "primary"), (4, "n1", None), (5, "n1", "primary"), (9, "n2", "primary")]
     )
-    (term,) = terms(run, lost((write(3, "n1", "a"), write(20, "n2", "a"))))
+    (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(20, "n2", "a"))))
     assert str(term).endswith("; n1 was primary again at 5.000 s")
-    (term,) = terms(run, lost((write(3, "n1", "a"), write(4.9, "n1", "a"))))
+    (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(4.9, "n1", "a"))))
     assert term.next == ("n1", 5)  # it had answered before it was asked for its role
-    (term,) = terms(run, lost((write(3, "n1", "a"), write(3.9, "n1", "a"))))
+    (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(3.9, "n1", "a"))))
     assert term.next is None  # the loss was seen before
 
 
@@ -122,7 +126,7 @@ def test_a_primary_that_did_not_say_so_is_known_from_where_clients_were_sent() -
     nexts = [
         term.next
         for at, node in ((3, "n1"), (5.5, "n2"), (8, "n3"), (9.5, "n1"))
-        for term in terms(run, lost((write(at, node, "a"), write(20, "n1", "a"))))
+        for term in losses_by_term(run, lost((write(at, node, "a"), write(20, "n1", "a"))))
     ]
     assert nexts == [("n2", 5), ("n3", 6.5), ("n1", 9), None]
 
@@ -130,6 +134,6 @@ def test_a_primary_that_did_not_say_so_is_known_from_where_clients_were_sent() -
 def test_many_keys_are_counted_and_some_are_told() -> None:
     shown = write(90, "n1", "x")
     many = [(write(1 + i / 1000, "n1", f"order:{i}"), shown) for i in range(MAX_KEYS + 5)]
-    (term,) = terms(recorded([(0, "n1", "primary")]), lost(*many))
+    (term,) = losses_by_term(recorded([(0, "n1", "primary")]), lost(*many))
     (kind,) = term.alike
     assert (kind.count, len(kind.keys), kind.keys[0]) == (MAX_KEYS + 5, MAX_KEYS, "order:0")

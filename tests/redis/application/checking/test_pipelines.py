@@ -16,11 +16,11 @@ from harness.history.columns import OPEN
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.operations import by_database
-from harness.redis.application.checking.pipelines import decide
+from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.application.checking.replay import Replay
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.test_checks import BEGAN_MS, MS, application, judged
-from tests.support.served import Served, Words
+from tests.support.server_histories import ServerWithClients, Words
 
 LANE = 1_000_000  # a connection has a process for each command that it has under way
 Sent = tuple[int, int, int, Words, Any]  # connection, when called and answered, words, reply
@@ -73,7 +73,9 @@ def test_who_sees_a_write_of_a_pipeline_sees_what_was_sent_before(second: int, r
 def test_a_right_server_is_never_accused_for_a_pipeline(
     seed: int, ahead: int, transactions: float
 ) -> None:
-    served = Served(random.Random(seed), clients=3, ahead=ahead, transactions=transactions)
+    served = ServerWithClients(
+        random.Random(seed), clients=3, ahead=ahead, transactions=transactions
+    )
     served.run(100)
     assert all(verdict.valid is not False for verdict in judged(served).values())
 
@@ -116,5 +118,7 @@ def test_a_search_ends_though_each_state_stands_for_thousands(monkeypatch) -> No
 
     monkeypatch.setattr(model, "_executed", counted)
     (operations,) = by_database(recorded.pairs, model).values()
-    _, outcome = decide(model, model.init(), operations, OPEN - 1, Budget(configurations=2000))
+    _, outcome = search_linearization(
+        model, model.init(), operations, OPEN - 1, Budget(configurations=2000)
+    )
     assert outcome.valid is not True

@@ -84,7 +84,7 @@ class Server:
 
 @pytest.fixture
 def server_for(tmp_path, monkeypatch):
-    monkeypatch.setattr(streaming, "BATCH", 8)
+    monkeypatch.setattr(streaming, "SORT_BATCH_SIZE", 8)
     return lambda seed: Server(tmp_path / "traffic.bin", random.Random(seed))
 
 
@@ -178,5 +178,5 @@ def test_a_real_server_is_observed(tmp_path, monkeypatch, target):
     )  # fmt: skip
     folder = plan_run(tmp_path, "observed")
     assert pipeline.run(spec, folder).valid is not False
-    (seen,) = pipeline.judged_before(folder).recorded.events.of(TrafficSeen)
+    (seen,) = pipeline.load_checked_run(folder).recorded.events.of(TrafficSeen)
     assert (seen.what.verified.writes, seen.what.verified.keys) == (300, 3)

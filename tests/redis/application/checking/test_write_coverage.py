@@ -14,7 +14,7 @@ from harness.history import events
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.operations import History, Op
-from harness.history.record import Asked
+from harness.history.record import ResolvedSpec
 from harness.history.recorded import Recorded
 from tests.redis.application.checking.test_checks import BEGAN_MS, MS, application
 from tests.support.claims import overlapping
@@ -48,7 +48,7 @@ def checked(sent: Sequence[Sent], *noted: tuple[int, Any]) -> dict[str, Verdict]
     for ms, what in noted:
         history += events.operations(what, None, len(history), (ms or 40_000) * MS)
     harms = {"kill": ["memory"], "move-slots": ["slots"]}
-    recorded = Recorded(history, replace(overlapping([]).record, asked=Asked(harms=harms)))
+    recorded = Recorded(history, replace(overlapping([]).record, asked=ResolvedSpec(harms=harms)))
     return {name: each.check(recorded) for name, each in application().claims_of_database().items()}
 
 

@@ -15,11 +15,11 @@ from harness.history.application_events import Replayed, TrafficSeen
 from harness.history.operations import Op, Pair
 from harness.history.record import Results
 from harness.history.script_events import ScriptCall, encoded_call
-from harness.redis.application.checking.operations import Done
-from harness.redis.application.confirmation.comparison import Comparison, without_traces
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.confirmation.comparison import ReplayComparison, without_traces
 from harness.redis.application.confirmation.server import FreshServer
-from harness.redis.application.confirmation.step import why_impossible
-from harness.redis.application.running.final_read import connected
+from harness.redis.application.confirmation.step import reason_to_skip_confirmation
+from harness.redis.application.running.final_read import open_authenticated_socket
 from harness.redis.client import Credentials
 from harness.results import Run
 from harness.spec import Spec
@@ -63,7 +63,7 @@ def run(folder: Path, target: str = "redis", *, lossy: bool = False) -> Results:
 
 
 def stored_outcomes(folder: Path) -> set[str]:
-    events = pipeline.judged_before(Run(folder)).recorded.events.of(Replayed)
+    events = pipeline.load_checked_run(Run(folder)).recorded.events.of(Replayed)
     return {reply.outcome for event in events for reply in event.what.replies}
 
 
@@ -86,7 +86,7 @@ def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
     assert results.valid == "unknown"
     assert not results.violations
     assert "model of the server is wrong about 1 reply: STRLEN" in results.why
-    assert pipeline.judge_again(Run(tmp_path / "run")).results.why == results.why
+    assert pipeline.recheck_run(Run(tmp_path / "run")).results.why == results.why
     assert stored_outcomes(tmp_path / "run") == {"model-defect"}
 
 
@@ -94,7 +94,7 @@ def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
 @pytest.mark.usefixtures("wrong_model")
 def test_a_lost_write_is_confirmed_despite_a_model_defect(tmp_path: Path) -> None:
     results = run(tmp_path / "run", lossy=True)
-    for each in (results, pipeline.judge_again(Run(tmp_path / "run")).results):
+    for each in (results, pipeline.recheck_run(Run(tmp_path / "run")).results):
         assert each.claims["kept-writes"].valid is False
         assert each.claims["kept-writes"].evidence["confirmation"] == "confirmed"
     assert "confirmed" in stored_outcomes(tmp_path / "run")
@@ -112,17 +112,17 @@ def test_a_lost_write_is_confirmed_despite_a_model_defect(tmp_path: Path) -> Non
     ids=str,
 )
 def test_a_replay_needs_one_local_binary(given: dict[str, Any]) -> None:
-    assert why_impossible(Spec()) is None
-    assert why_impossible(Spec(**given)) is not None
+    assert reason_to_skip_confirmation(Spec()) is None
+    assert reason_to_skip_confirmation(Spec(**given)) is not None
 
 
-def operation(index: int, f: str, words: Any, reply: Any, keys: str = "k") -> Done:
+def operation(index: int, f: str, words: Any, reply: Any, keys: str = "k") -> AppOperation:
     """Return an operation that was recorded `index` seconds after the first one."""
     words = tuple(words.split()) if isinstance(words, str) else words
     value = words, reply, index * 1000, index * 1000 + 1
     pair = Pair(Op(index, 0, "invoke", 0, f, None))
     names = frozenset(keys.encode().split())
-    return Done(f, value, True, index, index, names, False, pair, 0)
+    return AppOperation(f, value, True, index, index, names, False, pair, 0)
 
 
 @pytest.fixture
@@ -134,7 +134,7 @@ def port(tmp_path: Path):
 @pytest.fixture
 def server(port: int):
     made = FreshServer(
-        lambda: connected(("127.0.0.1", port), Credentials()),
+        lambda: open_authenticated_socket(("127.0.0.1", port), Credentials()),
         RecordedCommands.of("Redis 7.0.15"),
         TrafficSeen(scripts=SCRIPTS),
         deadline=float("inf"),
@@ -163,7 +163,7 @@ def server(port: int):
 )
 def test_only_a_deterministic_difference_confirms(server: FreshServer, steps, outcome) -> None:
     operations = [operation(index, *step) for index, step in enumerate(steps)]
-    comparison = Comparison(RecordedCommands.of("Redis 7.0.15"), server, operations)
+    comparison = ReplayComparison(RecordedCommands.of("Redis 7.0.15"), server, operations)
     assert [reply.outcome for reply in comparison.replies({len(steps) - 1})] == [outcome]
 
 
@@ -176,7 +176,7 @@ def test_a_script_that_saw_a_loss_is_no_model_defect(server, call, reply, outcom
     operations = [operation(0, "write", "SET k v", "OK"), operation(1, "script", call, reply)]
     model = RecordedCommands.of("Redis 7.0.15")
     model.learn(without_traces(SCRIPTS))
-    assert [each.outcome for each in Comparison(model, server, operations).replies({1})] == [
+    assert [each.outcome for each in ReplayComparison(model, server, operations).replies({1})] == [
         outcome
     ]
 
@@ -188,7 +188,9 @@ def test_a_watch_is_replayed(server: FreshServer) -> None:
         operation(1, "write", "SET k v", "OK"),
         operation(2, "exec", ("EXEC", ("1",), (("GET", "k"),)), ("v",)),
     ]
-    (reply,) = Comparison(RecordedCommands.of("Redis 7.0.15"), server, operations).replies({2})
+    (reply,) = ReplayComparison(RecordedCommands.of("Redis 7.0.15"), server, operations).replies(
+        {2}
+    )
     assert (reply.outcome, reply.reply) == ("confirmed", None)
 
 

@@ -40,7 +40,9 @@ class Tape:
         self._replies[connection] = self._replies.get(connection, 0) + 1
         if heard:
             with self.path.open("ab") as file:
-                frames.write(file, frames.heard(connection, self.time, self._replies[connection]))
+                frames.write(
+                    file, frames.delivery_frame(connection, self.time, self._replies[connection])
+                )
 
     def say(self, line, reply=b"+OK\r\n", connection=1):
         self.ask(line, connection)

@@ -85,7 +85,7 @@ class Relay:
                 left, heard = left[end:], heard + 1
             client.sendall(data)
             with self._lock:
-                frames.write(self._file, frames.heard(number, time.monotonic_ns(), heard))
+                frames.write(self._file, frames.delivery_frame(number, time.monotonic_ns(), heard))
         with contextlib.suppress(OSError):
             client.shutdown(socket.SHUT_RDWR)
 

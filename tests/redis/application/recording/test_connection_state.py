@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from harness.redis.application.recording.conversations import Conversation
+from harness.redis.application.recording.reply_matching import ReplyMatcher
 from harness.redis.application.recording.sessions import Session, Watch
 from harness.redis.resp import decode, pack
 from harness.topology import slot_of
@@ -36,11 +36,11 @@ class Followed:
     def __init__(self, pipeline, replies):
         self.commands = []
         self.session = Session(1, "n1", self)
-        conversation = Conversation(self.session.take)
+        conversation = ReplyMatcher(self.session.process_exchange)
         for line in pipeline.split("; "):
             conversation.asked(tuple(line.encode().split()), 0, 0)
         for reply in replies:
-            conversation.answered(reply, 1)
+            conversation.on_reply(reply, 1)
         conversation.ended()
         self.lost = conversation.lost
 

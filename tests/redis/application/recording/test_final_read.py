@@ -17,9 +17,9 @@ from harness.errors import EnvironmentFailed
 from harness.history import History
 from harness.history.events import Doubt, operations
 from harness.history.recorded import Recorded
+from harness.redis.application.recording.collector import ANY
 from harness.redis.application.recording.final_read import FUNCTIONS, read_all
-from harness.redis.application.recording.frames import CLOSED, HEARD, OPENED, REPLY, REQUEST
-from harness.redis.application.recording.performed import ANY
+from harness.redis.application.recording.frames import CLOSED, DELIVERED, OPENED, REPLY, REQUEST
 from harness.redis.application.running import final_read, traffic
 from harness.redis.application.workload import Application
 from harness.redis.resp import decode, pack, read_reply, unpack
@@ -87,7 +87,7 @@ def test_each_key_is_read_as_what_it_is() -> None:
     ]  # fmt: skip
     replies = [decode(frame.data) for frame in made if frame.kind == REPLY]
     assert (replies[3], replies[-2]) == (LONG, [b"\r\n", None, []])
-    heard = [frame.data for frame in made if frame.kind == HEARD]
+    heard = [frame.data for frame in made if frame.kind == DELIVERED]
     assert int.from_bytes(heard[-1], "little") == len(asked) == len(replies)
 
 
@@ -209,7 +209,7 @@ def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> Non
         )
 
     def accept(server: socket.socket) -> None:
-        for _ in range(final_read.TRIES):
+        for _ in range(final_read.MAX_READ_ATTEMPTS):
             serve(server.accept()[0], load)
 
     others = slot_of("b")
@@ -228,7 +228,7 @@ def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> Non
         )
         made = frames_of(final_read.read_final_state(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5))
         thread.join()
-    assert {frame.connection for frame in made} == set(range(5, 5 + final_read.TRIES))
+    assert {frame.connection for frame in made} == set(range(5, 5 + final_read.MAX_READ_ATTEMPTS))
     assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in made]
     (doubt,) = [each.what for each in notes if isinstance(each, Doubt)]
     assert doubt.startswith("2 of the 3 keys that the application wrote could not be read")
@@ -275,7 +275,7 @@ def test_a_clock_that_moved_makes_no_key_vanish_early(tmp_path: Path, moved_s: i
     tape.say("SET k 1 EX 60")
     tape.say("GET k", b"$-1\r\n")
     recording = tape.recording()
-    moved = list(traffic.widened(recording.operations, moved_s * 1000))
+    moved = list(traffic.widen_by_clock_jump(recording.operations, moved_s * 1000))
     for before, after in zip(recording.operations, moved, strict=True):
         (*_, called, returned), (*_, first, last) = before.value[1], after.value[1]
         assert first == called + min(moved_s, 0) * 1000

@@ -42,13 +42,13 @@ def test_a_file_cut_anywhere_has_the_frames_before_the_cut(tmp_path_factory, eac
 
 def test_a_frame_longer_than_what_is_read_at_once_is_whole(tmp_path):
     path, long = tmp_path / "traffic.bin", Frame(frames.REPLY, 1, 5, b"x" * 3_000_000)
-    each = [Frame(frames.OPENED, 1, 4, b"n1"), long, frames.heard(1, 6, 1)]
+    each = [Frame(frames.OPENED, 1, 4, b"n1"), long, frames.delivery_frame(1, 6, 1)]
     path.write_bytes(written(*each))
     assert list(frames.read(path)) == each
 
 
 def test_the_layout_is_that_of_the_recorder():
-    assert written(frames.heard(2, 3, 258)) == (
+    assert written(frames.delivery_frame(2, 3, 258)) == (
         b"\x04" + b"\x02\0\0\0" + b"\x03\0\0\0\0\0\0\0" + b"\x04\0\0\0" + b"\x02\x01\0\0"
     )
 

@@ -6,8 +6,8 @@ import io
 
 import pytest
 
-from harness.redis.application.recording.conversations import Exchange
 from harness.redis.application.recording.monitor import CLOSED, GAP, Monitor
+from harness.redis.application.recording.reply_matching import Exchange
 
 CALL = (b"EVALSHA", b"abc", b"1", b"k")
 SHOWN = '"EVALSHA" "abc" "1" "k"'

@@ -11,12 +11,12 @@ import pytest
 from harness.history import events
 from harness.history.files import encode as encode_op
 from harness.history.operations import History
-from harness.history.script_events import as_sent, decoded_call
+from harness.history.script_events import decoded_call, strip_call_numbers
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.checking.replay import Replay
-from harness.redis.application.checking.unnamed_keys import widen
+from harness.redis.application.checking.unnamed_keys import mark_unbounded_scripts
 from harness.redis.application.recording import frames
-from harness.redis.application.recording.compaction import shorten
+from harness.redis.application.recording.compaction import remove_long_values
 from harness.redis.application.recording.monitor import Monitor
 from harness.redis.resp import Error, encode
 from targets.engine.commands import COMMANDS
@@ -277,13 +277,13 @@ def test_long_values_leave_traces_and_their_keys_are_still_known_to_have_changed
     recording = server.tape.recording(monitor=server.monitor)
     ops = [*recording.operations, *events.operations(recording.seen, None, 0, server.tape.time)]
     path.write_bytes(b"".join(encode_op(op) + b"\n" for op in ops))
-    shorten(path, RecordedCommands())
+    remove_long_values(path, RecordedCommands())
     assert "secret" * 10 not in path.read_text()
     *_, script, _, seen = map(json.loads, path.read_text().splitlines())
     words, changed = script["value"][1][:2]
     assert {key.encode() for key in changed} == set(server.state) - {b"plain"}
     assert decoded_call(seen["value"]["scripts"]["#0"]).shortened == [1]
-    assert as_sent(words)[1] + "#0" == words[1]
+    assert strip_call_numbers(words)[1] + "#0" == words[1]
 
 
 VALUES = [
@@ -312,7 +312,7 @@ def test_random_scripts_never_contradict_the_model(tmp_path, seed, observed):
         op.index = len(history)
         history.append(op)
     operations = by_database(history.pairs(), model)["0"]
-    widen(operations, model, ())
+    mark_unbounded_scripts(operations, model, ())
     replay = Replay(model, model.keyspace())
     replay.run(operations)
     assert not replay.unexplained

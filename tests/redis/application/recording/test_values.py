@@ -6,7 +6,7 @@ import pytest
 
 from harness.errors import HistoryError
 from harness.history.files import encode, read_history
-from harness.redis.application.recording.compaction import shorten
+from harness.redis.application.recording.compaction import remove_long_values
 from targets.engine.history_encoding import shortened
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.sequential import CommandModel
@@ -86,7 +86,7 @@ def test_a_judged_history_is_kept_without_long_values(tape, tmp_path):
     tape.say(["GET", "key" * 100], b"$-1\r\n")
     path = tmp_path / "history.jsonl"
     before = written(tape, path)
-    assert shorten(path, RecordedCommands()) == 2
+    assert remove_long_values(path, RecordedCommands()) == 2
     after, _ = read_history(path)
     assert secret not in path.read_text()
     assert [(op.index, op.time, op.type) for op in after] == [
@@ -114,5 +114,5 @@ def test_a_history_that_can_not_be_written_again_stays(tape, tmp_path):
     before = written(tape, path)
     (tmp_path / "history.jsonl.shorter").mkdir()
     with pytest.raises(HistoryError, match="cannot remove the long values from"):
-        shorten(path, RecordedCommands())
+        remove_long_values(path, RecordedCommands())
     assert read_history(path)[0] == before

@@ -21,13 +21,13 @@ from targets.engine.python import PythonEngine
 from targets.memorydb_py import entries
 from targets.memorydb_py.audit import auditor
 from targets.memorydb_py.audit.auditor import AuditedLog
-from targets.memorydb_py.audit.differences import Differences, Held, NodeData, held_in
+from targets.memorydb_py.audit.differences import Differences, Held, NodeData, engine_contents
 from targets.memorydb_py.audit.reconstruction import replay
 from targets.memorydb_py.entries import check
 from targets.memorydb_py.log.interface import Batch, Id
 from targets.memorydb_py.snapshots.snapshot import assemble, name_of
 from targets.memorydb_py.target import MemoryDB
-from tests.extensions.memory_log import Service
+from tests.extensions.memory_log import LogStorage
 from tests.extensions.own_command import TripleDB
 from tests.targets.memorydb_py.memory_store import MemoryStore
 
@@ -36,7 +36,7 @@ class Shard:
     """A log, and nodes with data of their own, as an audit sees them."""
 
     def __init__(self, *commands: str) -> None:
-        self.log = Service()
+        self.log = LogStorage()
         self.nodes = {"n1": PythonEngine(), "n2": PythonEngine()}
         self.store = MemoryStore()
         self.asked: list[str] = []  # nodes whose keys were read
@@ -65,7 +65,7 @@ class Shard:
 
     async def keys(self, node: str, among: Collection[bytes] | None = None) -> Held:
         self.asked.append(node)
-        held = held_in(self.nodes[node])
+        held = engine_contents(self.nodes[node])
         return {key: its for key, its in held.items() if among is None or key in among}
 
     def audit(self) -> Digests:
@@ -82,19 +82,19 @@ def two_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(auditor, "TRIES", 2)
 
 
-def told(found: Digests) -> list[tuple[str, ...]]:
+def reported_differences(found: Digests) -> list[tuple[str, ...]]:
     return [(each.holder, each.key, each.held, each.logged) for each in found.keys]
 
 
 def test_nodes_that_agree_are_asked_for_digests_alone() -> None:
     shard = Shard("SET a 1", "SET b 2")
-    shard.snapshot(1, replayed(shard, 1))
+    shard.snapshot(1, replay_up_to(shard, 1))
     found = shard.audit()
     assert {*found.nodes.values()} == {found.replay}
     assert (found.unlike, found.keys, shard.asked) == ({}, [], [])
 
 
-def replayed(shard: Shard, upto: int) -> PythonEngine:
+def replay_up_to(shard: Shard, upto: int) -> PythonEngine:
     engine = PythonEngine()
     replay([each for each in shard.log.batches if each.last <= upto], engine)
     return engine
@@ -107,17 +107,17 @@ def test_the_keys_of_a_node_that_differ_are_named_and_counted() -> None:
     shard.only("n2", "DEL k4")
     found = shard.audit()
     assert found.unlike == {"n2": 2}
-    assert told(found) == [("n2", "k3", "string x", "string 3"),
+    assert reported_differences(found) == [("n2", "k3", "string x", "string 3"),
                            ("n2", "k4", "nothing", "string 4")]  # fmt: skip
     assert {*shard.asked} == {"n2"}
 
 
 def test_the_keys_of_a_snapshot_are_compared_with_the_log_up_to_its_position() -> None:
     shard = Shard("SET a 1", "SET b 1", "SET a 2")
-    name = shard.snapshot(2, replayed(shard, 3))
+    name = shard.snapshot(2, replay_up_to(shard, 3))
     found = shard.audit()
     assert found.unlike == {name: 1}
-    assert told(found) == [(name, "a", "string 2", "string 1")]
+    assert reported_differences(found) == [(name, "a", "string 2", "string 1")]
 
 
 @pytest.mark.usefixtures("two_polls")
@@ -125,7 +125,7 @@ def test_difference_report_fits_on_one_line() -> None:
     shard = Shard(*(f"SET {'k' * 99}{i} {'v' * 500}{i}" for i in range(40)))
     for i in range(40):
         shard.only("n1", f"SET {'k' * 99}{i} {'v' * 500}x")
-        shard.snapshot(i + 1, replayed(shard, i))
+        shard.snapshot(i + 1, replay_up_to(shard, i))
     found = shard.audit()
     assert found.unlike["n1"] == 40
     assert {each.holder for each in found.keys} >= {"n1"}

@@ -8,9 +8,14 @@ import pytest
 
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.memorydb_py.audit.differences import SHOWN, Differences, contrasted, held_in
+from targets.memorydb_py.audit.differences import (
+    MAX_EXCERPT_CHARS,
+    Differences,
+    engine_contents,
+    excerpts_at_difference,
+)
 from targets.memorydb_py.entries import check
-from tests.support.command_shapes import Shapes
+from tests.support.command_shapes import RandomCommands
 from tests.support.exploration import seeds
 
 
@@ -22,10 +27,10 @@ def engine(*commands: str | tuple[bytes, ...]) -> PythonEngine:
     return made
 
 
-def told(held: PythonEngine, logged: PythonEngine) -> list[tuple[str, str, str]]:
+def describe_differences(held: PythonEngine, logged: PythonEngine) -> list[tuple[str, str, str]]:
     """Return (key, what it is in the one, and in the other) of each key that differs."""
-    differences, its = Differences(logged, PythonEngine), held_in(held)
-    found = [differences.described("n1", key, its) for key in differences.keys(its)]
+    differences, its = Differences(logged, PythonEngine), engine_contents(held)
+    found = [differences.describe_difference("n1", key, its) for key in differences.keys(its)]
     return [(each.key, each.held, each.logged) for each in found]
 
 
@@ -51,22 +56,25 @@ def test_differing_key_is_reported_with_both_values(
     held: list[str], logged: list[str], here: str, there: str
 ) -> None:
     same = "SET other 1"
-    assert told(engine(same, *held), engine(*logged, same)) == [("k", here, there)]
+    assert describe_differences(engine(same, *held), engine(*logged, same)) == [("k", here, there)]
 
 
 def test_difference_invisible_to_reads_is_reported_by_digest() -> None:
     one, other = (engine("XADD k 1-0 a b", f"XGROUP CREATE k g {at}") for at in ("0", "1-0"))
-    ((key, here, there),) = told(one, other)
+    ((key, here, there),) = describe_differences(one, other)
     assert key == "k"
     assert here != there
     assert here.endswith("of stream [[1-0, [a, b]]]")
 
 
 def test_long_values_are_shown_from_where_they_differ() -> None:
-    here, there = contrasted("a" * 1000 + "b" * 1000, "a" * 1000 + "c")
+    here, there = excerpts_at_difference("a" * 1000 + "b" * 1000, "a" * 1000 + "c")
     assert (here[:21], there) == ("…" + "a" * 20, "…" + "a" * 20 + "c")
-    assert here[21:] == "b" * (SHOWN - 20) + "…"
-    assert contrasted("a" * 1000, "nothing") == ("a" * SHOWN + "…", "nothing")
+    assert here[21:] == "b" * (MAX_EXCERPT_CHARS - 20) + "…"
+    assert excerpts_at_difference("a" * 1000, "nothing") == (
+        "a" * MAX_EXCERPT_CHARS + "…",
+        "nothing",
+    )
 
 
 @pytest.mark.parametrize(
@@ -74,14 +82,14 @@ def test_long_values_are_shown_from_where_they_differ() -> None:
 )
 def test_the_order_in_which_members_came_is_no_difference(one: str, other: str) -> None:
     assert engine(one).recreated(b"k") != engine(other).recreated(b"k")
-    assert told(engine(one), engine(other)) == []
+    assert describe_differences(engine(one), engine(other)) == []
 
 
 @pytest.mark.parametrize("seed", seeds(2))
 def test_data_with_equal_digests_have_no_key_that_differs(seed: int) -> None:
     """Whatever commands made them, and in whatever order."""
     rng, now = random.Random(seed), 10**12
-    shapes, context = Shapes(rng, lambda: now), Context(now, rng)
+    shapes, context = RandomCommands(rng, lambda: now), Context(now, rng)
     made = PythonEngine()
     for _ in range(3000):
         command = tuple(word.encode() for word in shapes.draw())
@@ -92,4 +100,4 @@ def test_data_with_equal_digests_have_no_key_that_differs(seed: int) -> None:
         check(again.apply([made.recreated(key)]))
     assert len(made.keys) > 5
     assert again.digest() == made.digest()
-    assert told(made, again) == []
+    assert describe_differences(made, again) == []

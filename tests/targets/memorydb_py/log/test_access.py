@@ -31,7 +31,7 @@ SECRET = b"shared by all"
 decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
-class Stranger(asyncio.Protocol):
+class RawLogConnection(asyncio.Protocol):
     """A connection that sends what it likes. `got`: the messages received."""
 
     def __init__(self) -> None:
@@ -59,7 +59,7 @@ class Stranger(asyncio.Protocol):
         self.transport.write(len(body).to_bytes(4, "big") + body)
 
 
-class Guarded(Logs):
+class AuthenticatedLogs(Logs):
     """A log whose AZs ask for a secret."""
 
     def start(self, az: str, *, create: bool = False) -> None:
@@ -79,32 +79,34 @@ class Guarded(Logs):
         return self.clients[name]
 
 
-async def stranger(az: str) -> Stranger:
-    _, made = await asyncio.get_running_loop().create_connection(Stranger, f"{az}@operator", 6379)
+async def connect_raw(az: str) -> RawLogConnection:
+    _, made = await asyncio.get_running_loop().create_connection(
+        RawLogConnection, f"{az}@operator", 6379
+    )
     return made
 
 
-async def stranger_with_proof(az: str, name: str) -> Stranger:
+async def connect_with_proof(az: str, name: str) -> RawLogConnection:
     """Connect to an AZ and send the proof that is for the AZ `name`."""
-    talk = await stranger(az)
+    talk = await connect_raw(az)
     while not talk.got:
         await asyncio.sleep(0.001)
-    talk.send(wire.opening(SECRET, name, talk.got[0].nonce, b"once"))
+    talk.send(wire.client_proof(SECRET, name, talk.got[0].nonce, b"once"))
     return talk
 
 
 def test_client_with_secret_can_use_log() -> None:
-    async def scenario(logs: Guarded) -> None:
+    async def scenario(logs: AuthenticatedLogs) -> None:
         member = await logs.member("member", SECRET)
         await member.append(Id(0, 0), Batch(1, 1, 1, b"one"))
         assert (await member.tail()).n == 1
         assert await inspect.is_member("az1", ("az1@operator", 6379), SECRET)
 
-    Guarded(1, users=0).run(scenario)
+    AuthenticatedLogs(1, users=0).run(scenario)
 
 
 def test_client_with_wrong_secret_is_rejected() -> None:
-    async def scenario(logs: Guarded) -> None:
+    async def scenario(logs: AuthenticatedLogs) -> None:
         member = await logs.member("member", SECRET)
         other = await logs.member("other", b"a guess")
         with pytest.raises(TimeoutError):
@@ -114,7 +116,7 @@ def test_client_with_wrong_secret_is_rejected() -> None:
         with pytest.raises((OSError, TimeoutError, asyncio.IncompleteReadError)):
             await inspect.is_member("az1", ("az1@operator", 6379), b"a guess")
 
-    Guarded(2, users=0).run(scenario)
+    AuthenticatedLogs(2, users=0).run(scenario)
 
 
 UNASKED: list[Message] = [
@@ -126,12 +128,12 @@ UNASKED: list[Message] = [
 
 @pytest.mark.parametrize("message", UNASKED, ids=lambda m: type(m).__name__)
 def test_unauthenticated_peer_is_disconnected_at_first_message(message: Message) -> None:
-    async def scenario(logs: Guarded) -> None:
+    async def scenario(logs: AuthenticatedLogs) -> None:
         member = await logs.member("member", SECRET)
         await member.append(Id(0, 0), Batch(1, 1, 1, b"one"))
         lines = len(logs.lines)
         for az in AZS:
-            talk = await stranger(az)
+            talk = await connect_raw(az)
             await asyncio.sleep(0.1)
             talk.send(message)
             async with asyncio.timeout(0.5):
@@ -140,43 +142,43 @@ def test_unauthenticated_peer_is_disconnected_at_first_message(message: Message)
         assert (await member.tail()).n == 1
         assert logs.lines[lines:] == [], "no election"
 
-    Guarded(3, users=0).run(scenario)
+    AuthenticatedLogs(3, users=0).run(scenario)
 
 
 def test_silent_or_flooding_unauthenticated_peer_is_disconnected() -> None:
-    async def scenario(logs: Guarded) -> None:
+    async def scenario(logs: AuthenticatedLogs) -> None:
         await logs.member("member", SECRET)
         await asyncio.sleep(0.1)
-        silent, loud = await stranger("az1"), await stranger("az1")
+        silent, loud = await connect_raw("az1"), await connect_raw("az1")
         loud.transport.write((300 << 20).to_bytes(4, "big") + b"x" * 100)
         async with asyncio.timeout(0.5):
             await loud.closed.wait()
-        async with asyncio.timeout(wire.UNPROVEN_S + 0.5):
+        async with asyncio.timeout(wire.AUTH_TIMEOUT_S + 0.5):
             await silent.closed.wait()
 
-    Guarded(4, users=0).run(scenario)
+    AuthenticatedLogs(4, users=0).run(scenario)
 
 
 def test_a_proof_for_one_az_is_of_no_use_at_another() -> None:
     """Who takes the address of a dead AZ can't pass on another one's challenge to its clients."""
 
-    async def scenario(logs: Guarded) -> None:
+    async def scenario(logs: AuthenticatedLogs) -> None:
         await logs.member("member", SECRET)
         await asyncio.sleep(0.1)
         for name, right in (("az3", False), ("az1", True)):
-            talk = await stranger_with_proof("az1", name)
+            talk = await connect_with_proof("az1", name)
             talk.send(StatusRequest())
             await asyncio.sleep(0.2)
             assert talk.closed.is_set() is not right
             assert any(isinstance(m, Status) for m in talk.got) is right
 
-    Guarded(6, users=0).run(scenario)
+    AuthenticatedLogs(6, users=0).run(scenario)
 
 
-class FalseAz(Stranger):
+class ImpostorAz(RawLogConnection):
     """Accepts connections without knowing the secret. `all`: those made."""
 
-    all: ClassVar[list[FalseAz]] = []
+    all: ClassVar[list[ImpostorAz]] = []
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
@@ -186,40 +188,40 @@ class FalseAz(Stranger):
 
 
 def test_impostor_az_receives_no_log_data() -> None:
-    async def scenario(logs: Guarded) -> None:
+    async def scenario(logs: AuthenticatedLogs) -> None:
         member = await logs.member("member", SECRET)
         await asyncio.sleep(0.1)
         logs.world.kill(logs.azs["az3"])
 
         async def main(host: Any) -> None:
-            await host.serve(FalseAz)
+            await host.serve(ImpostorAz)
             await asyncio.Event().wait()
 
-        FalseAz.all.clear()
+        ImpostorAz.all.clear()
         logs.world.start("az3", logs.world.machines["m3"], main)
         await member.append(Id(0, 0), Batch(1, 1, 1, b"one"))
         await asyncio.sleep(1)
-        tried = FalseAz.all[:-3]  # both AZs and the member may be about to try again
+        tried = ImpostorAz.all[:-3]  # both AZs and the member may be about to try again
         assert len(tried) > 3
         for talk in tried:
             assert [type(m) for m in talk.got] == [Proof]
             assert talk.closed.is_set()
 
-    Guarded(7, users=0).run(scenario)
+    AuthenticatedLogs(7, users=0).run(scenario)
 
 
 def test_az_cannot_impersonate_another_az() -> None:
     """Messages between AZs are accepted from an AZ, in its own name."""
 
-    async def scenario(logs: Guarded) -> None:
+    async def scenario(logs: AuthenticatedLogs) -> None:
         await logs.member("member", SECRET)
         await asyncio.sleep(0.1)
         vote, append = UNASKED[-2:]  # of az2
         for peer, message in (("n9", vote), ("az3", vote), ("az3", append)):
-            talk = await stranger_with_proof("az1", "az1")
+            talk = await connect_with_proof("az1", "az1")
             talk.send(Peer(peer))
             talk.send(message)
             async with asyncio.timeout(0.5):
                 await talk.closed.wait()
 
-    Guarded(5, users=0).run(scenario)
+    AuthenticatedLogs(5, users=0).run(scenario)

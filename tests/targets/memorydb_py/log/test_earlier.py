@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from targets.memorydb_py.log.messages import ENTRIES, MEMBERS, Base, Record
-from targets.memorydb_py.log.storage.migration import HEADER_2
+from targets.memorydb_py.log.storage.migration import FORMAT_2_HEADER
 from targets.memorydb_py.log.store import encode
 from tests.targets.memorydb_py.logs import AZS, Logs
 
@@ -26,14 +26,16 @@ def meta(*more: Any, incarnation: int = 0, term: int = 5) -> bytes:
     return zlib.crc32(body).to_bytes(4, "big") + body
 
 
-def encode_2(r: Record) -> bytes:
+def encode_format_2(r: Record) -> bytes:
     """Return a record in formats 1 and 2."""
-    header = HEADER_2.pack(0, len(r.payload), r.index, r.term, r.kind, r.epoch, r.first, r.last)
+    header = FORMAT_2_HEADER.pack(
+        0, len(r.payload), r.index, r.term, r.kind, r.epoch, r.first, r.last
+    )
     rest = header[4:] + r.payload
     return zlib.crc32(rest).to_bytes(4, "big") + rest
 
 
-def segment(count: int, encode: Callable[[Record], bytes] = encode_2) -> bytes:
+def segment(count: int, encode: Callable[[Record], bytes] = encode_format_2) -> bytes:
     """Return the first records of a log."""
     members = Record(1, 0, MEMBERS, 0, 1, 0, msgspec.msgpack.encode(dict.fromkeys(AZS, 0)))
     rest = (Record(i, 5, ENTRIES, 1, i - 1, i - 1, b"%d" % i) for i in range(2, count + 1))
@@ -47,7 +49,7 @@ _WIPED = msgspec.msgpack.encode((1, 0, None, 0))
 KEPT_OUT = zlib.crc32(_WIPED).to_bytes(4, "big") + _WIPED
 
 
-def started(
+def start_az_with_files(
     files: Mapping[str, bytes], *logs: str, create: bool = False
 ) -> tuple[list[str], dict[str, bytes], list[int]]:
     """Start an AZ beside some files; return its lines, the files then, and its exit codes."""
@@ -74,7 +76,7 @@ def started(
 @pytest.mark.parametrize("create", [False, True])
 def test_a_log_of_format_1_becomes_the_first_one(create: bool) -> None:
     """Also with `--create`: there is one, so none is created."""
-    lines, files, exits = started(OLD, "s1", "s2", create=create)
+    lines, files, exits = start_az_with_files(OLD, "s1", "s2", create=create)
     assert any("s1 log: 7 records, up to 1.6, term 5" in line for line in lines)
     assert files.keys() >= STORE.keys()
     assert FIRST_SEGMENT not in files
@@ -98,7 +100,7 @@ REFUSED: dict[str, tuple[Mapping[str, bytes], str, str]] = {
 @pytest.mark.parametrize("case", REFUSED)
 def test_unreadable_store_is_refused_and_left_unchanged(case: str, create: bool) -> None:
     files, log, reason = REFUSED[case]
-    lines, then, exits = started(files, log, create=create)
+    lines, then, exits = start_az_with_files(files, log, create=create)
     assert len(lines) == 1
     assert reason in lines[0]
     assert exits == [1]
@@ -106,14 +108,14 @@ def test_unreadable_store_is_refused_and_left_unchanged(case: str, create: bool)
 
 
 def test_an_az_whose_logs_have_other_names_says_so() -> None:
-    lines, then, exits = started({f"orders-{n}": data for n, data in OLD.items()})
+    lines, then, exits = start_az_with_files({f"orders-{n}": data for n, data in OLD.items()})
     assert "contains the log of orders, not of s1; use --shard orders" in lines[0]
     assert (len(lines), len(then), exits) == (1, 2, [1])
 
 
 def test_unused_wiped_store_is_replaced_by_format_1_log() -> None:
     """8f14c01 did not look for format 1, and left such a store beside it."""
-    lines, files, exits = started(OLD | {"s1-meta": meta(incarnation=77, term=0)})
+    lines, files, exits = start_az_with_files(OLD | {"s1-meta": meta(incarnation=77, term=0)})
     assert any("7 records" in line for line in lines)
     assert files.keys() == {*STORE, "meta"}
     assert (files["meta"], files[f"s1-{FIRST_SEGMENT}"]) == (KEPT_OUT, segment(7, encode))
@@ -130,7 +132,7 @@ def test_another_log_beside_format_1_is_opened_and_the_older_one_named(
     beside: Mapping[str, bytes],
 ) -> None:
     """What the AZ served until now stays."""
-    lines, files, exits = started(OLD | beside)
+    lines, files, exits = start_az_with_files(OLD | beside)
     assert "to open the older log, move all s1-* files out" in lines[0]
     assert files.items() >= OLD.items()
     assert files.keys() >= beside.keys()
@@ -140,9 +142,9 @@ def test_another_log_beside_format_1_is_opened_and_the_older_one_named(
 def test_an_az_removes_no_files_of_others() -> None:
     """Those of the log `s1-b` begin like those of `s1`."""
     others = {f"s1-b-{name}": data for name, data in OLD.items()} | {"s1-notes": b"mine"}
-    _, others, _ = started(others, "s1-b")  # which converts them
+    _, others, _ = start_az_with_files(others, "s1-b")  # which converts them
     assert len(others) == 3
-    _, files, exits = started(others, "s1", "s1-b")
+    _, files, exits = start_az_with_files(others, "s1", "s1-b")
     assert files.items() >= others.items()
     assert not exits
 
@@ -151,7 +153,7 @@ def test_an_az_removes_no_files_of_others() -> None:
 @pytest.mark.parametrize(("name", "missing"), [(FIRST_SEGMENT, "meta is"), ("meta", "records are")])
 def test_half_a_store_is_set_aside(name: str, missing: str, create: bool) -> None:
     """It is that of a log, so a new one does not take its place, and the AZ has no vote."""
-    lines, files, exits = started({f"s1-{name}": OLD[name]}, create=create)
+    lines, files, exits = start_az_with_files({f"s1-{name}": OLD[name]}, create=create)
     assert any(f"{missing} missing; the store is set aside" in line for line in lines)
     assert files[f"s1-damaged-{name}"] == OLD[name]
     assert any("counts as wiped, and waits" in line for line in lines)
@@ -162,7 +164,7 @@ def test_half_a_store_is_set_aside(name: str, missing: str, create: bool) -> Non
 def test_a_store_whose_creation_was_interrupted_is_created(
     left: Callable[[bytes], bytes],
 ) -> None:
-    lines, _, exits = started({f"s1-{FIRST_SEGMENT}": left(segment(1))}, create=True)
+    lines, _, exits = start_az_with_files({f"s1-{FIRST_SEGMENT}": left(segment(1))}, create=True)
     assert "s1 log: 1 records, up to 0.0, term 0" in lines[0]
     assert not exits
 
@@ -170,7 +172,7 @@ def test_a_store_whose_creation_was_interrupted_is_created(
 def test_metadata_keep_their_format_at_the_same_place() -> None:
     """So that every release finds it. The nils keep 8f14c01, which ignores it, from truncating
     records that it can't decode."""
-    _, files, _ = started({}, create=True)
+    _, files, _ = start_az_with_files({}, create=True)
     assert msgspec.msgpack.decode(files["s1-meta"][4:])[:6] == [None] * 5 + [3]
 
 

@@ -33,7 +33,7 @@ from tests.targets.memorydb_py.logs import AZS, Logs, entries, fail_if_trimmed
 ENDS = ("a crash", "fsync of", "can't be read", "can't open")
 
 
-class Promises:
+class DurableState:
     """What others may rely on: records {index: term} that were durable, and the last vote."""
 
     def __init__(self) -> None:
@@ -49,14 +49,14 @@ class Promises:
                 assert store.index.term_at(index) == term
 
 
-class Life:
+class StoreWorkload:
     """An AZ that does all that changes a store, and tries again what the disk refuses."""
 
-    def __init__(self, store: Store, promises: Promises) -> None:
+    def __init__(self, store: Store, promises: DurableState) -> None:
         self._store = store
         self._promises = promises
 
-    async def _tried(self, change: Any) -> None:
+    async def _retry_on_disk_error(self, change: Any) -> None:
         while True:
             try:
                 await change()
@@ -72,7 +72,7 @@ class Life:
             store.append([record(store.last + 1, term)])
 
         while store.last < goal:
-            await self._tried(append)
+            await self._retry_on_disk_error(append)
             while store.durable < store.last and (term + store.last) % 2:
                 await asyncio.sleep(0.0005)
             self._note_durable()
@@ -93,7 +93,7 @@ class Life:
             if self._store.last > last:
                 await self._store.truncate(last)
 
-        await self._tried(truncate)
+        await self._retry_on_disk_error(truncate)
 
     async def vote(self, term: int, name: str) -> None:
         await self._store.file.save(term=term, vote=name)
@@ -137,7 +137,7 @@ async def ended(logs: Logs, main: Any) -> None:
 def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
     """Live on a disk that fails, end, and open the store again, twice; return whether the disk
     failed. `power`: whether the machine loses power before each of that."""
-    logs, promises = Logs(first, users=0), Promises()
+    logs, promises = Logs(first, users=0), DurableState()
     disk: list[FailingDisk] = []
     last: list[str] = []
 
@@ -154,7 +154,7 @@ def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
                 await store.open(create=False)
             except OSError as e:
                 raise SystemExit("log: can't open it") from e
-            await Life(store, promises).live()
+            await StoreWorkload(store, promises).live()
             promises.check(store)
             syncing.cancel()
 
@@ -164,7 +164,7 @@ def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
             assert store.meta.incarnation == 0, "it was not set aside"
             promises.check(store)
             syncing = asyncio.ensure_future(store.keep_synced())
-            await Life(store, promises).grow(3, 9)
+            await StoreWorkload(store, promises).grow(3, 9)
             syncing.cancel()
 
         await ended(logs, begin)
@@ -259,7 +259,7 @@ def test_disk_failure_at_startup_exits_with_one_line_error(
     assert steps > 2
 
 
-class Unsteady(Logs):
+class LogsWithFailingDisks(Logs):
     """A log whose AZs have disks that refuse some changes, from one of the first `most` on."""
 
     def __init__(self, seed: int, kinds: Sequence[str], most: int) -> None:
@@ -288,7 +288,7 @@ class Unsteady(Logs):
 @pytest.mark.parametrize("seed", seeds(1))
 def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: int) -> None:
     """Only a failed fsync ends one; no acknowledged entry is lost, and none is there twice."""
-    logs = Unsteady(seed, kinds, most)
+    logs = LogsWithFailingDisks(seed, kinds, most)
 
     async def restart() -> None:
         while True:

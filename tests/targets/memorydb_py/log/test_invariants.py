@@ -17,15 +17,15 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from harness.points import listening
+from harness.points import collect_marks
 from targets.memorydb_py.invariants import BROKEN, Broken
 from targets.memorydb_py.log.interface import Refused
-from targets.memorydb_py.log.raft.terms import Terms
+from targets.memorydb_py.log.raft.terms import ElectionState
 from targets.memorydb_py.log.store import Store
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.broken import ROOT, broken
 from tests.targets.memorydb_py.log.test_interface import lead
-from tests.targets.memorydb_py.log.test_store import grown, with_a_store
+from tests.targets.memorydb_py.log.test_store import append_up_to, with_a_store
 from tests.targets.memorydb_py.logs import AZS, Logs, entries, fail_if_trimmed
 from tests.targets.memorydb_py.mutants import Mutant
 
@@ -48,21 +48,25 @@ CASES = {
         "the commit index decreased from",
     ),
     "a committed record is replaced": Case(
-        [("Terms.vote", "self._is_new_enough(vote)", "True")],
+        [("ElectionState.vote", "self._is_log_up_to_date(vote)", "True")],
         "record ",
     ),
     "two votes in a term": Case(
-        [("Terms.vote", "store.meta.vote in (None, vote.name)", "True")],
+        [("ElectionState.vote", "store.meta.vote in (None, vote.name)", "True")],
         "a vote for ",
     ),
     "two leaders in a term": Case(
-        [("Terms.voted", "not vote.granted", "vote.pre and not vote.granted")],
+        [("ElectionState.on_vote_reply", "not vote.granted", "vote.pre and not vote.granted")],
         "two log replicas are both the leader",
     ),
     "a vote that is sent before it is saved": Case(
-        [("Terms.vote",
-          "await store.file.save(term=vote.term, vote=vote.name if granted else None)",
-          "store.file.save_soon(term=vote.term)")],
+        [
+            (
+                "ElectionState.vote",
+                "await store.file.save(term=vote.term, vote=vote.name if granted else None)",
+                "store.file.save_soon(term=vote.term)",
+            )
+        ],
         "a vote for ",
     ),
     "an acknowledgement before the fsync": Case(
@@ -74,17 +78,28 @@ CASES = {
         "log entries ",
     ),
     "a repetition": Case(
-        [("Following._take", "last <= received", "False"),
-         ("Feeds._send", "record.last > feed.after", "True"),
-         ("Following.choose", "Follow(self._number, self._received)", "Follow(self._number, 0)")],
+        [
+            ("EntryStream._deliver_records", "last <= received", "False"),
+            ("Feeds._send", "record.last > feed.after", "True"),
+            (
+                "EntryStream.choose_az",
+                "Follow(self._number, self._received)",
+                "Follow(self._number, 0)",
+            ),
+        ],
         "log entries ",
     ),
     "a second answer": Case(
-        [("Requests._committed", "self._proposals.pop(number, None)",
-          "self._proposals.get(number)")],
+        [
+            (
+                "Requests._committed",
+                "self._proposals.pop(number, None)",
+                "self._proposals.get(number)",
+            )
+        ],
         "append request ",
     ),
-}  # fmt: skip
+}
 
 
 def change(monkeypatch: pytest.MonkeyPatch, place: str, old: str, new: str) -> None:
@@ -135,9 +150,9 @@ def broken_rules(seed: int, faults: Callable[[Logs], Coroutine[Any, Any, None]])
 async def scripted_faults(monkeypatch: pytest.MonkeyPatch, logs: Logs) -> None:
     """Create the situation that each case needs, by deciding which AZs may campaign."""
     candidates: list[str] = []
-    campaign = Terms.campaign
+    campaign = ElectionState.campaign
     monkeypatch.setattr(
-        Terms, "campaign", lambda self: self._host.name in candidates and campaign(self)
+        ElectionState, "campaign", lambda self: self._host.name in candidates and campaign(self)
     )
 
     def delay(delay_s: float) -> None:
@@ -190,18 +205,18 @@ def test_a_process_that_breaks_an_invariant_says_so(
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_the_scripted_faults_break_no_invariant(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    with listening() as reached:
+    with collect_marks() as reached:
         assert broken_rules(seed, partial(scripted_faults, monkeypatch)) == []
     assert "an AZ refused its vote" in reached
 
 
 def test_trim_beyond_commit_index_violates_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
-    change(monkeypatch, "Store._begin_later",
+    change(monkeypatch, "Store._advance_base",
            "min(index.index_of(n + 1) - 1, self.durable, commit)",
            "min(index.index_of(n + 1) - 1, self.durable)")  # fmt: skip
 
     async def scenario(logs: Logs, store: Store) -> None:
-        await grown(store, 21)
+        await append_up_to(store, 21)
         with pytest.raises(Broken, match="from the log; the last committed record is 5"):
             await store.trim(12, 5)
 

@@ -21,13 +21,13 @@ from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries, fail_if_trimm
 RESUME_MS = 300
 
 
-async def appended(logs: Logs, last: Id, payload: bytes = b"x") -> Id:
+async def append_one_entry(logs: Logs, last: Id, payload: bytes = b"x") -> Id:
     batch = entries(last, 1, payload)
     await logs.clients["u1"].append(last, batch)
     return batch.id
 
 
-def everything(logs: Logs) -> list[Batch]:
+def follow_from_start(logs: Logs) -> list[Batch]:
     """Follow the log from its beginning as a new reader; return the list that its batches are added
     to."""
     got: list[Batch] = []
@@ -51,7 +51,7 @@ def test_appends_resume_after_any_az_is_lost(seed: int, how: str) -> None:
             else:
                 logs.cut(az)
             began = logs.now_ms()
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
             assert logs.now_ms() - began < RESUME_MS
             if how == "cut":
                 logs.world.cut(())
@@ -77,7 +77,7 @@ def test_a_leader_is_elected_on_slow_disks(seed: int) -> None:
         for _ in range(3):
             logs.cut(logs.leader())
             began = logs.now_ms()
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
             assert logs.now_ms() - began < 3000
             logs.world.cut(())
             await asyncio.sleep(1)
@@ -96,7 +96,7 @@ def test_azs_that_are_far_apart_keep_their_leader(seed: int) -> None:
         terms = sum("leads the log" in line for line in logs.lines)
         for _ in range(20):
             began = logs.now_ms()
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
             assert logs.now_ms() - began < 100
             await asyncio.sleep(0.2)
         assert sum("leads the log" in line for line in logs.lines) == terms <= 2
@@ -114,7 +114,7 @@ def test_a_record_that_takes_longer_than_a_heartbeat_on_slow_links_costs_no_term
         for source, sink in itertools.permutations(AZS, 2):
             logs.world.network.link(source, sink).shape(0, 0, 1_000_000)
         for _ in range(3):
-            last = await asyncio.wait_for(appended(logs, last, bytes(size)), 5)
+            last = await asyncio.wait_for(append_one_entry(logs, last, bytes(size)), 5)
         assert sum("leads the log" in line for line in logs.lines) == terms
 
     Logs(1).run(scenario)
@@ -129,7 +129,7 @@ def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
         leader = logs.leader()
         wiped, lagging = [az for az in AZS if az != leader]
         logs.cut(lagging)
-        last = await appended(logs, last, b"e")
+        last = await append_one_entry(logs, last, b"e")
         logs.world.kill(logs.azs[wiped])
         logs.wipe(wiped)
         logs.cut(leader)  # this heals the lagging AZ
@@ -137,8 +137,8 @@ def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
         await asyncio.sleep(3)
         assert logs.leader() == leader  # no other AZ was elected
         logs.cut()
-        got = everything(logs)
-        last = await appended(logs, last, b"f")
+        got = follow_from_start(logs)
+        last = await append_one_entry(logs, last, b"f")
         await asyncio.sleep(0.5)
         assert [b.payload for b in got] == [b"me", b"e", b"f"]
 
@@ -152,16 +152,16 @@ def test_a_wiped_az_is_readmitted_and_counts_again(seed: int) -> None:
         for round in range(4):
             wiped = AZS[(round + seed) % 3]
             for i in range(20):
-                last = await appended(logs, last, b"%d" % i)
+                last = await append_one_entry(logs, last, b"%d" % i)
             logs.world.kill(logs.azs[wiped])
             logs.wipe(wiped)
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
             logs.start(wiped)
             await asyncio.sleep(1)
             assert sum("is readmitted" in line for line in logs.lines) == round + 1
             other = AZS[(round + seed + 1) % 3]
             logs.world.kill(logs.azs[other])  # so a quorum needs the readmitted AZ
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
             logs.start(other)
             await asyncio.sleep(1)
 
@@ -181,7 +181,7 @@ def test_a_second_loss_while_one_is_wiped_blocks(seed: int) -> None:
         logs.world.kill(logs.azs[other])
         logs.wipe(wiped)
         logs.start(wiped)
-        future = asyncio.ensure_future(appended(logs, last))
+        future = asyncio.ensure_future(append_one_entry(logs, last))
         await asyncio.sleep(3)
         assert not future.done()
         logs.start(other)
@@ -209,7 +209,7 @@ def test_a_power_loss_of_all_azs_loses_no_acknowledged_entry() -> None:
             for _, future in futures:
                 await future
             acknowledged += [p for p, _ in futures if p not in acknowledged]
-        got = everything(logs)
+        got = follow_from_start(logs)
         while not got or got[-1].last < last.n:
             await asyncio.sleep(0.01)
         assert [b.payload for b in got[1:]] == acknowledged
@@ -259,7 +259,7 @@ def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
             writer.cancel()
         await asyncio.gather(*writers, return_exceptions=True)
         tail = await logs.clients["u2"].tail()
-        got = everything(logs)
+        got = follow_from_start(logs)
         while not got or got[-1].last < tail.n:
             await asyncio.sleep(0.01)
         check(got)
@@ -280,7 +280,7 @@ def test_an_az_gets_its_last_record_again_if_that_was_damaged() -> None:
     """It has acknowledged that record, so the leader must go back behind what it knows it has."""
 
     async def scenario(logs: Logs) -> None:
-        last = await appended(logs, await lead(logs.clients["u1"]))
+        last = await append_one_entry(logs, await lead(logs.clients["u1"]))
         await asyncio.sleep(0.1)
         damaged, other = [az for az in AZS if az != logs.leader()]
         logs.world.kill(logs.azs[damaged])
@@ -291,7 +291,7 @@ def test_an_az_gets_its_last_record_again_if_that_was_damaged() -> None:
         await asyncio.sleep(1)
         assert disk.largest() == logs.world.disk(other).largest()
         logs.world.kill(logs.azs[other])
-        await asyncio.wait_for(appended(logs, last), 1)
+        await asyncio.wait_for(append_one_entry(logs, last), 1)
 
     Logs(1).run(scenario)
 
@@ -303,14 +303,14 @@ def test_a_flipped_bit_is_detected_logged_and_survived(seed: int) -> None:
     async def scenario(logs: Logs) -> None:
         last = await lead(logs.clients["u1"])
         for i in range(50):
-            last = await appended(logs, last, b"%d" % i)
+            last = await append_one_entry(logs, last, b"%d" % i)
         for az in AZS:
             logs.world.kill(logs.azs[az])
             assert logs.world.disk(az).flip_bit() is not None
             logs.start(az)
             await asyncio.sleep(1.5)
-            last = await appended(logs, last)
-        got = everything(logs)
+            last = await append_one_entry(logs, last)
+        got = follow_from_start(logs)
         await asyncio.sleep(0.5)
         assert [b.payload for b in got[1:51]] == [b"%d" % i for i in range(50)]
         reports = [line for line in logs.lines if "is damaged" in line]
@@ -329,15 +329,15 @@ def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none(free: int) -> 
         disk = logs.world.disk(full)
         disk.capacity = sum(disk.size(n) for n in disk.names()) + free
         for i in range(30):
-            last = await appended(logs, last, b"%d" % i)
+            last = await append_one_entry(logs, last, b"%d" % i)
         assert logs.leader() != full
         assert any("can't write" in line for line in logs.lines)
         disk.capacity = None
         await asyncio.sleep(1)
         other = next(az for az in AZS if az not in (full, logs.leader()))
         logs.world.kill(logs.azs[other])
-        last = await appended(logs, last, b"30")
-        got = everything(logs)
+        last = await append_one_entry(logs, last, b"30")
+        got = follow_from_start(logs)
         await asyncio.sleep(0.5)
         assert [b.payload for b in got[1:]] == [b"%d" % i for i in range(31)]
 
@@ -349,12 +349,12 @@ def test_a_failed_fsync_ends_the_process() -> None:
         last = await lead(logs.clients["u1"])
         az = logs.leader()
         logs.world.disk(az).failing_fsyncs = 1
-        last = await appended(logs, last)
+        last = await append_one_entry(logs, last)
         await asyncio.sleep(0.1)
         assert logs.exits == [(az, 1)]
         assert any("fsync of" in line and "failed" in line for line in logs.lines)
         logs.start(az)
-        await appended(logs, last)
+        await append_one_entry(logs, last)
 
     Logs(7).run(scenario)
 
@@ -369,7 +369,7 @@ def test_a_resumed_leader_reports_no_stale_tail() -> None:
             old = logs.leader()
             logs.world.pause(logs.azs[old])
             asked = asyncio.ensure_future(reader.tail())
-            last = await appended(logs, last, b"%d" % i)
+            last = await append_one_entry(logs, last, b"%d" % i)
             logs.world.resume(logs.azs[old])
             assert (await asked).n >= last.n - 1  # the tail when the request was sent
             assert await reader.tail() == last
@@ -390,7 +390,7 @@ def test_garbage_closes_only_its_own_connection() -> None:
             with contextlib.suppress(ConnectionResetError):  # caused by unread bytes
                 assert await asyncio.wait_for(reader.read(), 5) == b""
             writer.close()
-        await appended(logs, last)
+        await append_one_entry(logs, last)
         assert not logs.exits
 
     Logs(9).run(scenario)
@@ -413,7 +413,7 @@ def test_client_recovers_quickly_after_one_way_packet_loss(seed: int) -> None:
         got: list[Batch] = []
         reader.follow(0, got.append, fail_if_trimmed)
         for _ in range(4):
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
             await asyncio.sleep(0.5)
         for link in links:
             link.loss_per_1024 = 0

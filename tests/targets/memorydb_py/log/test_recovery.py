@@ -16,10 +16,10 @@ from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import ENTRIES, Record
 from targets.memorydb_py.log.storage.records import HEADER_BYTES, OVERHEAD_BYTES, TRAILER_BYTES
 from targets.memorydb_py.log.store import Store, encode
-from tests.stored.test_reference import Crash, Stopping, write
-from tests.targets.memorydb_py.log.test_earlier import FIRST_SEGMENT, encode_2, meta, segment
+from tests.stored.test_reference import Crash, CrashingDisk, write
+from tests.targets.memorydb_py.log.test_earlier import FIRST_SEGMENT, encode_format_2, meta, segment
 from tests.targets.memorydb_py.log.test_interface import lead
-from tests.targets.memorydb_py.log.test_protocol import appended
+from tests.targets.memorydb_py.log.test_protocol import append_one_entry
 from tests.targets.memorydb_py.logs import AZS, Logs
 from tests.targets.memorydb_py.snapshots.test_trimming import copy_of
 
@@ -31,11 +31,11 @@ Files = Mapping[str, bytes]
 PAYLOADS = [b"", b"value\0\0\0", encode(Record(9, 5, ENTRIES, 1, 8, 8, b"x")) + b"y"]
 
 
-def numbered(index: int, payload: bytes = b"x") -> Record:
+def record_with_index(index: int, payload: bytes = b"x") -> Record:
     return Record(index, 5, ENTRIES, 1, index - 1, index - 1, payload)
 
 
-def flipped(data: bytes, bit: int) -> bytes:
+def with_flipped_bit(data: bytes, bit: int) -> bytes:
     changed = bytearray(data)
     changed[bit // 8] ^= 1 << bit % 8
     return bytes(changed)
@@ -57,7 +57,7 @@ def on_a_host(scenario: Callable[[Any], Awaitable[None]]) -> None:
     Logs(0, users=0).run(whole, begin=False)
 
 
-async def opened(host: Any, files: Files | None = None) -> Store:
+async def open_test_store(host: Any, files: Files | None = None) -> Store:
     """Open a store, after replacing the contents of the disk if `files` are given."""
     if files is not None:
         host.disk.wipe()
@@ -69,7 +69,7 @@ async def opened(host: Any, files: Files | None = None) -> Store:
 
 async def seven_records(host: Any) -> Callable[[bytes], Files]:
     """Return a function that returns the files of a store with 7 records and some more bytes."""
-    await opened(host, {"meta": meta(), FIRST_SEGMENT: segment(7)})
+    await open_test_store(host, {"meta": meta(), FIRST_SEGMENT: segment(7)})
     saved, records = host.disk.read("meta"), host.disk.read(FIRST_SEGMENT)
     return lambda more: {"meta": saved, FIRST_SEGMENT: records + more}
 
@@ -79,10 +79,10 @@ def test_any_flipped_bit_of_the_last_record_is_damage(payload: bytes) -> None:
     """Also if a torn record follows. Only a damaged trailer is repaired without another AZ."""
 
     async def scenario(host: Any) -> None:
-        files, last = await seven_records(host), encode(numbered(8, payload))
+        files, last = await seven_records(host), encode(record_with_index(8, payload))
         for bit in range(8 * len(last)):
-            torn = encode(numbered(9))[: bit % 70] + bytes(bit % 5) if bit % 2 else b""
-            store = await opened(host, files(flipped(last, bit) + torn))
+            torn = encode(record_with_index(9))[: bit % 70] + bytes(bit % 5) if bit % 2 else b""
+            store = await open_test_store(host, files(with_flipped_bit(last, bit) + torn))
             assert (store.meta.incarnation, store.meta.lost) == (0, (5, 8)), bit
             in_trailer = bit // 8 >= len(last) - TRAILER_BYTES and not any(torn)
             assert (store.last, store.needs_repair) == ((8, False) if in_trailer else (7, True))
@@ -95,14 +95,14 @@ def test_a_torn_write_is_never_damage(payload: bytes) -> None:
     """It may end at any byte, with or without zeros, in an old or a new segment."""
 
     async def scenario(host: Any) -> None:
-        files, last = await seven_records(host), encode(numbered(8, payload))
+        files, last = await seven_records(host), encode(record_with_index(8, payload))
         for kept, zeros in itertools.product(range(len(last)), (0, 1, 500)):
             torn = last[:kept] + bytes((len(last) - kept) * zeros)
             for found in (files(torn), {**files(b""), f"segment-000000-{8:020}": torn}):
-                store = await opened(host, found)
+                store = await open_test_store(host, found)
                 assert (store.meta.incarnation, store.meta.lost) == (0, (0, 0)), kept
                 assert store.last == 7 or store.record(8).payload == payload
-                assert (await opened(host)).last == store.last
+                assert (await open_test_store(host)).last == store.last
 
     on_a_host(scenario)
 
@@ -111,7 +111,7 @@ def test_stale_bytes_after_the_records_are_a_torn_write() -> None:
     async def scenario(host: Any) -> None:
         files, rng = await seven_records(host), random.Random(0)
         for size in range(1, 300, 7):
-            store = await opened(host, files(rng.randbytes(size)))
+            store = await open_test_store(host, files(rng.randbytes(size)))
             assert (store.last, store.meta.incarnation, store.meta.lost) == (7, 0, (0, 0))
 
     on_a_host(scenario)
@@ -119,8 +119,10 @@ def test_stale_bytes_after_the_records_are_a_torn_write() -> None:
 
 def test_a_record_without_an_intact_header_or_trailer_sets_the_store_aside() -> None:
     async def scenario(host: Any) -> None:
-        files, last = await seven_records(host), encode(numbered(8))
-        store = await opened(host, files(flipped(flipped(last, 100), 8 * len(last) - 60)))
+        files, last = await seven_records(host), encode(record_with_index(8))
+        store = await open_test_store(
+            host, files(with_flipped_bit(with_flipped_bit(last, 100), 8 * len(last) - 60))
+        )
         assert store.meta.incarnation != 0
 
     on_a_host(scenario)
@@ -135,15 +137,15 @@ def test_flipped_bits_in_several_records_and_segments() -> None:
             found, name, last = dict(files(b"")), FIRST_SEGMENT, rng.randint(8, 13)
             damaged = rng.sample(range(8, last + 1), rng.randint(1, last - 7))
             for index in range(8, last + 2):
-                data = encode(numbered(index, rng.choice(PAYLOADS)))
+                data = encode(record_with_index(index, rng.choice(PAYLOADS)))
                 if index in damaged:
-                    data = flipped(data, rng.randrange(8 * len(data)))
+                    data = with_flipped_bit(data, rng.randrange(8 * len(data)))
                 if index > last:
                     data = data[: rng.randrange(HEADER_BYTES)]
                 if rng.random() < 0.4:
                     name = f"segment-000000-{index:020}"
                 found[name] = found.get(name, b"") + data
-            for store in (await opened(host, found), await opened(host)):
+            for store in (await open_test_store(host, found), await open_test_store(host)):
                 assert (store.meta.incarnation, store.meta.lost) == (0, (5, last))
                 assert store.last >= min(damaged) - 1
                 assert store.needs_repair == (store.last < last)
@@ -155,9 +157,9 @@ def test_flipped_bits_in_several_records_and_segments() -> None:
 @pytest.mark.parametrize("byte", [3, HEADER_BYTES, OVERHEAD_BYTES - 3])
 def test_a_crash_during_recovery_forgets_no_damage(byte: int, power: bool) -> None:
     async def crashes(host: Any, steps: int) -> bool:
-        disk, host.disk = host.disk, Stopping(host.disk, steps)
+        disk, host.disk = host.disk, CrashingDisk(host.disk, steps)
         try:
-            await opened(host)
+            await open_test_store(host)
         except Crash:
             return True
         finally:
@@ -167,15 +169,17 @@ def test_a_crash_during_recovery_forgets_no_damage(byte: int, power: bool) -> No
         return False
 
     async def scenario(host: Any) -> None:
-        files = (await seven_records(host))(flipped(encode(numbered(8)), 8 * byte))
-        later = {f"segment-000000-{i:020}": encode(numbered(i)) for i in (9, 10)}
+        files = (await seven_records(host))(
+            with_flipped_bit(encode(record_with_index(8)), 8 * byte)
+        )
+        later = {f"segment-000000-{i:020}": encode(record_with_index(i)) for i in (9, 10)}
         for found, last in ((files, 8), ({**files, **later}, 10)):
             for first, second in itertools.product(range(1, 17), repeat=2):
                 host.disk.wipe()
                 await write(host.disk, found)
                 assert await crashes(host, first) or first > 5
                 await crashes(host, second)
-                store = await opened(host)
+                store = await open_test_store(host)
                 assert (store.meta.incarnation, store.meta.lost) == (0, (5, last)), (first, second)
                 assert store.last >= 7
 
@@ -185,13 +189,13 @@ def test_a_crash_during_recovery_forgets_no_damage(byte: int, power: bool) -> No
 @pytest.mark.parametrize("payload", PAYLOADS[:2], ids=["empty", "zeros"])
 def test_the_migration_distinguishes_a_flipped_bit_from_a_torn_write(payload: bytes) -> None:
     async def scenario(host: Any) -> None:
-        last = encode_2(numbered(8, payload))
+        last = encode_format_2(record_with_index(8, payload))
 
         async def migrated(tail: bytes) -> Store:
-            return await opened(host, {"meta": meta(), FIRST_SEGMENT: segment(7) + tail})
+            return await open_test_store(host, {"meta": meta(), FIRST_SEGMENT: segment(7) + tail})
 
         for bit, torn in itertools.product(range(8 * len(last)), (b"", last[:20])):
-            assert (await migrated(flipped(last, bit) + torn)).meta.incarnation != 0, bit
+            assert (await migrated(with_flipped_bit(last, bit) + torn)).meta.incarnation != 0, bit
             assert host.disk.read(f"damaged-{FIRST_SEGMENT}").startswith(segment(7))
         for kept, zeros in itertools.product(range(len(last.rstrip(b"\0"))), (0, 1)):
             store = await migrated(last[:kept] + bytes((len(last) - kept) * zeros))
@@ -205,7 +209,7 @@ def test_a_migration_on_a_full_disk_changes_nothing() -> None:
         files = {"meta": meta(), FIRST_SEGMENT: segment(7)}
         host.disk.capacity = sum(map(len, files.values())) + 200
         with pytest.raises(OSError, match="No space"):
-            await opened(host, files)
+            await open_test_store(host, files)
         assert {name: host.disk.read(name) for name in host.disk.names()} == files
 
     on_a_host(scenario)
@@ -228,10 +232,10 @@ def kill(logs: Logs, *azs: str) -> None:
 
 async def acknowledged_without(logs: Logs, behind: str) -> Id:
     """Commit the entry `paid` while one AZ is down, then cut the power of the others."""
-    last = await appended(logs, await lead(logs.clients["u1"]), b"before")
+    last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"before")
     await asyncio.sleep(0.1)
     kill(logs, behind)
-    last = await appended(logs, await appended(logs, last, b"before"), b"paid")
+    last = await append_one_entry(logs, await append_one_entry(logs, last, b"before"), b"paid")
     for az in AZS:
         logs.world.power_off(logs.azs[az].machine)
     return last
@@ -239,7 +243,7 @@ async def acknowledged_without(logs: Logs, behind: str) -> Id:
 
 async def check_recovered(logs: Logs, last: Id, *payloads: bytes) -> None:
     """Check that the log accepts a write, and that every AZ is repaired and has these entries."""
-    await asyncio.wait_for(appended(logs, last, b"after"), 2)
+    await asyncio.wait_for(append_one_entry(logs, last, b"after"), 2)
     await asyncio.sleep(0.5)
     for az in AZS:
         assert await inspect.is_member(az, (f"{az}@operator", 6379))
@@ -281,7 +285,7 @@ def test_one_intact_az_repairs_two_damaged_ones(intact: str, where: str) -> None
     """The first record is the one that names the members."""
 
     async def scenario(logs: Logs) -> None:
-        last = await appended(logs, await lead(logs.clients["u1"]), b"paid")
+        last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"paid")
         await asyncio.sleep(0.1)
         kill(logs, *AZS)
         for az in AZS:
@@ -309,7 +313,7 @@ def test_the_log_waits_if_every_copy_of_a_record_is_damaged() -> None:
     Logs(2).run(scenario)
 
 
-async def store_alone(logs: Logs, az: str, kept: int | None = None) -> None:
+async def add_unreplicated_record(logs: Logs, az: str, kept: int | None = None) -> None:
     """Add a record that no other AZ has to the log of a dead AZ, or only `kept` bytes of it."""
     disk, name = logs.world.disk(az), f"s1-{FIRST_SEGMENT}"
     data, offset = disk.read(name), 0
@@ -327,7 +331,7 @@ def test_a_damaged_record_that_both_others_lack_is_discarded(damaged: str) -> No
 
     async def scenario(logs: Logs) -> None:
         last = await acknowledged_without(logs, behind)
-        await store_alone(logs, damaged)
+        await add_unreplicated_record(logs, damaged)
         flip_last_record(logs, damaged)
         flip_last_record(logs, other)
         for az in AZS:
@@ -343,14 +347,14 @@ def test_torn_records_on_every_az_do_not_block_the_log(away: str) -> None:
     """Any two AZs suffice."""
 
     async def scenario(logs: Logs) -> None:
-        last = await appended(logs, await lead(logs.clients["u1"]), b"paid")
+        last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"paid")
         await asyncio.sleep(0.1)
         kill(logs, *AZS)
         for az, kept in zip(AZS, (9, HEADER_BYTES, HEADER_BYTES + 2), strict=True):
-            await store_alone(logs, az, kept)
+            await add_unreplicated_record(logs, az, kept)
             if az != away:
                 logs.start(az)
-        last = await asyncio.wait_for(appended(logs, last, b"more"), 1)
+        last = await asyncio.wait_for(append_one_entry(logs, last, b"more"), 1)
         logs.start(away)
         await check_recovered(logs, last, b"paid", b"more")
 
@@ -359,14 +363,14 @@ def test_torn_records_on_every_az_do_not_block_the_log(away: str) -> None:
 
 def test_a_new_leader_replaces_a_damaged_tail_that_is_longer_than_its_log() -> None:
     async def scenario(logs: Logs) -> None:
-        last = await appended(logs, await lead(logs.clients["u1"]), b"paid")
+        last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"paid")
         await asyncio.sleep(0.1)
         old = logs.leader()
         kill(logs, old)
         for _ in range(9):
-            await store_alone(logs, old)
+            await add_unreplicated_record(logs, old)
         flip_last_record(logs, old)
-        last = await appended(logs, last, b"more")
+        last = await append_one_entry(logs, last, b"more")
         logs.start(old)
         await check_recovered(logs, last, b"paid", b"more")
         kill(logs, logs.leader(), old)

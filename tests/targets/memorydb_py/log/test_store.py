@@ -11,7 +11,7 @@ import pytest
 
 from targets.memorydb_py.log import store as stores
 from targets.memorydb_py.log.messages import ENTRIES, Base, Record
-from targets.memorydb_py.log.storage.index import Latest
+from targets.memorydb_py.log.storage.index import RecordCache
 from targets.memorydb_py.log.store import Store
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.logs import AZS, Logs
@@ -51,7 +51,7 @@ def with_a_store(
     Logs(seed).run(whole, begin=False)
 
 
-async def grown(store: Store, last: int, term: int = 1) -> None:
+async def append_up_to(store: Store, last: int, term: int = 1) -> None:
     """Append records up to an index, each durable before the next."""
     while store.last < last:
         store.append([record(store.last + 1, term)])
@@ -69,7 +69,7 @@ async def check(store: Store, terms: dict[int, int]) -> None:
     await again.open(create=False)
     assert (again.base, again.last) == (store.base, store.last)
     assert again.index.members == store.index.members
-    store.index._latest = Latest()  # so that records are read
+    store.index._latest = RecordCache()  # so that records are read
     for each in (store, again):
         for index in range(each.base.index + 1, each.last + 1):
             found = each.record(index)
@@ -83,7 +83,7 @@ def test_a_tail_is_cut_off_while_the_log_is_trimmed(
 ) -> None:
     async def scenario(logs: Logs, store: Store) -> None:
         rng = random.Random(seed)
-        await grown(store, 21)
+        await append_up_to(store, 21)
         n, last = rng.randint(2, 12), rng.randint(13, 20)
 
         async def after(wait_s: float, work: Awaitable[None]) -> None:
@@ -96,7 +96,7 @@ def test_a_tail_is_cut_off_while_the_log_is_trimmed(
             after(rng.random() * 0.003, store.trim(n - 1, last)),
         )
         assert 0 < store.base.index <= n
-        await grown(store, 24, term=2)
+        await append_up_to(store, 24, term=2)
         await check(store, {i: 1 if i <= last else 2 for i in range(1, 25)})
 
     with_a_store(seed, scenario, monkeypatch)
@@ -104,12 +104,12 @@ def test_a_tail_is_cut_off_while_the_log_is_trimmed(
 
 def test_a_base_that_is_installed_right_after_an_append(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(logs: Logs, store: Store) -> None:
-        await grown(store, 5)
+        await append_up_to(store, 5)
         store.append([record(6, 1)])
         await store.install(Base(30, 2, 1, 30, 1, dict.fromkeys(AZS, 0)))
         assert (store.last, store.durable, store.index.term_at(30)) == (30, 30, 2)
         await asyncio.sleep(0.01)
-        await grown(store, 33, term=3)
+        await append_up_to(store, 33, term=3)
         await check(store, {30: 2, 31: 3, 32: 3, 33: 3})
 
     with_a_store(0, scenario, monkeypatch)
@@ -121,7 +121,7 @@ def test_a_segment_that_is_gone_is_damage(monkeypatch: pytest.MonkeyPatch, which
     not be taken for a torn write."""
 
     async def scenario(logs: Logs, store: Store) -> None:
-        await grown(store, 11)
+        await append_up_to(store, 11)
         segments = [n for n in store._disk.names() if n.startswith("segment-")]
         assert len(segments) >= 6
         missing = [0, 1, len(segments) // 2, -3, -2][which]
@@ -141,7 +141,7 @@ def test_a_segment_that_the_disk_did_not_accept_is_begun_once(
 
     async def scenario(logs: Logs, store: Store) -> None:
         disk = logs.world.disk("az1")
-        await grown(store, 11)
+        await append_up_to(store, 11)
         await store.trim(11, 11)
         for _ in range(2):
             disk.capacity = 0
@@ -152,7 +152,7 @@ def test_a_segment_that_the_disk_did_not_accept_is_begun_once(
             disk.capacity = None
             await trimming
         for last in range(12, 25):
-            await grown(store, last)
+            await append_up_to(store, last)
             await store.trim(last - 1, last)
         await check(store, dict.fromkeys(range(store.base.index + 1, 25), 1))
         assert store.base.index > 20

@@ -13,19 +13,19 @@ from harness.simulation.link import Delays
 from targets.memorydb_py.log.raft.replication import BUSY_BYTES
 from targets.memorydb_py.log.store import Store
 from tests.targets.memorydb_py.log.test_interface import lead
-from tests.targets.memorydb_py.log.test_protocol import appended
+from tests.targets.memorydb_py.log.test_protocol import append_one_entry
 from tests.targets.memorydb_py.logs import AZS, Logs
 
 EVEN = Delays(low_ns=100_000, high_ns=200_000, slow_per_1024=0)
 BUSY = b"x" * BUSY_BYTES
 
 
-async def timed(logs, last, count, payload=BUSY):
+async def measure_appends(logs, last, count, payload=BUSY):
     """Append a record every few milliseconds; return the last id, and the ms that each took."""
     took = []
     for _ in range(count):
         began = logs.now_ms()
-        last = await appended(logs, last, payload)
+        last = await append_one_entry(logs, last, payload)
         took.append(logs.now_ms() - began)
         await asyncio.sleep(0.002)
     return last, took
@@ -51,7 +51,7 @@ def test_followers_get_all_records_and_one_is_batched_under_load(
         last = await lead(logs.clients["u1"])
         await asyncio.sleep(0.1)
         monkeypatch.setattr(Store, "append", counting)
-        await timed(logs, last, 100, payload)
+        await measure_appends(logs, last, 100, payload)
         await asyncio.sleep(0.008)
         assert records == dict.fromkeys(AZS, 100)
         assert fewest <= sum(writes[az] for az in followers(logs)) <= most
@@ -63,11 +63,11 @@ def test_followers_get_all_records_and_one_is_batched_under_load(
 def test_an_az_that_fails_or_is_slow_delays_one_commit_a_little(how):
     async def scenario(logs):
         last = await lead(logs.clients["u1"])
-        last, usual = await timed(logs, last, 50)
+        last, usual = await measure_appends(logs, last, 50)
         for az, other in (followers(logs), followers(logs)[::-1]):
             behind = logs.world.network.link(logs.leader(), other)
             behind.shape(0.003, 0, 0)  # for one record, so that it is not the quickest
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
             behind.shape(0, 0, 0)
             await asyncio.sleep(0.006)
             link = logs.world.network.link(logs.leader(), az)
@@ -75,7 +75,7 @@ def test_an_az_that_fails_or_is_slow_delays_one_commit_a_little(how):
                 logs.cut(az)
             else:
                 link.shape(0.03, 0, 0)
-            last, took = await timed(logs, last, 50)
+            last, took = await measure_appends(logs, last, 50)
             assert max(took) < max(usual) + 9
             assert sum(ms > max(usual) + 2 for ms in took) <= 1
             logs.cut()

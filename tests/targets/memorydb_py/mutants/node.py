@@ -15,7 +15,7 @@ SLICES = "node/test_slices.py"
 
 MUTANTS = {
     "checksum-unchecked": Mutant(
-        "Follower._confirm",
+        "Follower._verify_checksum",
         "wanted == checksum",
         "True",
         f"{LEASES}::test_a_byte_that_changed",
@@ -60,7 +60,7 @@ MUTANTS = {
         "FastReads.answer",
         "command[0] != b'GET' or len(command) != 2 or command[1] in dirty",
         "command[0] != b'GET' or len(command) != 2",
-        f"{WRITES}::test_that_a_key_is_gone",
+        f"{WRITES}::test_read_of_deleted_key_waits_for_commit",
     ),
     "keyless": Mutant(
         "Execution.settle",
@@ -75,13 +75,13 @@ MUTANTS = {
         f"{WRITES}::test_a_key_that_is_written_again",
     ),
     "watch-nil": Mutant(
-        "Atomic.exec",
+        "TransactionExecutor.exec",
         "session.reply(NIL_ARRAY, self._tracker.position(watched))",
         "session.reply(NIL_ARRAY)",
         f"{WRITES}::test_exec_waits",
     ),
     "reads-of-exec": Mutant(
-        "Atomic._execute_all",
+        "TransactionExecutor._execute_all",
         "node.execution.answer(session, replies, whole, after)",
         "node.execution.settle(session, whole)\nsession.reply(replies)",
         f"{WRITES}::test_exec_waits",
@@ -96,19 +96,19 @@ MUTANTS = {
         "Blocking.serve_all",
         "execution.answer(session, reply, outcome, read)",
         "execution.settle(session, outcome)\nsession.reply(reply)",
-        f"{WRITES}::test_who_is_woken",
+        f"{WRITES}::test_unblocked_client_waits_for_push_and_pop_to_commit",
     ),
     "stalls": Mutant(
         "Admission.overloaded",
-        "self._node.waiting_replies() >= most or self._tracker.waiting >= most",
+        "self._node.waiting_replies() >= limit or self._tracker.waiting >= limit",
         "self._node.waiting_replies()",
         f"{WRITES}::test_other_work",
     ),
     "unbounded": Mutant(
         "Admission.overloaded",
-        "self.serving and (self._node.waiting_replies() >= most or self._tracker.waiting >= most)",
+        "self.serving and (self._node.waiting_replies() >= limit or self._tracker.waiting >= limit)",
         "False",
-        f"{WRITES}::test_what_waits_is_bounded",
+        f"{WRITES}::test_writes_beyond_max_waiting_get_tryagain",
     ),
     "demoted-keeps": Mutant(
         "Follower._rebuild",
@@ -132,19 +132,19 @@ MUTANTS = {
         "Execution.execute",
         "if not self._admission.admits(session, command, spec):\n    return",
         "if self._admission.overloaded():\n    self.settle(session, self._engine.execute(command, self.now()))\nif not self._admission.admits(session, command, spec):\n    return",
-        f"{WRITES}::test_what_waits_is_bounded",
+        f"{WRITES}::test_writes_beyond_max_waiting_get_tryagain",
     ),
     "unlooked-at": Mutant(
         "Node.handle",
         "self.admission.check_lease()",
         "pass",
-        f"{LEASES}::test_what_queued",
+        f"{LEASES}::test_requests_queued_during_primary_pause_get_no_stale_reply",
     ),
     "from-the-answer": Mutant(
         "Lease._extend",
-        "self._prolong(min([end, *self._ends]))",
+        "self._prolong(min([end, *self._pending_expiries]))",
         "self.until = self._host.lease_ns() + self._settings.lease_ms * 3 * MS",
-        f"{LEASES}::test_what_queued",
+        f"{LEASES}::test_requests_queued_during_primary_pause_get_no_stale_reply",
     ),
     "no-end": Mutant(
         "Shard.serves",
@@ -156,17 +156,17 @@ MUTANTS = {
         "Election.may_campaign",
         "self._settings.backoff_of(self._promised_ms) * MS + self._jitter",
         "self._settings.lease_ms * MS // 2",
-        f"{LEASES}::test_who_has_observed_nothing",
+        f"{LEASES}::test_replica_waits_full_backoff_before_campaigning",
     ),
     "unobserved": Mutant(
         "Election.observe",
         "self._observed, self._waived = (self._host.lease_ns(), False)",
         "self._waived = False",
-        f"{LEASES}::test_who_has_observed_nothing",
+        f"{LEASES}::test_replica_waits_full_backoff_before_campaigning",
     ),
     "settings-unchecked": Mutant(
         "Settings.check",
-        "self.backoff_ms < least",
+        "self.backoff_ms < low",
         "False",
         f"{LEASES}::test_backoff_is_longer",
     ),
@@ -174,7 +174,7 @@ MUTANTS = {
         "Election.campaign",
         "tail != progress.id or applied != tail or progress.generation != generation",
         "progress.generation != generation",
-        f"{LEASES}::test_only_who_has_applied",
+        f"{LEASES}::test_only_caught_up_replica_campaigns",
     ),
     "two-leaders": Mutant(
         "Election.campaign",
@@ -192,25 +192,25 @@ MUTANTS = {
         "Shard.stop_serving",
         "self.role = 'releasing'\nself.lease.end()",
         "pass",
-        f"{LEASES}::test_a_hand_over",
+        f"{LEASES}::test_planned_failover_loses_no_writes",
     ),
     "waits": Mutant(
         "Election.observe",
         "successor == self._host.name",
         "False",
-        f"{LEASES}::test_a_hand_over",
+        f"{LEASES}::test_planned_failover_loses_no_writes",
     ),
     "no-renewals": Mutant(
         "Settings.renew_ms",
         "self.lease_ms // 4",
         "self.lease_ms * 100",
-        f"{LEASES}::test_who_has_not_seen",
+        f"{LEASES}::test_candidate_that_missed_a_renewal_is_refused",
     ),
     "gives-up": Mutant(
         "Shard._keep_lease",
         'self._host.log("role: the lease ended long ago and can\'t be renewed")',
         "raise SystemExit(1)",
-        f"{LEASES}::test_a_log_that_nobody_reaches",
+        f"{LEASES}::test_shard_recovers_without_loss_after_log_outage",
     ),
     "anybody": Mutant(
         "Admission.redirect",
@@ -231,10 +231,10 @@ MUTANTS = {
         f"{REPLICAS}::test_a_replicas_clock",
     ),
     "comes-back": Mutant(
-        "Expiry._due",
-        "node.engine.keys.due(node.time_ms(), EXPIRED_IN_AN_ENTRY)",
+        "Expiry._next_expired_keys",
+        "node.engine.keys.due(node.time_ms(), MAX_EXPIRED_KEYS_PER_ENTRY)",
         "()",
-        f"{REPLICAS}::test_a_primary_deletes",
+        f"{REPLICAS}::test_primary_deletes_expired_keys_in_background",
     ),
     "late": Mutant(
         "election.JITTER_MS",
@@ -244,7 +244,7 @@ MUTANTS = {
     ),
     "from-the-beginning": Mutant(
         "Follower._rebuild",
-        "progress.generation != generation or not await self._begin_with(found)",
+        "progress.generation != generation or not await self._restore_snapshot(found)",
         "progress.generation != generation",
         f"{SNAPSHOTS}::test_nodes_begin_with",
     ),
@@ -255,7 +255,7 @@ MUTANTS = {
         f"{SNAPSHOTS}::test_a_snapshot_that_is_wrong",
     ),
     "leader-forgotten": Mutant(
-        "Follower._begin_with",
+        "Follower._restore_snapshot",
         "self._election.leader = found.leader",
         "pass",
         f"{TRIMMING}::test_a_replica_that_began",
@@ -270,7 +270,7 @@ MUTANTS = {
         "Lease._extend",
         "min(self.until, end)",
         "self.until",
-        f"{SLICES}::test_a_shorter_promise",
+        f"{SLICES}::test_shorter_lease_applies_before_renewal_is_sent",
     ),
     "waits-as-usual": Mutant(
         "Election.observe",
@@ -288,7 +288,7 @@ MUTANTS = {
         "Appends.is_full",
         "self.under_way >= self._window.size",
         "False",
-        f"{SLICES}::test_a_pipeline_puts_no_more",
+        f"{SLICES}::test_pipeline_log_backlog_is_bounded",
     ),
     "a-hole-in-the-middle": Mutant(
         "Admission.refuse",
@@ -300,7 +300,7 @@ MUTANTS = {
         "Execution.settle",
         "self._node.caches.wrote(session, outcome)",
         "pass",
-        f"{CACHES}::test_after_any_reply",
+        f"{CACHES}::test_invalidations_for_earlier_writes_precede_each_reply",
     ),
     "caches-outlast-the-lease": Mutant(
         "Node._authority",
@@ -318,7 +318,7 @@ MUTANTS = {
         "Execution.answer",
         "max(position, self._tracker.functions)",
         "position",
-        f"{SCRIPTS}::test_what_shows_a_library",
+        f"{SCRIPTS}::test_function_library_is_hidden_until_commit_and_may_be_lost_in_failover",
     ),
     "half-a-script": Mutant(
         "Scripts._watch",
@@ -327,7 +327,7 @@ MUTANTS = {
         f"{SCRIPTS}::test_a_script_that_has_written",
     ),
     "pauses-in-a-move": Mutant(
-        "Running.__init__",
+        "RunningScript.__init__",
         "not node.shard.moves.under_way",
         "True",
         f"{SCRIPTS}::test_a_move_of_slots",

@@ -28,13 +28,13 @@ MUTANTS = {
         "Call._drop",
         "self.writes[key] = None",
         "pass",
-        f"{WRITES}::test_that_a_key_is_gone",
+        f"{WRITES}::test_read_of_deleted_key_waits_for_commit",
     ),
     "wall-clock": Mutant(
         "SimulatedHost.lease_ns",
         "self._process.machine.clock.count",
         "self._process.machine.clock.wall",
-        f"{LEASES}::test_wall_clocks",
+        f"{LEASES}::test_wall_clock_jumps_do_not_affect_leases",
     ),
     "relative": Mutant(
         "strings._set_expiry",
@@ -49,13 +49,13 @@ MUTANTS = {
         f"{REPLICAS}::test_time_stands_still",
     ),
     "all-at-once": Mutant(
-        "Turns.over",
+        "SessionScheduler.over",
         "now >= self._end_ns or (now >= self._share_end_ns and bool(self._waiting))",
         "False",
         f"{SLICES}::test_a_long_pipeline",
     ),
     "no-shares": Mutant(
-        "Turns.over",
+        "SessionScheduler.over",
         "now >= self._share_end_ns and bool(self._waiting)",
         "False",
         f"{SLICES}::test_many_clients",

@@ -13,7 +13,7 @@ MUTANTS = {
         "snapshot.read",
         "int(n)",
         "int(n) - 1",
-        f"{SNAPSHOTS}::test_whatever_the_position",
+        f"{SNAPSHOTS}::test_snapshot_at_any_position_plus_log_suffix_restores_all_data",
     ),
     "data-unchecked": Mutant(
         "snapshot.read",
@@ -31,22 +31,22 @@ MUTANTS = {
         "Snapshotter.take",
         "await self._verify(made.file)",
         "None",
-        f"{SNAPSHOTS}::test_a_snapshot_is_rehearsed",
+        f"{SNAPSHOTS}::test_snapshot_is_test_restored_before_publication",
     ),
     "up-to-the-newest": Mutant(
         "Snapshotter.trim",
         "KEPT - 1",
         "0",
-        f"{TRIMMING}::test_the_second_newest",
+        f"{TRIMMING}::test_second_newest_snapshot_remains_usable_for_recovery",
     ),
     "damaged-counts": Mutant(
-        "recovery.usable",
-        "fits(read(file), n, version)",
+        "recovery.usable_snapshots",
+        "validate_snapshot(read(file), n, version)",
         "file",
         f"{TRIMMING}::test_a_damaged_snapshot",
     ),
     "newer-than-the-oldest": Mutant(
-        "Copy._observe",
+        "ShadowReplica._observe",
         "version > self._version",
         "False",
         f"{SNAPSHOTS}::test_an_older_node",
@@ -58,13 +58,13 @@ MUTANTS = {
         f"{FAILING}::test_a_snapshot_that_could_not_be_deleted",
     ),
     "half-written-left": Mutant(
-        "OnDisk.put",
+        "DiskObjectStore.put",
         "self._discard(part)",
         "None",
         f"{FAILING}::test_a_disk_that_fails_once",
     ),
     "listed-while-written": Mutant(
-        "OnDisk.put",
+        "DiskObjectStore.put",
         """self._disk.append(part, data)
 await self._disk.fsync(part)
 self._disk.rename(part, name)""",

@@ -14,7 +14,7 @@ from targets.engine.table import find
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.commands import COMMANDS
-from tests.support.command_shapes import SHAPES, Shapes
+from tests.support.command_shapes import SHAPES, RandomCommands
 from tests.support.exploration import amount
 from tests.support.live import Redis
 from tests.targets.memorydb_py.node.test_commands_beside_redis import NOT_OF_REDIS, port
@@ -31,14 +31,14 @@ OTHERS = """
 RULES = [*(f"{sign}@{name}" for sign in "++-" for name in ("all", *CATEGORIES)), *OTHERS.split()]
 
 
-def asked(redis, *words):
+def query_redis(redis, *words):
     reader = hiredis.Reader(replyError=hiredis.ReplyError)
     reader.feed(redis.call(*words))
     return reader.gets()
 
 
 def commands(rng, count):
-    shapes = Shapes(rng, lambda: 10**12)
+    shapes = RandomCommands(rng, lambda: 10**12)
     for _ in range(count):
         words = shapes.draw_of(rng.choice(sorted(SHAPES)))
         command = tuple(word if isinstance(word, bytes) else word.encode() for word in words)
@@ -52,7 +52,9 @@ def test_categories_are_those_of_redis(port):
     redis, wrong = Redis(port), {}
     for name, spec in TABLE.items():
         if name not in NOT_OF_REDIS:
-            theirs = [each[1:].decode() for each in asked(redis, "COMMAND", "INFO", name)[0][6]]
+            theirs = [
+                each[1:].decode() for each in query_redis(redis, "COMMAND", "INFO", name)[0][6]
+            ]
             if theirs != categories_of(spec):
                 wrong[name] = theirs, categories_of(spec)
     redis.close()
@@ -63,7 +65,9 @@ def test_categories_are_those_of_redis(port):
 def test_what_commands_do_to_their_keys_is_as_in_redis(port):
     redis, wrong = Redis(port), {}
     for spec, command in commands(random.Random(1), 3000):
-        theirs = asked(redis, "COMMAND", "GETKEYSANDFLAGS", *command) if len(command) > 1 else []
+        theirs = (
+            query_redis(redis, "COMMAND", "GETKEYSANDFLAGS", *command) if len(command) > 1 else []
+        )
         ours = [[key, [flag.encode() for flag in flags]] for key, flags in key_flags(spec, command)]
         if isinstance(theirs, list) and sorted(theirs) != sorted(ours):
             wrong[spec.name] = command, theirs, ours
@@ -79,7 +83,7 @@ def test_random_rules_allow_what_they_allow_in_redis(port):
     for _ in range(rounds):
         rules = [r.replace("|", " ") if r[0] == "(" else r for r in rng.choices(RULES, k=3)]
         rules = [rule.encode() for rule in rules]
-        theirs = asked(redis, "ACL", "SETUSER", "u", *rules)
+        theirs = query_redis(redis, "ACL", "SETUSER", "u", *rules)
         try:
             user, ours = users.change(b"u", rules), b"OK"
         except ValueError as e:
@@ -89,7 +93,7 @@ def test_random_rules_allow_what_they_allow_in_redis(port):
         # What ACL LIST says of a user makes the same one.
         user = Users(TABLE, file=user.line())[b"u"]
         for spec, command in commands(rng, 20):
-            may = asked(redis, "ACL", "DRYRUN", "u", *command) == b"OK"
+            may = query_redis(redis, "ACL", "DRYRUN", "u", *command) == b"OK"
             assert may == (user.denial(spec, command) is None), (user.line(), command)
             allowed, refused = allowed + may, refused + (not may)
     redis.close()
@@ -137,7 +141,7 @@ def test_acl_session_replies_match_redis(port):
     lines = [shlex.split(line) for line in DIALOGUE.strip().split("\n")]
     redis = Redis(port)
     redis.call("ACL", "DELUSER", "u")
-    theirs = [(words, repr(asked(redis, *words))) for words in lines]
+    theirs = [(words, repr(query_redis(redis, *words))) for words in lines]
     redis.close()
 
     async def scenario(shards):

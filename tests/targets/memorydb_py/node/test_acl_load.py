@@ -115,7 +115,7 @@ def first_word(connection, *command):
         return CLOSED
 
 
-def observed(port, path):
+def observe_acl_load(port, path):
     """Return how a server treats busy connections when its ACL file is loaded."""
     with contextlib.ExitStack() as stack:
         names = ("default", "same", "less", "gone")
@@ -144,7 +144,7 @@ def test_acl_load_matches_live_server(tmp_path, answers_as, version):
     path = tmp_path / "users.acl"
     path.write_text(USERS)
     with redis_server(tmp_path, "--aclfile", str(path), version=version) as port:
-        theirs = observed(port, path)
+        theirs = observe_acl_load(port, path)
     assert theirs[-2]["default"] == b"-NOPERM"
     assert theirs[-2]["gone"] == CLOSED
     path.write_text(USERS)
@@ -160,7 +160,7 @@ def test_acl_load_matches_live_server(tmp_path, answers_as, version):
                 Redis(server.port).close()
                 break
             time.sleep(0.05)
-        assert observed(server.port, path) == theirs
+        assert observe_acl_load(server.port, path) == theirs
 
 
 @pytest.mark.parametrize("version", ["redis-7.0", "valkey-8.0"])

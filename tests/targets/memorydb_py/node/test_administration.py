@@ -6,15 +6,15 @@ import asyncio
 from typing import Any
 
 from targets.memorydb_py.node.context import Usage
-from tests.targets.memorydb_py.shards import CLOSED, LONG, Shards, Talk
+from tests.targets.memorydb_py.shards import CLOSED, LONG, NodeConnection, Shards
 
 
-async def info(talk: Talk, section: str = "") -> dict[str, str]:
+async def info(talk: NodeConnection, section: str = "") -> dict[str, str]:
     text = (await talk.ask(f"INFO {section}")).decode()
     return dict(line.split(":", 1) for line in text.split("\r\n") if ":" in line)
 
 
-async def config(talk: Talk, pattern: str) -> dict[str, str]:
+async def config(talk: NodeConnection, pattern: str) -> dict[str, str]:
     flat = [word.decode() for word in await talk.ask(f"CONFIG GET {pattern}")]
     return dict(zip(flat[::2], flat[1::2], strict=True))
 
@@ -93,9 +93,9 @@ def test_statistics_in_info() -> None:
 
 
 def test_usage_of_the_process() -> None:
-    from targets.memorydb_py.__main__ import usage
+    from targets.memorydb_py.__main__ import resource_usage
 
-    found = usage()
+    found = resource_usage()
     assert 10 << 20 < found.memory <= found.memory_peak
     assert found.user_s > 0
     assert Usage().memory == 0

@@ -73,7 +73,7 @@ def parsed(raw: bytes) -> Any:
     return reader.gets()
 
 
-def of_redis(port: int, setup: str, blocking: str, then: str) -> list[Any]:
+def replies_from_redis(port: int, setup: str, blocking: str, then: str) -> list[Any]:
     """Return the replies of Redis: to the commands after the one that blocks, then to that."""
     blocked, other = Redis(port), Redis(port)
     other.call("FLUSHALL")
@@ -93,7 +93,7 @@ def of_redis(port: int, setup: str, blocking: str, then: str) -> list[Any]:
         return replies + [parsed(other.call("TYPE", key)) for key in KEYS]
 
 
-async def of_node(shards: Shards, setup: str, blocking: str, then: str) -> list[Any]:
+async def replies_from_node(shards: Shards, setup: str, blocking: str, then: str) -> list[Any]:
     blocked, other = await shards.to_primary(), await shards.to_primary()
     for words in commands(setup):
         await other.ask(words)
@@ -108,16 +108,16 @@ async def of_node(shards: Shards, setup: str, blocking: str, then: str) -> list[
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.real
 def test_blocked_clients_get_what_redis_gives(port: int, name: str) -> None:
-    expected = of_redis(port, *CASES[name])
+    expected = replies_from_redis(port, *CASES[name])
     got: list[Any] = []
 
     async def scenario(shards: Shards) -> None:
-        got.extend(await of_node(shards, *CASES[name]))
+        got.extend(await replies_from_node(shards, *CASES[name]))
 
     Shards(1, nodes=1).run(scenario)
-    assert list(map(_shown, got)) == list(map(_shown, expected))
+    assert list(map(_comparable_reply, got)) == list(map(_comparable_reply, expected))
 
 
-def _shown(reply: Any) -> Any:
+def _comparable_reply(reply: Any) -> Any:
     """Return a reply so that errors can be compared."""
     return f"error {reply}" if isinstance(reply, hiredis.ReplyError) else reply

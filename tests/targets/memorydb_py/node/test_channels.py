@@ -6,10 +6,10 @@ import asyncio
 
 import hiredis
 
-from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, Shards, Talk
+from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, NodeConnection, Shards
 
 
-async def listener(shards: Shards, name: str, *commands: str) -> Talk:
+async def listener(shards: Shards, name: str, *commands: str) -> NodeConnection:
     talk = await shards.connect(name)
     for command in commands:
         talk.send(command)

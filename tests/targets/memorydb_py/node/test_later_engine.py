@@ -19,7 +19,7 @@ from targets.memorydb_py.processes import Parts
 from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, Shards
 
 
-class LaterEngine:
+class DelayedEngine:
     """An engine that replies after `delay_s`, or fails once with `error`. `most` records the peak
     number of concurrent calls.
     """
@@ -62,16 +62,16 @@ class LaterEngine:
 
 @pytest.fixture(autouse=True)
 def later(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Parts, "engine", lambda self, host: LaterEngine())
+    monkeypatch.setattr(Parts, "engine", lambda self, host: DelayedEngine())
 
 
-def engine(shards: Shards, name: str) -> LaterEngine:
+def engine(shards: Shards, name: str) -> DelayedEngine:
     found = shards.nodes[name].engine
-    assert isinstance(found, LaterEngine)
+    assert isinstance(found, DelayedEngine)
     return found
 
 
-async def same_data(shards: Shards) -> None:
+async def assert_nodes_converge(shards: Shards) -> None:
     """All nodes have the same data in the end."""
     await shards.settled()
     assert len({engine(shards, name).digest() for name in shards.names}) == 1
@@ -87,7 +87,7 @@ def test_a_shard_works_and_fails_over() -> None:
         assert await talk.ask("LLEN {t}l") == 20
         assert await talk.asks("MULTI", "LPOP {t}l", "LLEN {t}l", "EXEC")
         shards.start_node(before)
-        await same_data(shards)
+        await assert_nodes_converge(shards)
         assert all(engine(shards, name).most == 1 for name in shards.names)
 
     Shards(1, options=SHORT).run(scenario)
@@ -138,7 +138,7 @@ def test_a_key_that_expires_while_the_node_is_demoted_writes_nothing() -> None:
         shards.nodes[name].shard.demote()
         slow.delay_s = 0.001
         await asyncio.sleep(4)
-        await same_data(shards)
+        await assert_nodes_converge(shards)
         assert not shards.exits
 
     Shards(1, options=SHORT).run(scenario)
@@ -157,7 +157,7 @@ def test_a_transaction_that_a_demotion_interrupts_leaves_nothing() -> None:
         assert await talk.reply(5) is CLOSED
         slow.delay_s = 0.0
         await asyncio.sleep(3)
-        await same_data(shards)
+        await assert_nodes_converge(shards)
         assert len(slow.keys) == 0
 
     Shards(1, options=SHORT).run(scenario)
@@ -174,10 +174,10 @@ def test_batches_from_before_a_node_began_anew_are_not_applied() -> None:
         slow.delay_s = 0.2
         for i in range(15):
             assert await talk.ask(f"SET {{t}}k{i} 1") == b"OK"
-        shards.nodes[name].shard.follower._begin_anew()
+        shards.nodes[name].shard.follower._restart_rebuild()
         slow.delay_s = 0.0
         await asyncio.sleep(3)
-        await same_data(shards)
+        await assert_nodes_converge(shards)
         assert len(slow.keys) == 20
         assert not shards.exits
 

@@ -430,7 +430,7 @@ def test_only_caught_up_replica_campaigns() -> None:
 def test_of_five_that_campaign_at_once_one_leads(monkeypatch: pytest.MonkeyPatch) -> None:
     """Five replicas campaign at once: each round has one leadership entry, and two nodes never
     serve."""
-    monkeypatch.setattr(Election, "_draw_jitter", lambda self: 0)
+    monkeypatch.setattr(Election, "_random_jitter", lambda self: 0)
 
     async def scenario(shards: Shards) -> None:
         watch = asyncio.create_task(only_one_serves(shards))

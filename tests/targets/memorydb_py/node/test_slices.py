@@ -12,19 +12,19 @@ from targets.memorydb_py import entries
 from targets.memorydb_py.node.expiry import (
     EXPIRED_BYTES,
     EXPIRED_ELEMENTS,
-    EXPIRED_IN_AN_ENTRY,
+    MAX_EXPIRED_KEYS_PER_ENTRY,
 )
-from targets.memorydb_py.node.lease import LONG_WORK, SPARE_MS, WORK_MS
+from targets.memorydb_py.node.lease import LONG_LEASE_MARGIN_MS, LONG_WORK, WORK_MS
 from tests.support.exploration import amount, soak
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.node.test_leases import only_one_serves
-from tests.targets.memorydb_py.shards import ROUNDS, SHORT, Shards, Talk
+from tests.targets.memorydb_py.shards import ROUNDS, SHORT, NodeConnection, Shards
 
 FIXED = Delays(low_ns=100_000, high_ns=100_001, slow_per_1024=0)
 ANNOUNCED = ("EVAL", "for i = 1, 10 do end return 1", 0)
 
 
-async def replies_of(talk: Talk, count: int) -> list[Any]:
+async def replies_of(talk: NodeConnection, count: int) -> list[Any]:
     return [await talk.reply() for _ in range(count)]
 
 
@@ -105,8 +105,8 @@ def test_a_very_long_command_lengthens_only_its_own_lease() -> None:
             await asyncio.sleep(0.2)
         found = [e for b in await shards.log() for e in entries.decode(b.payload)]
         lengths = [e.lease_ms for e in found if isinstance(e, entries.Renew)]
-        assert max(lengths) > 4 * (WORK_MS + SPARE_MS)
-        assert lengths[-1] == WORK_MS + SPARE_MS
+        assert max(lengths) > 4 * (WORK_MS + LONG_LEASE_MARGIN_MS)
+        assert lengths[-1] == WORK_MS + LONG_LEASE_MARGIN_MS
 
     Shards("longest", options=SHORT).run(scenario)
 
@@ -128,7 +128,7 @@ def test_many_clients_share_a_turn() -> None:
 def test_keys_that_expire_together_go_in_few_entries() -> None:
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
-        count = 20 * EXPIRED_IN_AN_ENTRY
+        count = 20 * MAX_EXPIRED_KEYS_PER_ENTRY
         await talk.asks(*[f"SET {{t}}{i} 1 PX 2000" for i in range(count)])
         await asyncio.sleep(4)
         assert await talk.ask("DBSIZE") == 0
@@ -236,7 +236,11 @@ def test_a_primary_that_hangs_in_its_work_is_replaced_when_the_long_lease_ends()
         began = shards.now_ms()
         successor = await shards.primary(within=20)
         assert successor != primary
-        assert (WORK_MS + SPARE_MS) < shards.now_ms() - began < 1.6 * (WORK_MS + SPARE_MS)
+        assert (
+            (WORK_MS + LONG_LEASE_MARGIN_MS)
+            < shards.now_ms() - began
+            < 1.6 * (WORK_MS + LONG_LEASE_MARGIN_MS)
+        )
         assert await (await shards.connect(successor)).ask("GET {t}a") == b"1"
 
     Shards("hang", options=SHORT, delays=FIXED).run(scenario)

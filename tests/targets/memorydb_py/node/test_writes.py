@@ -16,10 +16,10 @@ from targets.engine.commands import COMMANDS
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.memorydb_py.node.tracker import Tracker
-from tests.support.command_shapes import SHAPES, Shapes
+from tests.support.command_shapes import SHAPES, RandomCommands
 from tests.support.engine import execute
 from tests.support.exploration import seeds
-from tests.targets.memorydb_py.shards import CLOSED, LONG, QUIET, SHORT, Shards, Talk
+from tests.targets.memorydb_py.shards import CLOSED, LONG, QUIET, SHORT, NodeConnection, Shards
 
 SOON = 0.05  # a reply that waits for no commit arrives within it
 FIXED = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
@@ -30,7 +30,7 @@ def error(reply: Any) -> str:
     return str(reply)
 
 
-async def held(shards: Shards) -> tuple[Talk, Talk]:
+async def connect_with_acks_withheld(shards: Shards) -> tuple[NodeConnection, NodeConnection]:
     """Return (a writer, a reader) connected to a primary that has {t}clean and to which the log's
     acknowledgements are withheld."""
     primary = await shards.primary()
@@ -44,7 +44,7 @@ def test_a_write_is_answered_when_the_log_has_it() -> None:
     """No byte of a write's reply is sent before the log has acknowledged its entry."""
 
     async def scenario(shards: Shards) -> None:
-        writer, _ = await held(shards)
+        writer, _ = await connect_with_acks_withheld(shards)
         assert await writer.ask("SET a 1", within=1.0) is QUIET
         shards.release()
         assert await writer.reply() == b"OK"
@@ -64,7 +64,7 @@ def test_what_goes_to_the_log_is_what_redis_replicates() -> None:
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
         now_ms = shards.world.loop.now_ns // 1_000_000
-        shapes = Shapes(random.Random(7), lambda: now_ms)
+        shapes = RandomCommands(random.Random(7), lambda: now_ms)
         state, rng, wanted = State(sharded=True), random.Random(1), []
         left_out = {"KEYS", "DBSIZE", "SCAN", "FLUSHALL", "FLUSHDB",
                     "XREADGROUP", "XCLAIM", "XAUTOCLAIM"}  # fmt: skip
@@ -131,7 +131,7 @@ def test_replies_keep_their_order_and_go_as_soon_as_they_may() -> None:
     not wait for a later write."""
 
     async def scenario(shards: Shards) -> None:
-        writer, _ = await held(shards)
+        writer, _ = await connect_with_acks_withheld(shards)
         writer.send("PING", "SET {t}a 1", "GET {t}clean", "PING")
         assert await writer.reply(SOON) == b"PONG"
         assert await writer.reply(0.5) is QUIET
@@ -164,7 +164,7 @@ def test_answers_that_show_what_is_not_committed_wait_too(
     key."""
 
     async def scenario(shards: Shards) -> None:
-        writer, reader = await held(shards)
+        writer, reader = await connect_with_acks_withheld(shards)
         writer.send(write)
         await asyncio.sleep(SOON)
         assert await reader.ask(then, within=0.5) is QUIET
@@ -187,7 +187,7 @@ MAKE = {
 }  # fmt: skip
 
 
-def _made(kinds: Collection[str] = MAKE) -> list[str]:
+def _key_setup_commands(kinds: Collection[str] = MAKE) -> list[str]:
     """Return the commands that create two keys of each kind."""
     return [
         command.replace("#", f"{{t}}{kind}{i}")
@@ -200,7 +200,7 @@ def _made(kinds: Collection[str] = MAKE) -> list[str]:
 
 def _state() -> State:
     state = State(sharded=True)
-    for command in _made():
+    for command in _key_setup_commands():
         done = execute(state, tuple(command.encode().split()), 10**12, random.Random(0))
         assert not isinstance(done.reply, Error)
     return state
@@ -223,7 +223,7 @@ def _commands(name: str, seed: int) -> list[str] | None:
         return [name.split("|")[0], *(w.replace("#", " ") for w in DRAWN[name].split())]
     if name not in SHAPES or name == "SPUBLISH":  # it waits for its own entry
         return None
-    shapes = Shapes(random.Random(f"{name}/{seed}"), lambda: 10**12)
+    shapes = RandomCommands(random.Random(f"{name}/{seed}"), lambda: 10**12)
     state = _state()
     for _ in range(3000):
         drawn = shapes.draw_of(name)
@@ -247,7 +247,9 @@ def test_a_command_waits_for_each_of_its_keys_and_for_no_other() -> None:
         known = find(COMMANDS, tuple(w.encode() for w in command))
         fill = await shards.connect(primary)
         await fill.ask("FLUSHALL")
-        await fill.asks(*_made({word[3] for word in command if word.startswith("{t}")}))
+        await fill.asks(
+            *_key_setup_commands({word[3] for word in command if word.startswith("{t}")})
+        )
         await fill.ask("SET {t}other 1")
         shards.hold(primary)
         dirty = b"{t}other" if key is None else key
@@ -292,7 +294,7 @@ def test_reads_without_a_key_wait_for_everything(read: str) -> None:
     """DBSIZE, KEYS and the like wait while any key is uncommitted; INFO never waits."""
 
     async def scenario(shards: Shards) -> None:
-        writer, reader = await held(shards)
+        writer, reader = await connect_with_acks_withheld(shards)
         assert await reader.ask(read, within=SOON) is not QUIET
         writer.send("SET unrelated 1")
         await asyncio.sleep(SOON)
@@ -322,7 +324,7 @@ def test_read_of_deleted_key_waits_for_commit(write: str, reply: bytes | None) -
     """Reads of a key whose deletion is uncommitted wait for it."""
 
     async def scenario(shards: Shards) -> None:
-        writer, reader = await held(shards)
+        writer, reader = await connect_with_acks_withheld(shards)
         writer.send(write)
         await asyncio.sleep(SOON)
         got = await reader.ask("GET {t}clean", within=0.5)
@@ -371,7 +373,7 @@ def test_exec_waits_for_all_that_it_read_or_wrote() -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
         watching = await shards.connect(primary, "WATCH {t}a")
-        writer, reader = await held(shards)
+        writer, reader = await connect_with_acks_withheld(shards)
         writer.send("SET {t}a 1")
         await asyncio.sleep(SOON)
         assert await reader.asks("MULTI", "GET {t}clean", "GET {t}a") == [b"OK", b"QUEUED",
@@ -394,7 +396,7 @@ def test_scripts_wait_for_the_keys_that_they_looked_at() -> None:
     fails = "redis.call('SET', KEYS[1], 'half') return redis.call('INCR', KEYS[1])"
 
     async def scenario(shards: Shards) -> None:
-        writer, reader = await held(shards)
+        writer, reader = await connect_with_acks_withheld(shards)
         writer.send("SET {t}a 1")
         await asyncio.sleep(SOON)
         undeclared = ("EVAL", "return redis.call('GET', ARGV[1])", 0, "{t}a")
@@ -420,7 +422,7 @@ def test_unblocked_client_waits_for_push_and_pop_to_commit() -> None:
         popper = await shards.connect(primary)
         popper.send("BLPOP {t}q 0")
         await asyncio.sleep(SOON)
-        writer, _ = await held(shards)
+        writer, _ = await connect_with_acks_withheld(shards)
         writer.send("RPUSH {t}q x")
         assert await popper.reply(0.5) is QUIET
         shards.release()
@@ -436,7 +438,7 @@ def test_other_work_goes_on_while_writes_wait() -> None:
     """Reads of clean keys keep their latency while a hundred writes wait for the log."""
 
     async def scenario(shards: Shards) -> None:
-        writer, reader = await held(shards)
+        writer, reader = await connect_with_acks_withheld(shards)
         for i in range(100):
             writer.send(f"SET {{t}}w{i} 1")
         worst = 0.0
@@ -455,7 +457,7 @@ def test_writes_beyond_max_waiting_get_tryagain() -> None:
     """Beyond `max-waiting` a write gets TRYAGAIN and is not executed."""
 
     async def scenario(shards: Shards) -> None:
-        writer, reader = await held(shards)
+        writer, reader = await connect_with_acks_withheld(shards)
         for i in range(50):
             writer.send(f"SET {{t}}w{i} 1")
         await asyncio.sleep(SOON)

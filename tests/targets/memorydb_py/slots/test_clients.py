@@ -16,7 +16,7 @@ from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.host import Address
-from harness.nemesis.move_slots import MoveSlots, Moving
+from harness.nemesis.move_slots import MoveSlots, RepeatingMigration
 from harness.nemesis.system import System
 from targets.memorydb_py.target import MemoryDB
 from tests.support.exploration import amount, soak
@@ -25,7 +25,9 @@ from tests.targets.memorydb_py.shards import LONG
 NODE_SECONDS = 20
 
 
-def while_slots_move(folder: Path, use: Callable[[Address, Moving], Awaitable[None]]) -> int:
+def while_slots_move(
+    folder: Path, use: Callable[[Address, RepeatingMigration], Awaitable[None]]
+) -> int:
     """Run clients while most slots of a shard move there and back; return how often they did."""
 
     async def scenario() -> int:
@@ -46,7 +48,7 @@ def while_slots_move(folder: Path, use: Callable[[Address, Moving], Awaitable[No
     return asyncio.run(scenario())
 
 
-async def redis_py(at: Address, moving: Moving, moves: int) -> None:
+async def redis_py(at: Address, moving: RepeatingMigration, moves: int) -> None:
     """Increment and read keys in all slots, until the slots have moved `moves` times."""
     async with RedisCluster(host=at[0], port=at[1]) as client:
 
@@ -78,7 +80,7 @@ def test_nodejs_clients_work_during_slot_migration(
         pytest.skip("npm is not installed")
     shutil.copy(Path(__file__).with_name("clients.js"), tmp_path)
 
-    async def use(at: Address, _: Moving) -> None:
+    async def use(at: Address, _: RepeatingMigration) -> None:
         install = await asyncio.create_subprocess_exec(
             npm, "install", "--silent", "--no-audit", "--no-fund", library, cwd=tmp_path
         )

@@ -11,7 +11,7 @@ import pytest
 
 from targets.memorydb_py.slots.moves import Moves
 from tests.support.exploration import amount, seeds, soak
-from tests.targets.memorydb_py.clusters import Client, Cluster, Lost, keys_in
+from tests.targets.memorydb_py.clusters import Client, Cluster, ReplyLost, keys_in
 from tests.targets.memorydb_py.logs import AZS
 
 SLOTS = (0, 4000)
@@ -94,7 +94,7 @@ def test_migration_completes_or_rolls_back_after_crash(
                     assert isinstance(await client.ask(f"RPUSH {key} {number}"), int)
                     acknowledged.append((key, b"%d" % number))
                     await asyncio.sleep(0.01)
-                except Lost:
+                except ReplyLost:
                     continue
 
         clients = [asyncio.create_task(push(key)) for key in keys]
@@ -103,7 +103,7 @@ def test_migration_completes_or_rolls_back_after_crash(
         await cluster.move(*SLOTS, "s2")
         await reach(cluster, STEPS[step])
         await strike(cluster, way, victim)
-        owner = await cluster.agreed(*SLOTS)
+        owner = await cluster.wait_for_agreed_owner(*SLOTS)
         await asyncio.sleep(0.3)
         async with asyncio.timeout(10):
             while len(acknowledged) <= 300:
@@ -111,7 +111,7 @@ def test_migration_completes_or_rolls_back_after_crash(
         over = True
         await asyncio.gather(*clients)
         await cluster.settled()
-        assert await cluster.agreed(*SLOTS) == owner
+        assert await cluster.wait_for_agreed_owner(*SLOTS) == owner
         lists = {key: await client.read(f"LRANGE {key} 0 -1") for key in keys}
         doubled = [(k, v) for k, its in lists.items() for v, n in Counter(its).items() if n > 1]
         assert not doubled

@@ -31,7 +31,9 @@ def among(ranges):
     return [(slot, moves) for a, b, moves in ranges for slot in LOOKED_AT if a <= slot <= b]
 
 
-steps = st.tuples(st.sampled_from(["add", "remove", "note"]), st.lists(ranges(), max_size=2))
+steps = st.tuples(
+    st.sampled_from(["add", "remove", "record_migration_counts"]), st.lists(ranges(), max_size=2)
+)
 
 
 @settings(max_examples=amount(25))
@@ -51,7 +53,9 @@ def test_shard_owns_slots_imported_and_not_exported(steps, asked):
     told = {slot: (True, n) for slot, n in among(slots.ranges)}
     told |= {slot: (False, n) for slot, n in among(slots.past)}
     assert told == {slot: (slot in owned, n) for slot, n in moves.items()}
-    assert slots.knows_later(asked) == any(moves.get(slot, -1) > n for slot, n in among(asked))
+    assert slots.has_newer_migration(asked) == any(
+        moves.get(slot, -1) > n for slot, n in among(asked)
+    )
     within = slots.within([(first, last) for first, last, _ in asked])
     assert dict(among(within)).keys() == owned & dict(among(asked)).keys()
     assert from_text(to_text(slots.ranges)) == list(slots.ranges)

@@ -209,7 +209,7 @@ def test_uncommitted_report_from_primary_is_eventually_discarded() -> None:
         for i in range(30):
             talk.send(*[f"SET {key} {i}"] * 20)
             await asyncio.sleep(0.002)
-        cluster.nodes[source].learned()
+        cluster.nodes[source].on_topology_change()
         await asyncio.sleep(0.02)
         cluster.kill(source)
         cluster.release()
@@ -240,7 +240,7 @@ def test_a_primary_that_hands_over_its_lease_serves_no_waiting_client(command: s
         await asyncio.sleep(0.0004)
         operator.send(command)
         assert await writer.reply(5) != b"OK"
-        assert await cluster.agreed(*SLOTS) == "s2"
+        assert await cluster.wait_for_agreed_owner(*SLOTS) == "s2"
         assert await Client(cluster).read(f"GET {key}") == b"old"
 
     Cluster(1).run(scenario)
@@ -265,7 +265,7 @@ def test_a_move_is_announced_when_it_is_in_the_log() -> None:
         while source in cluster.serving():
             await asyncio.sleep(0.01)
         cluster.release()
-        assert await cluster.agreed(*SLOTS) == "s1"
+        assert await cluster.wait_for_agreed_owner(*SLOTS) == "s1"
 
     options = {"lease-ms": "2000", "backoff-ms": "2100", "drift-percent": "0"}
     Cluster(1, options=options).run(scenario)
@@ -317,7 +317,7 @@ def test_before_long_work_the_lease_is_renewed_for_long(monkeypatch: pytest.Monk
         asked.clear()
         await cluster.move(*SLOTS, "s2")
         written = 0
-        while await cluster.agreed(*SLOTS) != "s2":
+        while await cluster.wait_for_agreed_owner(*SLOTS) != "s2":
             written += 1
             assert await client.ask(f"HSET {key} new{written} 1") == 1
         assert await client.ask(f"HLEN {key}") == fields + written
@@ -339,7 +339,7 @@ def test_all_moves_are_cancelled() -> None:
         assert begun == [b"OK", b"OK"]
         await asyncio.sleep(2)
         assert all(map(cluster.nodes[source].shard.slots.owns, range(30)))
-        assert await cluster.agreed(0, 29) == "s1"
+        assert await cluster.wait_for_agreed_owner(0, 29) == "s1"
 
     Cluster(1, nodes=2).run(scenario)
 
@@ -375,7 +375,7 @@ def test_slots_do_not_move_to_a_shard_of_an_older_engine_version() -> None:
         refused = await talk.ask(f"CLUSTER MIGRATESLOTS SLOTSRANGE 0 9 NODE {node}")
         assert "s2 has engine version 4, this shard 5" in str(refused)
         await cluster.move(9000, 9009, "s1")
-        assert await cluster.agreed(9000, 9009) == "s1"
+        assert await cluster.wait_for_agreed_owner(9000, 9009) == "s1"
 
     Cluster(1).run(scenario)
 
@@ -437,7 +437,7 @@ def test_flushall_deletes_keys_being_imported() -> None:
         for talk in talks:
             talk.send("FLUSHALL")
         assert [await talk.reply(5) for talk in talks] == [b"OK", b"OK"]
-        assert await cluster.agreed(*SLOTS) == "s2"
+        assert await cluster.wait_for_agreed_owner(*SLOTS) == "s2"
         assert [await talk.ask("DBSIZE") for talk in talks] == [0, 0]
         await cluster.move(*SLOTS, "s1")
         while not cluster.nodes[source].shard.moves.incoming:
@@ -464,12 +464,12 @@ def test_key_too_large_for_a_log_entry_is_not_migrated(written: bool) -> None:
         move = "CLUSTER MIGRATESLOTS SLOTSRANGE {} {} NODE {}".format(*SLOTS, node)
         begun = await talk.asks(move, *[push] * written)
         assert begun == [b"OK", 3][: 1 + written]
-        assert await cluster.agreed(*SLOTS) == "s1"
+        assert await cluster.wait_for_agreed_owner(*SLOTS) == "s1"
         (job,) = await talk.ask("CLUSTER GETSLOTMIGRATIONS")
         assert f"{key} has " in str(job)
         assert await talk.ask("CONFIG SET max-record-bytes 20000") == b"OK"
         await cluster.move(*SLOTS, "s2")
-        assert await cluster.agreed(*SLOTS) == "s2"
+        assert await cluster.wait_for_agreed_owner(*SLOTS) == "s2"
         assert await Client(cluster).ask(f"LLEN {key}") == 2 + written
 
     Cluster(1, options=SHORT | {"max-record-bytes": "5000"}).run(scenario)

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from harness.host import RealDisk
-from targets.memorydb_py.snapshots.objects import Directory, OnDisk
+from targets.memorydb_py.snapshots.objects import Directory, DiskObjectStore
 from targets.memorydb_py.snapshots.snapshot import position_of
 from tests.support.exploration import soak
 from tests.targets.memorydb_py.memory_store import MemoryStore
@@ -60,7 +60,7 @@ def test_a_disk_that_fails_once(tmp_path: Path, step: int) -> None:
     disk = FailingDisk(RealDisk(tmp_path))
 
     async def scenario() -> None:
-        store = OnDisk(disk)  # type: ignore[arg-type]
+        store = DiskObjectStore(disk)  # type: ignore[arg-type]
         await store.put("a", OLD)
         disk.fails = step
         failed = False
@@ -82,7 +82,7 @@ def test_a_disk_that_fails_once(tmp_path: Path, step: int) -> None:
 def test_leftovers_of_previous_process_are_deleted(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(OLD)
     (tmp_path / "a.1.part").write_bytes(NEW[:10])
-    store = OnDisk(RealDisk(tmp_path))
+    store = DiskObjectStore(RealDisk(tmp_path))
     assert asyncio.run(store.names()) == left(tmp_path) == ["a"]
 
 

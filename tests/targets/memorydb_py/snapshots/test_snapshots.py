@@ -19,7 +19,7 @@ from targets.memorydb_py.node.settings import ENGINE_VERSION
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.snapshots import snapshot
 from targets.memorydb_py.snapshots.snapshot import Snapshot, name_of, position_of
-from tests.support.command_shapes import Shapes
+from tests.support.command_shapes import RandomCommands
 from tests.support.exploration import amount, soak
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
@@ -38,7 +38,7 @@ async def fill(shards: Shards, count: int, seed: int = 0, pipeline: int = 25) ->
     saves round trips, which are most of the cost of simulating them."""
     talk = await shards.to_primary()
     now_ms = shards.world.loop.now_ns // 1_000_000
-    shapes = Shapes(random.Random(seed), lambda: now_ms)
+    shapes = RandomCommands(random.Random(seed), lambda: now_ms)
     commands = []
     for _ in range(4 * count):
         command = [in_slot(word) for word in shapes.draw()]

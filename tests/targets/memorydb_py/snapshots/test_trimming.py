@@ -15,7 +15,7 @@ from targets.memorydb_py.log.interface import Batch, Id, Refused
 from targets.memorydb_py.snapshots.snapshot import FORMAT, position_of
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.log.test_interface import lead
-from tests.targets.memorydb_py.log.test_protocol import appended
+from tests.targets.memorydb_py.log.test_protocol import append_one_entry
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
@@ -26,7 +26,7 @@ async def grow(logs: Logs, last: Id, count: int, *, trim: int = 0) -> Id:
     """Append `count` entries, then trim up to n = `trim` if given. Whole segments only are removed,
     and a trim begins a new one."""
     for _ in range(count):
-        last = await appended(logs, last, b"entry %d" % (last.n + 1))
+        last = await append_one_entry(logs, last, b"entry %d" % (last.n + 1))
     if trim:
         logs.clients["u1"].trim(trim)
         await asyncio.sleep(0.1)
@@ -84,7 +84,7 @@ def test_whole_segments_are_removed_and_never_more_than_requested() -> None:
             logs.start(az)
             await asyncio.sleep(1)
             assert await kept_after(az) == before
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
 
     Logs(70).run(scenario)
 
@@ -518,7 +518,7 @@ def test_an_az_that_lags_behind_a_reader_does_not_tell_it_that_entries_are_missi
         logs.start(lost)
         logs.world.disk(lost).fsync_ns = (200 * MS, 300 * MS)  # it takes long to install the base
         for _ in range(40):
-            last = await appended(logs, last)
+            last = await append_one_entry(logs, last)
             await asyncio.sleep(0.02)
         async with asyncio.timeout(30):
             while not trims and (not got or got[-1].last < last.n):

@@ -23,15 +23,15 @@ NOW = 1_700_000_000_000
 NEVER = -(2**63)
 
 
-def words(text: str) -> tuple[bytes, ...]:
+def split_args(text: str) -> tuple[bytes, ...]:
     return tuple(w.encode() for w in text.split())
 
 
 def run(state: State, text: str, now: int = NOW, **given: Any) -> Outcome:
-    return execute(state, words(text), now, random.Random(1), **given)
+    return execute(state, split_args(text), now, random.Random(1), **given)
 
 
-def after(*texts: str) -> State:
+def state_after(*texts: str) -> State:
     state = State()
     for text in texts:
         run(state, text)
@@ -61,7 +61,7 @@ def after(*texts: str) -> State:
 )
 def test_effects_are_those_of_redis(before, command, effects) -> None:
     """The expected effects were recorded from the replication stream of redis-server 7.0.15."""
-    assert run(after(*before), command).effects == [words(e) for e in effects]
+    assert run(state_after(*before), command).effects == [split_args(e) for e in effects]
 
 
 def test_access_to_an_expired_key_deletes_it() -> None:
@@ -71,18 +71,18 @@ def test_access_to_an_expired_key_deletes_it() -> None:
         ("INCR k", ["MULTI", "DEL k", "INCR k", "EXEC"]),
         ("EXISTS k k", ["DEL k"]),
     ):
-        state = after("SET k 7 PX 10")
+        state = state_after("SET k 7 PX 10")
         done = run(state, command, NOW + 10)
-        assert done.effects == [words(e) for e in effects]
+        assert done.effects == [split_args(e) for e in effects]
         assert b"k" in done.writes
-    assert run(after("SET k 7 PX 10"), "GET k", NOW + 9).reply == b"7"
-    assert after("SET k 7 PX 10").is_expired(b"k", NOW + 10)
-    assert not after("SET k 7 PX 10").is_expired(b"k", NOW + 9)
-    assert not after("SET k 7").is_expired(b"k", NOW)
+    assert run(state_after("SET k 7 PX 10"), "GET k", NOW + 9).reply == b"7"
+    assert state_after("SET k 7 PX 10").is_expired(b"k", NOW + 10)
+    assert not state_after("SET k 7 PX 10").is_expired(b"k", NOW + 9)
+    assert not state_after("SET k 7").is_expired(b"k", NOW)
 
 
 def test_on_a_replica_expired_keys_are_hidden_but_not_deleted() -> None:
-    state = after("SET k 7 PX 10")
+    state = state_after("SET k 7 PX 10")
     deny = Error("READONLY no")
     done = run(state, "GET k", NOW + 10, deny=deny)
     assert (done.reply, done.effects, done.writes) == (None, [], {})
@@ -118,14 +118,16 @@ def test_on_a_replica_expired_keys_are_hidden_but_not_deleted() -> None:
 def test_keys_accessed_are_reported_whatever_the_outcome(
     command: str, reads: str, writes: str
 ) -> None:
-    done = run(after("SET a 1", "RPUSH l x"), command)
-    assert list(done.reads) == list(words(reads))
-    assert list(done.writes) == list(words(writes))
+    done = run(state_after("SET a 1", "RPUSH l x"), command)
+    assert list(done.reads) == list(split_args(reads))
+    assert list(done.writes) == list(split_args(writes))
 
 
 def test_a_script_reports_the_keys_it_accessed_declared_or_not() -> None:
     script = b"redis.call('GET', 'a'); redis.call('SET', KEYS[1], ARGV[1]); return {1, 'x'}"
-    done = execute(after("SET a 1"), (b"EVAL", script, b"1", b"k", b"v"), NOW, random.Random(1))
+    done = execute(
+        state_after("SET a 1"), (b"EVAL", script, b"1", b"k", b"v"), NOW, random.Random(1)
+    )
     assert done.reply == [1, b"x"]
     assert list(done.reads) == [b"a", b"k"]
     assert list(done.writes) == [b"k"]
@@ -134,7 +136,7 @@ def test_a_script_reports_the_keys_it_accessed_declared_or_not() -> None:
 
 def test_a_script_with_two_writes_is_one_transaction_even_if_it_then_fails() -> None:
     script = b"redis.call('INCR', 'a') redis.call('INCR', 'b') return redis.call('INCR', 'l')"
-    done = execute(after("RPUSH l x"), (b"EVAL", script, b"0"), NOW, random.Random(1))
+    done = execute(state_after("RPUSH l x"), (b"EVAL", script, b"0"), NOW, random.Random(1))
     assert isinstance(done.reply, Error)
     assert done.effects == [(b"MULTI",), (b"INCR", b"a"), (b"INCR", b"b"), (b"EXEC",)]
 
@@ -201,7 +203,7 @@ def test_a_self_referential_reply_is_an_error() -> None:
 
 
 def test_random_choices_come_from_the_callers_generator() -> None:
-    state = [after("SADD s a b c d e f") for _ in range(2)]
+    state = [state_after("SADD s a b c d e f") for _ in range(2)]
     popped = [execute(s, (b"SPOP", b"s"), NOW, random.Random(5)).reply for s in state]
     assert popped[0] == popped[1]
     draw = (b"EVAL", b"return {math.random(1000), math.random(1000)}", b"0")

@@ -1,0 +1,53 @@
+"""The options that map the fields, operations and outcomes of a history file."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
+
+import click
+
+from harness.formats.field_names import IGNORE, ROLES
+from harness.formats.fields import parse_role, role_display_name
+from harness.formats.layout import FieldOptions
+
+_Command = TypeVar("_Command", bound=Callable[..., Any])
+_ROLES: Final = ", ".join(map(role_display_name, (*ROLES, IGNORE)))
+_OUTCOMES: Final = ("ok", "fail", "info", "invoke")
+
+
+def _parse_mappings(
+    context: click.Context, option: click.Parameter, given: Sequence[str]
+) -> tuple[tuple[str, str], ...]:
+    pairs = []
+    for text in given:
+        name, _, meaning = (part.strip() for part in text.rpartition("="))
+        if not name or not meaning:
+            raise click.BadParameter(f"expected {option.metavar}, not {text!r}")
+        if option.name == "fields" and not parse_role(meaning) and not parse_role(name):
+            raise click.BadParameter(f"{meaning!r} is not a role: use one of {_ROLES}")
+        if option.name == "outcomes" and meaning not in _OUTCOMES:
+            raise click.BadParameter(f"{meaning!r} is not one of {', '.join(_OUTCOMES)}")
+        pairs.append((name, meaning))
+    return tuple(pairs)
+
+
+def mapping_options(command: _Command) -> _Command:
+    """Add --field, --operation and --outcome to a command; `field_options` collects them."""
+    for flag, name, metavar, about in (
+        ("--outcome", "outcomes", "WORD=OUTCOME",
+         "Map a status or event type in the file to ok, fail, info or invoke, such as 200=ok."),
+        ("--operation", "operations", "WORD=OPERATION",
+         "Map an operation name in the file to an operation of the model, such as fetch=read."),
+        ("--field", "fields", "NAME=ROLE",
+         f"Assign a role to a column or field of the file, such as account=key. Roles: {_ROLES}."),
+    ):  # fmt: skip
+        add = click.option(flag, name, metavar=metavar, multiple=True, callback=_parse_mappings,
+                           help=f"{about} Can be repeated.")  # fmt: skip
+        command = add(command)
+    return command
+
+
+def field_options(given: dict[str, Any]) -> FieldOptions:
+    """Remove the three options from the arguments of a command, and return them."""
+    return FieldOptions(given.pop("fields"), given.pop("operations"), given.pop("outcomes"))

@@ -1,0 +1,101 @@
+"""The options of `harness run` and `harness up` that say which servers there are, and where."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+from harness.cli.completion import name_completer
+from harness.inputs.env_options import Option
+from harness.inputs.placement import DECLARED_OPTIONS
+
+SERVER_GROUPS = {
+    "Servers": "--option --binary --command --port --bug",
+    "Authentication and TLS": "--user --password --tls --tls-ca --tls-cert",
+    "Environments": " ".join(
+        ["--env", *(option.flag for option in DECLARED_OPTIONS), "--env-option"]
+    ),
+}
+
+ENVIRONMENT = click.option(
+    "--env",
+    "environment",
+    default=None,
+    shell_complete=name_completer("harness.environments"),
+    metavar="NAME",
+    help="Where to run, such as local or docker. See `harness list "
+    "environments`, or pass module:Class.  [default: local; external if --nodes has addresses]",
+)
+FAULT_COMMAND = click.option(
+    "--fault-command",
+    "fault_commands",
+    nargs=2,
+    multiple=True,
+    metavar="NAME 'begin=…;heal=…;probe=…'",
+    help="Define a custom fault by shell commands: `begin` injects it, `heal` removes it, and "
+    "`probe` must succeed while it is in effect. Can be repeated.",
+)
+OPTION = click.option(
+    "--option",
+    "options",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Set a configuration option of the server or target, such as appendonly=yes. Can be "
+    "repeated.",
+)
+BINARY = click.option(
+    "--binary",
+    default=None,
+    metavar="PATH",
+    help="Server executable to start. Use it to test another version of redis-server, for example.",
+)
+USER = click.option(
+    "--user", "username", default=None, metavar="USER", help="ACL user to log in as."
+)
+PASSWORD = click.option(
+    "--password",
+    envvar="HARNESS_PASSWORD",
+    default=None,
+    show_envvar=True,
+    metavar="PASSWORD",
+    help="Password of the servers. It is never written to the results.",
+)
+TLS = click.option(
+    "--tls",
+    is_flag=True,
+    help=(
+        "Connect with TLS. With --application or --driver, your program's connections use TLS too."
+    ),
+)
+TLS_CA = click.option("--tls-ca", default=None, metavar="FILE", help="CA certificates to trust.")
+TLS_CERT = click.option(
+    "--tls-cert",
+    default=None,
+    metavar="FILE",
+    help="PEM file with both the client certificate and its private key, for mutual TLS.",
+)
+
+
+def deployment_options(help_of: Callable[[Option], str]) -> Callable[[Any], Any]:
+    """Return a decorator that adds the environments' options to a command. Options for which
+    `help_of` returns no text are omitted.
+    """
+
+    def decorated(command: Any) -> Any:
+        for option in reversed(
+            DECLARED_OPTIONS
+        ):  # Reversed, because decorators apply from the bottom up.
+            if help_of(option):
+                command = click.option(
+                    option.flag,
+                    option.name,
+                    is_flag=option.kind == "switch",
+                    multiple=option.several,
+                    metavar=option.metavar,
+                    help=help_of(option),
+                )(command)
+        return command
+
+    return decorated

@@ -1,0 +1,112 @@
+"""Verifies that the completion of an operation matches its invocation.
+
+Checkers use the completion's value, so a mismatch would cause a false positive. For example, a read
+that completes as an append looks like a lost append.
+"""
+
+from __future__ import annotations
+
+import reprlib
+from typing import Any, Final, NamedTuple
+
+from harness.history.sentences import format_count
+
+READ_STEPS: Final = frozenset(("r", "read"))
+_STEPS: Final = frozenset(("r", "w", "append", "read", "write"))
+# Operations whose completion repeats the value of the invocation.
+WRITE_OPERATIONS: Final = frozenset(
+    ("write", "put", "set", "append", "add", "enqueue", "push", "insert", "cas")
+)
+
+
+class CompletionMatch(NamedTuple):
+    """The result of comparing a completion with its invocation.
+
+    Attributes:
+        value: The value that checkers use.
+        wrong: Why the completion cannot belong to the invocation, or None.
+        differs: How the written value differs between the two, or None.
+    """
+
+    value: Any
+    wrong: str | None = None
+    differs: str | None = None
+
+
+def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -> CompletionMatch:
+    """Compare the value of an `ok` completion with the value of its invocation. A completion
+    without a value always matches. With `keyed`, both values are [key, value] pairs.
+    """
+    if keyed and _is_pair(invoked) and _is_pair(value):
+        if invoked[0] != value[0]:
+            return CompletionMatch(
+                value, f"key {_format_value(value[0])} instead of {_format_value(invoked[0])}"
+            )
+        found = match_completion(f, invoked[1], value[1])
+        whole = value if found.value is value[1] else [value[0], found.value]
+        return found._replace(value=whole)
+    if is_transaction(invoked):
+        if value is None:
+            return CompletionMatch([step for step in invoked if step[0] not in READ_STEPS])
+        return _match_steps(invoked, value) if type(value) is list else CompletionMatch(value)
+    same = invoked == value and (type(value) is bool) == (type(invoked) is bool)
+    if f not in WRITE_OPERATIONS or invoked is None or same:
+        return CompletionMatch(value)
+    if value is None or value in ("OK", "ok"):  # Redis acknowledges SET with OK
+        return CompletionMatch(invoked)
+    if f == "cas" and type(invoked) is list is not type(value):
+        return CompletionMatch(value, f"{_format_value(value)} instead of {_format_value(invoked)}")
+    if type(value) is list and (type(invoked) is not list or len(invoked) != len(value)):
+        return CompletionMatch(value)  # The completion includes the operation's result.
+    return CompletionMatch(
+        value, None, f"{_format_value(value)} instead of {_format_value(invoked)}"
+    )
+
+
+def fill_from_completion(invoked: Any, value: Any) -> Any:
+    """Return the value of an invocation with its nils filled in from an indeterminate completion.
+    What the steps of a transaction read stays unknown."""
+    if invoked is None:
+        return None if value in ("timed-out", "timeout") else value  # old Jepsen tests put it there
+    if type(invoked) is not list or type(value) is not list or len(invoked) != len(value):
+        return invoked
+    if _is_step(invoked) and invoked[0] in READ_STEPS:
+        return invoked
+    return [fill_from_completion(one, other) for one, other in zip(invoked, value, strict=True)]
+
+
+def is_transaction(value: Any) -> bool:
+    """Return whether a value is a list of steps, such as [r, key, value]."""
+    return type(value) is list and len(value) > 0 and all(map(_is_step, value))
+
+
+def _is_step(step: Any) -> bool:
+    return type(step) is list and 2 <= len(step) <= 3 and type(step[0]) is str and step[0] in _STEPS
+
+
+def _match_steps(invoked: list[Any], value: list[Any]) -> CompletionMatch:
+    if len(invoked) != len(value):
+        return CompletionMatch(
+            value, f"{format_count(len(value), 'step')} instead of {len(invoked)}"
+        )
+    differs = None
+    for step, seen in zip(invoked, value, strict=True):
+        if step == seen:
+            continue
+        if type(seen) is not list or step[:2] != seen[:2]:
+            return CompletionMatch(value, f"{_format_value(seen)} instead of {_format_value(step)}")
+        if step[0] not in READ_STEPS:
+            differs = f"{_format_value(seen)} instead of {_format_value(step)}"
+    return CompletionMatch(value, None, differs)
+
+
+def _is_pair(value: Any) -> bool:
+    return type(value) is list and len(value) == 2
+
+
+def _format_value(value: Any) -> str:
+    if type(value) is list:
+        return "[" + " ".join(map(_format_value, value[:6])) + (" …]" if len(value) > 6 else "]")
+    if value is None or type(value) is bool:
+        return {None: "nil", True: "true", False: "false"}[value]
+    return value if type(value) is str else reprlib.repr(value)

@@ -1,0 +1,149 @@
+"""The names that people give to the fields of a history, and to outcomes and operations."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final, NamedTuple
+
+from harness.history.operations import OpType
+
+# For each role, the field names that have it, with the best first.
+ROLES: Final = {
+    "process": ("process", "client", "session", "worker", "thread", "connection", "proc", "pid",
+                "sid"),
+    "f": ("f", "op", "operation", "action", "command", "cmd", "method", "optype", "opname",
+          "operationtype"),
+    "type": ("type", "event", "kind", "phase", "eventtype"),
+    "key": ("key", "k", "object", "keyname"),
+    "value": ("value", "v", "argument", "input", "val", "arg", "new", "newvalue"),
+    "expected": ("expected", "old", "expectedvalue"),
+    "result": ("result", "output", "returned", "reply", "returnvalue"),
+    "steps": ("steps", "ops", "operations", "events"),
+    "time": ("time", "timestamp", "ts", "eventtime"),
+    "start": ("start", "begin", "started", "call", "invoke", "invoked", "invocation"),
+    "end": ("end", "finish", "finished", "ended", "return", "ret", "response", "complete",
+            "completed", "completion"),
+    "duration": ("duration", "latency", "elapsed"),
+    "status": ("status", "outcome", "success", "succeeded", "ok", "committed", "acknowledged",
+               "acked"),
+    "transaction": ("transaction", "txn", "tx"),
+    "error": ("error", "err", "exception"),
+    "final": ("final", "isfinal"),
+}  # fmt: skip
+IGNORE: Final = "ignore"
+TIMES: Final = ("time", "start", "end", "duration")
+_ROLE_OF: Final = {
+    name: (role, rank) for role, names in ROLES.items() for rank, name in enumerate(names)
+}
+# What may follow the name of a role, as in `client_id` and `started_at`. `op_id` is no operation.
+_SUFFIXES: Final = {
+    "id": ("process", "key", "transaction"),
+    **dict.fromkeys(("at", "time", "ts", "timestamp"), ("start", "end")),
+}
+_UNITS_NS: Final = {"ns": 1, "us": 10**3, "ms": 10**6, "s": 10**9, "nanos": 1, "micros": 10**3,
+                    "millis": 10**6, "sec": 10**9, "seconds": 10**9}  # fmt: skip
+
+# Objects that hold the fields of a request or of a response, as in Porcupine's operations.
+REQUESTS: Final = frozenset({"input", "request", "args", "params", "op", "operation", "command"})
+RESPONSES: Final = frozenset({"output", "response", "result", "reply"})
+_IN_REQUEST: Final = {"f": "f", "type": "f", "key": "key", "value": "value", "expected": "expected"}
+_IN_RESPONSE: Final = {"value": "result", "result": "result", "status": "status", "type": "status",
+                       "error": "error"}  # fmt: skip
+
+# Fields that describe where or how an operation ran. They cannot change what it means.
+METADATA: Final = frozenset({
+    "index", "opindex", "node", "host", "server", "replica", "role", "everywhere", "redirected",
+    "how", "debug", "opid", "operationid", "requestid",
+    "traceid", "seq", "line", "version", "revision", "rev", "modrevision", "term", "epoch", "lsn",
+    "retries", "attempt", "attempts",
+})  # fmt: skip
+FREE_TEXT: Final = frozenset({"comment", "note", "remark", "description"})
+# Words that suggest a role without settling it, so that the reader asks the user.
+_SUGGESTED: Final = {
+    "key": {"key", "account", "item", "register", "entity", "resource", "document", "doc", "var",
+            "variable", "location", "pk", "row", "object", "path", "table", "bucket", "db",
+            "database", "namespace", "collection", "queue", "topic", "name"},
+    "result": {"value", "val", "result", "res", "answer", "got", "seen", "observed", "read",
+               "data", "payload", "output", "reply", "response", "element", "amount", "balance"},
+    "status": {"status", "outcome", "success", "successful", "ok", "code", "rc", "state",
+               "applied", "ack"},
+    "error": {"fail", "failed", "failure", "aborted", "timeout", "timed", "error", "err"},
+}  # fmt: skip
+
+INVOCATIONS: Final = frozenset({"invoke", "call", "invocation", "request", "start", "begin"})
+# Event types that end an operation without saying how. The status or the error then decides.
+COMPLETIONS: Final = frozenset({"return", "response", "end", "complete", "completion"})
+OUTCOMES: Final[dict[str, OpType]] = {
+    **dict.fromkeys(("ok", "success", "succeeded", "committed", "commit"), "ok"),
+    **dict.fromkeys(("fail", "failed", "failure", "aborted", "abort", "rollback"), "fail"),
+    **dict.fromkeys(("info", "unknown", "timeout", "timed-out", "error"), "info"),
+}
+BOOLEANS: Final = {"true": True, "yes": True, "false": False, "no": False}
+# Text that reports an error, including Redis' error replies such as `READONLY You can't write`.
+ERROR_TEXT: Final = re.compile(
+    r"^[-(]?[A-Z]{3,} |(?i:\b(time.?.?out|err(or)?\b|fail|refus|reset\b|abort|denied|reject"
+    r"|unavailable|unknown\b)|exception)"
+)
+READS: Final = frozenset({"read", "r", "get"})
+STEPS: Final = {
+    **dict.fromkeys(READS, "r"),
+    **dict.fromkeys(("w", "write", "put", "set", "insert"), "w"),
+    **dict.fromkeys(("append", "a"), "append"),
+    **dict.fromkeys(("delete", "del"), "delete"),
+}
+
+
+class RoleMatch(NamedTuple):
+    """The role of a field name, and its rank among the names of that role (0 is the best)."""
+
+    role: str
+    rank: int
+
+
+def split_name(name: str) -> list[str]:
+    """Split a name in snake, kebab or camel case into lower-case words."""
+    return re.findall(r"[a-z]+|\d+", re.sub(r"([a-z])([A-Z])", r"\1 \2", name).lower())
+
+
+def unit_of(name: str) -> int | None:
+    """Return the nanoseconds of the unit at the end of a name such as `start_ms`."""
+    words = split_name(name)
+    return _UNITS_NS.get(words[-1]) if len(words) > 1 else None
+
+
+def recognize(name: str) -> RoleMatch | None:
+    """Return the role that a field has by its name. `Input.Key` is a field within an object."""
+    outer, _, inner = name.lower().partition(".")
+    if inner and (outer in REQUESTS or outer in RESPONSES):
+        roles = _IN_REQUEST if outer in REQUESTS else _IN_RESPONSE
+        found = recognize(name.partition(".")[2])
+        return found._replace(role=roles[found.role]) if found and found.role in roles else None
+    words = split_name(name)[: -1 if unit_of(name) else None]
+    known = _ROLE_OF.get("".join(words))
+    if known is None and len(words) > 1:
+        known = _ROLE_OF.get("".join(words[:-1]))
+        known = known if known and known[0] in _SUFFIXES.get(words[-1], ()) else None
+    return None if known is None else RoleMatch(*known)
+
+
+def is_metadata(name: str) -> bool:
+    """Return whether a field is known to have no bearing on a verdict."""
+    return "".join(split_name(name)) in METADATA
+
+
+def suggested_role(name: str) -> str | None:
+    """Return `key`, `result`, `status` or `error` if the name of an ignored field suggests it."""
+    known = recognize(name)
+    if known is not None and known.role in ("value", *_SUGGESTED):
+        return "result" if known.role == "value" else known.role
+    words = split_name(name.rpartition(".")[2])
+    for word in reversed(words):  # the last word is the noun: `account_balance` is a value
+        for role, suggesting in _SUGGESTED.items():
+            if word in suggesting:
+                return role
+    return None
+
+
+def normalize_word(value: Any) -> str:
+    """Return a value as a lower-case word without the colon of a keyword; nothing for nil."""
+    return "" if value is None else str(value).strip().removeprefix(":").lower()

@@ -1,0 +1,315 @@
+"""Builds a history from the parsed operations of a file, independently of the file's syntax.
+
+It pairs completions with invocations, drops uninformative reads, expands queue drains and
+normalizes timestamps. Errors include the line number.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+from harness.errors import HistoryError
+from harness.formats.completions import WRITE_OPERATIONS, fill_from_completion, match_completion
+from harness.formats.layout import Layout, ParsedHistory
+from harness.history import NEMESIS, History, Op
+from harness.history.operations import OpType
+from harness.history.sentences import format_count
+from harness.history.strict_bool import with_strict_bools
+
+LOCKING: Final = ("acquire", "release")
+_TYPES: Final = ("invoke", "ok", "fail", "info")
+_WARNINGS_MAX: Final = 3  # Further warnings are only counted.
+_MAY_HAVE_BOOLS: Final = frozenset((bool, list, dict))
+Line = int | str  # a line number, or `file:line` where several files are merged
+
+
+class HistoryBuilder:
+    """Collects operations and builds a history.
+
+    Each operation's index is its position. Timestamps are kept if they never decrease; otherwise
+    positions serve as times.
+
+    Args:
+        nil_is_a_value: Whether to keep reads of nil. Otherwise they are dropped, as in Knossos.
+        keyed: Whether values are [key, value] pairs.
+        invoked: Whether the file has invocations. Otherwise each operation starts when it ends, and
+            there is no real-time order between processes.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        *,
+        nil_is_a_value: bool = True,
+        keyed: bool = False,
+        invoked: bool = True,
+    ) -> None:
+        self._path = path
+        self._nil_is_a_value = nil_is_a_value
+        self._keyed = keyed
+        self._invoked = invoked
+        self._ops: list[Op | None] = []
+        self._in_flight: dict[int | str, tuple[Line, int]] = {}  # process: (line, position)
+        # The dequeue invocations that replace each drain, by the drain's position.
+        self._drained: dict[int, list[Op]] = {}
+        self._fractions: dict[int, float] = {}  # times that are not whole, by position
+        self._warnings: list[str] = []
+        self._notes: list[str] = []
+        self._nil_reads = 0
+        self._final: dict[int, Op] = {}  # invocations, by identity
+        self._without_value: dict[int, Line] = {}  # pending or indeterminate writes, by position
+
+    def add(
+        self,
+        line: Line,
+        kind: OpType,
+        process: int | str,
+        f: str | None,
+        value: Any,
+        time: float = 0,
+        error: str | None = None,
+        *,
+        final: bool = False,
+    ) -> None:
+        """Append an event. Raises `HistoryError` if invocations and completions do not pair up.
+
+        Args:
+            f: The operation's name. None means that of the invocation, or `txn`.
+            final: Whether the file marks the operation as a final read.
+        """
+        if self._keyed and f == "cas" and type(value) is list and len(value) == 3:
+            value = [value[0], value[1:]]  # [key, old, new]
+        if kind == "invoke" or not self._invoked:
+            if process in self._in_flight:
+                raise HistoryError(
+                    f"{self._location(line)}: process {process} invokes {f or 'txn'} while its "
+                    f"operation from line {self._in_flight[process][0]} is still in flight"
+                )
+            self._in_flight[process] = line, len(self._ops)
+            if f in WRITE_OPERATIONS and self._without_key(value) is None:
+                self._without_value[len(self._ops)] = line
+            invocation = self._append("invoke", process, f or "txn", value, time, None)
+            if final:
+                self._final[id(invocation)] = invocation
+            if kind == "invoke":
+                return
+        if process not in self._in_flight:
+            raise HistoryError(
+                f"{self._location(line)}: process {process} completes {f or 'txn'}, "
+                "which it never invoked"
+            )
+        began, at = self._in_flight.pop(process)
+        invoke_op = self._ops[at]
+        assert invoke_op is not None
+        if f is not None and f != invoke_op.f:
+            raise HistoryError(
+                f"{self._location(line)}: process {process} completes {f}, but at line {began} it "
+                f"invoked {invoke_op.f}"
+            )
+        if invoke_op.f == "drain":
+            self._expand_drain(line, kind, at, value, time)
+            return
+        if kind == "ok":
+            value = self._completion_value(line, invoke_op, value)
+            is_nil = invoke_op.f == "read" and self._without_key(value) is None
+            is_final = final or id(invoke_op) in self._final
+            # Keep a final read of nil: dropping it would hide total data loss.
+            if is_nil and not self._nil_is_a_value and not is_final:
+                self._ops[at] = None
+                self._nil_reads += 1
+                return
+        elif kind == "info" and invoke_op.f != "read":
+            # Checkers use the invocation of an indeterminate operation. If the client chose the
+            # value only later, the completion alone has it.
+            invoke_op.value = fill_from_completion(invoke_op.value, value)
+        if kind != "info" or self._without_key(invoke_op.value) is not None:
+            self._without_value.pop(at, None)
+        if final:
+            self._final[id(invoke_op)] = invoke_op
+        self._append(kind, process, invoke_op.f, value, time, error)
+
+    def note(self, text: str) -> None:
+        """Record how the file is interpreted."""
+        self._notes.append(f"{self._path}: {text}")
+
+    def warn(self, line: Line, why: str) -> None:
+        """Record a warning about a line."""
+        self._warnings.append(f"{self._location(line)}: {why}")
+
+    def history(self) -> tuple[History, list[str]]:
+        """Return the history of the operations that were added, and warnings."""
+        history, layout = self.build()
+        return history, layout.warnings
+
+    def build(self) -> ParsedHistory:
+        """Return the history, and a layout with the notes and warnings about the file."""
+        if self._fractions:
+            self._to_nanoseconds()
+        ops = self._ops
+        if self._drained:
+            ops = []
+            for at, op in enumerate(self._ops):
+                ops += [*self._drained.get(at, ()), op]
+        last, ordered = 0, True
+        for op in ops:
+            if op is not None:
+                ordered = ordered and op.time >= last
+                last = op.time
+        warnings = self._warnings[:_WARNINGS_MAX]
+        if len(self._warnings) > _WARNINGS_MAX:
+            warnings.append(
+                f"{self._path}: "
+                f"{format_count(len(self._warnings) - _WARNINGS_MAX, 'more warning')} "
+                "like these"
+            )
+        history = index_operations(ops, ordered and last > 0)
+        layout = Layout(
+            warnings=warnings,
+            notes=[*dict.fromkeys(self._notes), *nil_reads_note(self._path, self._nil_reads)],
+            final_reads=frozenset(op.index for op in self._final.values()),
+        )
+        for line in list(self._without_value.values())[:1]:
+            layout.unproven = (
+                f"{self._location(line)}: a write with unknown outcome has no value, so it could "
+                "explain any read"
+            )
+        return ParsedHistory(history, layout)
+
+    def _location(self, line: Line) -> str:
+        return line if isinstance(line, str) else f"{self._path}:{line}"
+
+    def _without_key(self, value: Any) -> Any:
+        return value[1] if self._keyed and type(value) is list and len(value) == 2 else value
+
+    def _append(
+        self,
+        kind: OpType,
+        process: int | str,
+        f: str,
+        value: Any,
+        time: float,
+        error: str | None,
+    ) -> Op:
+        if type(time) is not int:
+            self._fractions[len(self._ops)] = time
+            time = 0
+        op = Op(0, time, kind, process, f, value, error)
+        self._ops.append(op)
+        return op
+
+    def _completion_value(self, line: Line, asked: Op, value: Any) -> Any:
+        found = match_completion(asked.f, asked.value, value, keyed=self._keyed)
+        if found.wrong is not None:
+            raise HistoryError(
+                f"{self._location(line)}: the completion of process {asked.process} does not match "
+                f"its invocation: it has {found.wrong}"
+            )
+        if found.differs is not None:
+            self.warn(
+                line,
+                f"{asked.f} completed with {found.differs}; the checker uses the value of the "
+                "completion, not that of the invocation",
+            )
+        return found.value
+
+    def _expand_drain(self, line: Line, kind: OpType, at: int, value: Any, time: float) -> None:
+        """Replace a `drain` with one `dequeue` per element, as Jepsen's queue checker does. If
+        other operations overlap the drain, each dequeue gets its own process, because their order
+        is unknown.
+        """
+        drain = self._ops[at]
+        assert drain is not None
+        self._ops[at] = None
+        if kind == "fail":
+            return
+        key, elements = [], value
+        if self._keyed and type(value) is list and len(value) == 2:
+            key, elements = value[:1], value[1]
+        if kind == "info" or type(elements) is not list:
+            raise HistoryError(
+                f"{self._location(line)}: a drain operation must return the list of "
+                "elements that it "
+                "removed; otherwise the remaining contents of the queue are unknown"
+            )
+        alone = at == len(self._ops) - 1
+        for i, element in enumerate(elements):
+            process = drain.process if alone else f"{drain.process}/{i}"
+            invoke_value, ok_value = ([*key, None], [*key, element]) if key else (None, element)
+            invoke = Op(0, drain.time, "invoke", process, "dequeue", invoke_value)
+            if alone:
+                self._ops.append(invoke)
+            else:
+                self._drained.setdefault(at, []).append(invoke)
+            self._append("ok", process, "dequeue", ok_value, time, None)
+
+    def _to_nanoseconds(self) -> None:
+        """Convert all timestamps from seconds to nanoseconds. Fractional times imply seconds."""
+        for at, op in enumerate(self._ops):
+            if op is not None:
+                op.time = round(self._fractions.get(at, op.time) * 10**9)
+
+
+def nil_reads_note(path: Path, count: int) -> list[str]:
+    """Return a note that counts the ignored reads of nil; nothing if there are none."""
+    reads = "1 read of nil is" if count == 1 else f"{count} reads of nil are"
+    advice = "pass --nil-is-a-value if nil means that the key had no value"
+    return [f"{path}: {reads} ignored, as in Knossos; {advice}"] if count else []
+
+
+def with_lock_owner(f: str | None, value: Any, process: int | str, *, keyed: bool) -> Any:
+    """Return an operation's value. A lock operation without an owner gets its process as owner."""
+    if f not in LOCKING:
+        return value
+    if value is None:
+        return process
+    if keyed and isinstance(value, list) and len(value) == 2 and value[1] is None:
+        return [value[0], process]
+    return value
+
+
+def index_operations(ops: list[Op | None], timed: bool, *, dropped: bool = True) -> History:
+    """Return a history whose indices are the positions of the operations.
+
+    Args:
+        timed: Whether to keep the timestamps. Otherwise positions serve as times.
+        dropped: Whether `ops` may contain None entries, which are removed.
+    """
+    history = History(op for op in ops if op is not None) if dropped else History(ops)  # type: ignore[arg-type]
+    if dropped or not timed:
+        for index, op in enumerate(history):
+            op.index = index
+            if not timed:
+                op.time = index
+    return history
+
+
+def parse_op_type(word: Any) -> OpType | None:
+    """Parse `invoke`, `ok`, `fail` or `info`, ignoring case. Return None for anything else."""
+    if type(word) is str and word not in _TYPES:
+        word = word.strip().lstrip(":").lower()
+    return word if word in _TYPES else None
+
+
+def parse_process(value: Any) -> int | str | None:
+    """Parse a process id: a number (also written as 3.0 or "3") or a name. A missing id means
+    `NEMESIS`. Return None if the value is invalid.
+    """
+    kind = type(value)
+    if kind is int:
+        return int(value)
+    if kind is float and value.is_integer():
+        return int(value)
+    if value is None:
+        return NEMESIS
+    if kind is not str:
+        return None
+    name = str(value).strip().removeprefix(":")
+    return int(name) if name.isdecimal() and len(name) < 19 else name
+
+
+def distinguish_booleans(history: History) -> None:
+    """Replace the booleans in client operations with values that do not equal 1 and 0."""
+    for op in history:
+        if type(op.value) in _MAY_HAVE_BOOLS and op.process != NEMESIS:
+            op.value = with_strict_bools(op.value)

@@ -1,0 +1,301 @@
+"""Examines the ignored fields of a file for one that could change the verdict.
+
+A field is suspect if its name or its contents fit a role that no other field fills. The reader does
+not guess. It returns each such reading as an `AlternativeMapping`, and the verdict is unknown if
+checking the alternative gives another result. A field that is only noise then costs the user
+nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from itertools import groupby, islice, pairwise
+from shlex import quote
+from typing import Any, Final, NamedTuple
+
+from harness.formats import field_names
+from harness.formats.completions import WRITE_OPERATIONS, is_transaction
+from harness.formats.field_names import normalize_word
+from harness.formats.fields import SAMPLE_RECORDS, FieldMap
+from harness.formats.layout import AlternativeMapping, FieldOptions, Record
+from harness.formats.scalars import parse_timestamp
+
+# Beyond this length, a history of several keys is unlikely to be valid by chance when it is checked
+# as a single key.
+MAX_ACCIDENTALLY_VALID_OPS: Final = 50
+# The share of reads that must return a value that was written under the same candidate key.
+MIN_KEY_AGREEMENT: Final = 0.8
+_NOUNS: Final = {"key": "a key", "result": "a value", "status": "an outcome", "error": "an error",
+                 "process": "a process", "time": "a time", "transaction": "a transaction",
+                 "type": "an event type"}  # fmt: skip
+
+
+class _Operation(NamedTuple):
+    """The records of one operation: `first` is the invocation and `last` the completion. They are
+    the same record if the file has one row per operation.
+    """
+
+    f: str
+    first: Record
+    last: Record
+
+
+def find_alternative_mappings(fields: FieldMap) -> tuple[list[AlternativeMapping], list[str]]:
+    """Return the plausible other readings of a file, and a warning for each ignored field whose
+    name suggests a key, a value or an outcome."""
+    alternatives, warnings = [], []
+    operations = _operations(fields) if fields.unrecognized else []
+    for name in fields.unrecognized:
+        column = _IgnoredField(fields, operations, name)
+        if not column.distinct:
+            continue
+        suggested = field_names.suggested_role(name)
+        if suggested is not None:
+            warnings.append(_reason(fields, name, suggested))
+        for role, fits in _TESTS.items():
+            if role == "key" and suggested not in (None, "key"):
+                continue
+            if fits(column, role == suggested):
+                by_contents = role == "key" and suggested != "key"
+                alternatives.append(
+                    AlternativeMapping(
+                        FieldOptions(fields=_mapping(fields, name, role)),
+                        _reason(fields, name, role),
+                        is_likely=role == suggested,
+                        affects_valid=not by_contents
+                        or len(operations) <= MAX_ACCIDENTALLY_VALID_OPS,
+                    )
+                )
+    return alternatives, warnings
+
+
+def _mapping(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], ...]:
+    """Return the options that give a field a role. A second key field is part of the key."""
+    others = fields.roles.get("key", ()) if role == "key" else ()
+    return tuple((each, role) for each in (name, *others))
+
+
+def _reason(fields: FieldMap, name: str, role: str) -> str:
+    use = " ".join(f"--field {quote('='.join(pair))}" for pair in _mapping(fields, name, role))
+    return (
+        f"the field {name} is ignored but looks like {_NOUNS[role]}; pass {use} to use it, or "
+        f"--field {quote(f'{name}={field_names.IGNORE}')} to confirm that it is irrelevant"
+    )
+
+
+def _operations(fields: FieldMap) -> list[_Operation]:
+    """Return the operations to examine. All rows count where a row is an operation, since a
+    single row may say that it failed. Events state their outcome, so a sample is enough."""
+
+    def f_of(record: Record) -> str:
+        word = normalize_word(fields.read_or_none(record, "f"))
+        return fields.operations.get(word, word)
+
+    if not fields.has_events or not fields.timed:
+        return [_Operation(f_of(record), record, record) for record in fields.source.records]
+    found: list[_Operation] = []
+    pending: dict[str, int] = {}
+    for record in islice(fields.source.records, SAMPLE_RECORDS):
+        process = str(fields.read_or_none(record, "process"))
+        if fields.event_type(record) == "invoke":
+            pending[process] = len(found)
+            found.append(_Operation(f_of(record), record, record))
+        elif process in pending:
+            at = pending.pop(process)
+            found[at] = found[at]._replace(last=record)
+    return found
+
+
+def _scalars_in(value: Any) -> Iterator[str]:
+    """Yield the scalars in a value as strings. For a transaction, only the values of its steps
+    count.
+    """
+    if type(value) is list:
+        for part in [step[-1] for step in value] if is_transaction(value) else value:
+            yield from _scalars_in(part)
+    elif value is not None:
+        yield str(value)
+
+
+class _IgnoredField:
+    """An ignored field. Each `fits_` method says whether it could have that role; `named` is
+    whether its name suggests the role.
+
+    Attributes:
+        values: For each operation, the value of the field in its last record that has one.
+    """
+
+    def __init__(self, fields: FieldMap, operations: Sequence[_Operation], name: str) -> None:
+        self._fields, self._operations, self._name = fields, operations, name
+        self._roles = fields.roles
+        self._firsts = [self._value(op.first) for op in operations]
+        lasts = (self._value(op.last) for op in operations)
+        self.values = [a if b is None else b for a, b in zip(self._firsts, lasts, strict=True)]
+        self.distinct = {normalize_word(value) for value in self.values if value is not None}
+
+    def _value(self, record: Record) -> Any:
+        try:
+            return self._fields.value(record, self._name)
+        except ValueError:
+            return None
+
+    def _values_of_role(self, role: str) -> list[Hashable]:
+        return [str(self._fields.read_or_none(op.first, role)) for op in self._operations]
+
+    def _read_result(self, op: _Operation) -> Any:
+        """Return what a completed read returned according to the fields that are in use."""
+        result = self._fields.read_or_none(op.last, "result")
+        return self._fields.read_or_none(op.last, "value") if result is None else result
+
+    def _written_values(self, op: _Operation) -> set[str]:
+        value = self._fields.read_or_none(op.first, "value")
+        if is_transaction(value):
+            return set(_scalars_in([step for step in value if step[0] not in field_names.READS]))
+        return set(_scalars_in(value)) if op.f in WRITE_OPERATIONS else set()
+
+    @property
+    def _is_label(self) -> bool:
+        """Whether the field could group operations: every operation has a scalar in it, and the
+        scalars are not all equal.
+        """
+        scalars = all(v is not None and type(v) not in (list, dict) for v in self._firsts)
+        return scalars and self._firsts == self.values and len(self.distinct) > 1
+
+    def fits_key(self, named: bool) -> bool:
+        if "transaction" in self._roles or "steps" in self._roles or len(self.distinct) < 2:
+            return False
+        if any(
+            is_transaction(self._fields.read_or_none(op.first, "value")) for op in self._operations
+        ):
+            return False
+        keys = list(zip(self._values_of_role("key"), map(normalize_word, self.values), strict=True))
+        if len(set(keys)) == len({key for key, _ in keys}):
+            return False  # the field divides no key further
+        if named:
+            return True
+        if "key" in self._roles or not self._is_label or len(set(keys)) == len(keys) > 2:
+            return False
+        pairs = list(zip(keys, self._operations, strict=True))
+        written = {(key, atom) for key, op in pairs for atom in self._written_values(op)}
+        anywhere = {atom for _, atom in written}
+        agrees = [
+            (key, atom) in written
+            for key, op in pairs
+            if op.f not in WRITE_OPERATIONS
+            for atom in _scalars_in(self._read_result(op))
+            if atom in anywhere
+        ]
+        return sum(agrees) >= MIN_KEY_AGREEMENT * len(agrees)
+
+    def fits_result(self, named: bool) -> bool:
+        written = {atom for op in self._operations for atom in self._written_values(op)}
+        reads = [
+            (op, value, self._read_result(op))
+            for op, value in zip(self._operations, self.values, strict=True)
+            if op.f not in WRITE_OPERATIONS and (op.first is not op.last or not self._fields.timed
+                                        or not self._fields.has_events)
+        ]  # fmt: skip
+        answered = {op.f for op, _, seen in reads if next(_scalars_in(seen), None) is not None}
+        candidates = [
+            value
+            for op, value, seen in reads
+            if value is not None and value != seen and (named or op.f not in answered)
+        ]
+        if named and candidates and not answered:
+            return True
+        return any(not written.isdisjoint(_scalars_in(value)) for value in candidates)
+
+    def fits_status(self, named: bool) -> bool:
+        is_boolean = self.distinct <= field_names.BOOLEANS.keys() | {"0", "1"}
+        if self._fields.has_events or "status" in self._roles:
+            # The outcome is stated already, so only a field named like a status can overrule it.
+            words = {normalize_word(value) for value in self._values_in_ok_operations()} - {""}
+            doubtful = {w for w in words if field_names.OUTCOMES.get(w) != "ok" and w[:2] != "20"}
+            varies = len(set(map(normalize_word, self._values_in_ok_operations()))) > 1
+            return named and bool(doubtful) and (varies or doubtful <= field_names.OUTCOMES.keys())
+        if self.distinct <= field_names.OUTCOMES.keys():
+            return True
+        if field_names.suggested_role(self._name) == "error":
+            return False
+        varies = len(self.distinct) > 1 or None in self.values
+        return varies and (named or (is_boolean and self.distinct.isdisjoint("01")))
+
+    def _values_in_ok_operations(self) -> list[Any]:
+        """Return the values of the field for the operations that the file says are ok."""
+        fields = self._fields
+
+        def is_ok(record: Record) -> bool:
+            if fields.has_events:
+                return fields.event_type(record) in ("ok", *field_names.COMPLETIONS)
+            return (
+                field_names.OUTCOMES.get(
+                    normalize_word(fields.read_or_none(record, "status")), "ok"
+                )
+                == "ok"
+            )
+
+        return [v for op, v in zip(self._operations, self.values, strict=True) if is_ok(op.last)]
+
+    def fits_error(self, named: bool) -> bool:
+        if named:
+            return any(self._values_in_ok_operations())
+        if self._fields.has_events or "status" in self._roles or "error" in self._roles:
+            return False
+        if self._name.lower().removesuffix("s") in field_names.FREE_TEXT:
+            return any(map(field_names.ERROR_TEXT.search, self.distinct))
+        are_texts = all(type(value) is str for value in self.values if value)
+        is_sparse = any(self.values) and not all(self.values)
+        return is_sparse and (are_texts or self.distinct <= field_names.BOOLEANS.keys())
+
+    def fits_type(self, named: bool) -> bool:
+        return not self._fields.has_events and not self.distinct.isdisjoint(field_names.INVOCATIONS)
+
+    def fits_process(self, named: bool) -> bool:
+        repeats = len(self.distinct) < len(self.values)
+        is_constant = len(self.distinct) == 1 and None not in self.values
+        if self._fields.has_events:  # all events are in one process by default
+            return "process" not in self._roles and self._is_label
+        return "process" not in self._roles and repeats and (self._is_label or is_constant)
+
+    def fits_transaction(self, named: bool) -> bool:
+        if "transaction" in self._roles or self._fields.has_events or "key" not in self._roles:
+            return False
+        if len(self.distinct) == len(self.values) or None in self.values:
+            return False
+        if any(op.f not in field_names.STEPS for op in self._operations):
+            return False
+        # The steps of a transaction are consecutive within their process.
+        steps = sorted(zip(self._values_of_role("process"), map(str, self.values), strict=True),
+                       key=lambda step: str(step[0]))  # fmt: skip
+        groups = [step for step, _ in groupby(steps)]
+        return len(groups) == len(set(groups)) < len(steps) and len(self.distinct) > 1
+
+    def fits_time(self, named: bool) -> bool:
+        if "time" in self._roles or "start" in self._roles:
+            return False
+        records = self._fields.source.records[:SAMPLE_RECORDS]
+        times = [parse_timestamp(self._value(record)) for record in records]
+        known = [time for time in times if time is not None]
+        if len(known) < len(times) or all(a <= b for a, b in pairwise(known)):
+            return False
+        if all(a >= b for a, b in pairwise(known)):
+            return len(set(known)) > len(known) // 2
+        last: dict[str, float] = {}
+        for record, time in zip(records, known, strict=True):
+            process = str(self._fields.read_or_none(record, "process"))
+            if time < last.get(process, time):
+                return False
+            last[process] = time
+        return len(set(known)) > len(known) // 2  # a label repeats on every completion
+
+
+_TESTS: Final[dict[str, Callable[[_IgnoredField, bool], bool]]] = {
+    "key": _IgnoredField.fits_key,
+    "result": _IgnoredField.fits_result,
+    "status": _IgnoredField.fits_status,
+    "error": _IgnoredField.fits_error,
+    "type": _IgnoredField.fits_type,
+    "process": _IgnoredField.fits_process,
+    "transaction": _IgnoredField.fits_transaction,
+    "time": _IgnoredField.fits_time,
+}

@@ -1,0 +1,269 @@
+"""Histories whose operations are decoded on demand.
+
+The native core scans the file and builds columns or transactions directly. Only the operations that
+a verdict shows become Python objects. Unusual or invalid files fall back to the Python reader of
+their format.
+"""
+
+from __future__ import annotations
+
+import errno
+import mmap
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Final, NamedTuple, overload
+
+import msgspec
+from typing_extensions import Buffer
+
+from harness.errors import HistoryError
+from harness.formats import field_names, transactions
+from harness.formats.events import SORTED
+from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
+from harness.formats.history_builder import nil_reads_note
+from harness.formats.layout import FieldOptions, Layout, RecordSource
+from harness.formats.records import describe
+from harness.formats.text import check_line_lengths
+from harness.history import NEMESIS, Op
+from harness.history.columns import Columns, freeze
+from harness.history.compressed import read_decompressed, strip_compression_suffix
+from harness.history.operations import Pair
+from harness.history.strict_bool import with_strict_bools
+from harness.inputs.files import BYTE_ORDER_MARKS
+from harness.native import _core
+
+_NUMBERS: Final = {"call": "q", "ret": "q"}  # Array type codes; all other columns use `i`.
+_FIELDS: Final = ("time", "type", "process", "f", "value", "error")
+_any = msgspec.json.Decoder()
+
+
+class Dialect(NamedTuple):
+    """The syntax that the native scanner expects.
+
+    Attributes:
+        own: The harness wrote the history.
+        edn: The history is in EDN rather than JSON.
+        sessions: The history lists transactions by session, in Plume's format.
+    """
+
+    own: bool = False
+    edn: bool = False
+    sessions: bool = False
+
+
+class LazyHistory(Sequence[Pair], ABC):
+    """Client operations in order of invocation, decoded on access.
+
+    Attributes:
+        names: The distinct operation names.
+        is_keyed: Whether every value could be a [key, value] pair.
+    """
+
+    names: Collection[str]
+    is_keyed: bool
+
+    @overload
+    def __getitem__(self, at: int) -> Pair: ...
+    @overload
+    def __getitem__(self, at: slice) -> Sequence[Pair]: ...
+    def __getitem__(self, at: int | slice) -> Pair | Sequence[Pair]:
+        if isinstance(at, slice):
+            return [self.pair(i) for i in range(*at.indices(len(self)))]
+        return self.pair(at)
+
+    @abstractmethod
+    def layout(self, path: Path) -> Layout | None:
+        """Return how the file was interpreted, or None if its fields require the Python reader."""
+
+    @abstractmethod
+    def pair(self, at: int) -> Pair:
+        """Return an operation."""
+
+    @abstractmethod
+    def has_transactions(self, *, grouped: bool) -> bool:
+        """Return whether an operation is a list of steps. `grouped`: values are [group, steps]."""
+
+    @abstractmethod
+    def transactions(
+        self, *, grouped: bool, timed: bool, initial: Any
+    ) -> _core.Transactions | None:
+        """Return the transactions, see `isolation.checker.Levels`; None if a value is unusual."""
+
+
+class LazySessionHistory(LazyHistory):
+    """Transactions by session."""
+
+    names = ("txn",)
+    is_keyed = False
+
+    def __init__(self, data: Buffer) -> None:
+        self._data = data
+        self._sessions = _core.Sessions(data)
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def layout(self, path: Path) -> Layout:
+        return Layout(timed=False)
+
+    def pair(self, at: int) -> Pair:
+        return transactions.parse_plume_transaction(
+            *self._sessions.lines(at), 2 * at, self._keys_written_zero.__contains__
+        )
+
+    @cached_property
+    def _keys_written_zero(self) -> Collection[str]:
+        """The keys to which zero is written."""
+        return {key.decode() for key in re.findall(rb"w\(([^,]*),0,", self._data)}
+
+    def has_transactions(self, *, grouped: bool) -> bool:
+        return True
+
+    def transactions(
+        self, *, grouped: bool, timed: bool, initial: Any
+    ) -> _core.Transactions | None:
+        return None if initial is not None else self._sessions.transactions()
+
+
+class LazyEventHistory(LazyHistory):
+    """A history with one line for each invocation and one for each completion."""
+
+    def __init__(self, text: _core.Text, *, own: bool) -> None:
+        self.text = text
+        self.names = text.names
+        self._fields = None if own else _FIELDS
+
+    def __len__(self) -> int:
+        return len(self.text)
+
+    def layout(self, path: Path) -> Layout | None:
+        found = self.text.fields
+        others = [name for name in found if name not in (*JEPSEN_FIELDS, JEPSEN_EXCEPTION)]
+        others = [name for name in others if not field_names.is_metadata(name)]
+        if not self or (others and self._fields is None):
+            return None
+        if any(field_names.recognize(name) or field_names.suggested_role(name) for name in others):
+            return None
+        events: dict[int, bytes] = {}
+        for at in range(min(len(self), SAMPLE_RECORDS // 2 if others else 1)):
+            call, ret, invoked, ended = self.text.operation(at)
+            events |= {call: invoked} if ended is None else {call: invoked, ret: ended}
+        records = [_any.decode(events[at]) for at in sorted(events)]
+        layout = Layout(notes=[f"{path}: {SORTED}"] if self.text.is_sorted else [])
+        layout.notes += nil_reads_note(path, self.text.nil_reads)
+        describe(
+            FieldMap(RecordSource(path, records, [], found, with_strict_bools), FieldOptions()),
+            layout,
+        )
+        return layout
+
+    @cached_property
+    def is_keyed(self) -> bool:  # type: ignore[override]
+        return self.text.is_keyed
+
+    def has_transactions(self, *, grouped: bool) -> bool:
+        return self.text.has_transactions(grouped)
+
+    def pair(self, at: int) -> Pair:
+        call, ret, invoked, ended = self.text.operation(at)
+        return Pair(self._op(invoked, call), None if ended is None else self._op(ended, ret))
+
+    def _op(self, event: bytes, index: int) -> Op:
+        fields = _any.decode(event)
+        # Other tools may use the names of our additional fields with another meaning.
+        if self._fields is not None:
+            fields = {name: fields[name] for name in self._fields if name in fields}
+            if fields.get("error") is not None:
+                fields["error"] = str(fields["error"])
+        fields["index"] = index
+        if not self.text.is_timed or "time" not in fields:
+            fields["time"] = 0 if self.text.is_timed else index
+        op = msgspec.convert(fields, Op)
+        if op.process != NEMESIS:
+            op.value = with_strict_bools(op.value)
+        return op
+
+    @property
+    def by_index(self) -> Mapping[int, Pair]:
+        """The pairs by the index of their invocation."""
+        return _PairsByIndex(self)
+
+    def transactions(
+        self, *, grouped: bool, timed: bool, initial: Any
+    ) -> _core.Transactions | None:
+        text = "" if initial is None else msgspec.json.encode(initial).decode()
+        try:
+            return self.text.transactions(grouped, timed, text)
+        except _core.Unusual:
+            return None
+
+    def columns(self, *, keyed: bool, primary: bool) -> Columns | None:
+        """Build the same columns as `harness.history.columns.columns_of`. Return None if the native
+        scanner does not support a value.
+        """
+        try:
+            found = self.text.columns(keyed, primary)
+            columns = Columns(names=found["names"], keys=_decode_values(*found["keys"])[1:])
+            columns.values = _decode_values(*found["values"])
+        except (_core.Unusual, msgspec.DecodeError):
+            return None
+        for name in ("call", "ret", "key", "f", "shape", "a", "b", "c"):
+            getattr(columns, name).frombytes(found.pop(name))
+        return columns
+
+
+class _PairsByIndex(Mapping[int, Pair]):
+    def __init__(self, scanned: LazyEventHistory) -> None:
+        self._scanned = scanned
+
+    def __getitem__(self, index: int) -> Pair:
+        at = self._scanned.text.at(index)
+        if at < 0:
+            raise KeyError(index)
+        return self._scanned[at]
+
+    def __iter__(self) -> Iterator[int]:
+        return (pair.invoke.index for pair in self._scanned)
+
+    def __len__(self) -> int:
+        return len(self._scanned)
+
+
+def _decode_values(numbers: list[Any], others: Sequence[tuple[int, str]]) -> list[Any]:
+    numbers[0] = None
+    for at, text in others:
+        numbers[at] = freeze(with_strict_bools(_any.decode(text)))
+    return numbers
+
+
+def scan(path: Path, dialect: Dialect, *, drops_nil: bool, keyed: bool) -> LazyHistory | None:
+    """Scan a history file with the native parser. Return None if it needs the Python reader.
+
+    Raises `HistoryError` if the file is unreadable or has an oversized line.
+    """
+    data, mapped = _map_or_read(path)
+    check_line_lengths(path, data)
+    try:
+        if dialect.sessions:
+            return LazySessionHistory(data)
+        text = _core.Text(data, dialect.own, dialect.edn, drops_nil, keyed, mapped)
+    except _core.Unusual:
+        return None
+    return LazyEventHistory(text, own=dialect.own)
+
+
+def _map_or_read(path: Path) -> tuple[Any, bool]:
+    """Return the content of a file, and whether it is mapped into memory."""
+    if strip_compression_suffix(path) == path and path.is_file():
+        try:
+            with path.open("rb") as file:
+                if path.stat().st_size and not file.read(4).startswith(BYTE_ORDER_MARKS):
+                    return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ), True
+        except OSError as e:
+            if e.errno == errno.ENOMEM:
+                raise MemoryError from e
+            raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
+    return read_decompressed(path), False

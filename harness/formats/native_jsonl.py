@@ -1,0 +1,81 @@
+"""Reads the harness's native history format, and distinguishes it from other JSON Lines files."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import msgspec
+
+from harness.errors import HistoryError
+from harness.formats.completions import WRITE_OPERATIONS, fill_from_completion
+from harness.formats.fields import FieldMap
+from harness.formats.history_builder import distinguish_booleans
+from harness.formats.jepsen import json_source
+from harness.formats.layout import Layout, ParsedHistory, ReaderOptions, RecordSource
+from harness.formats.records import describe, read_records
+from harness.formats.text import head
+from harness.history import History, Op, read_history
+
+_op = msgspec.json.Decoder(Op)
+_fields = msgspec.json.Decoder(dict[str, msgspec.Raw])
+
+
+def is_in_run(path: Path) -> bool:
+    """Return whether a file is in the folder of a run of the harness."""
+    return (path.parent / "test.json").exists()
+
+
+def is_foreign_json(text: str) -> bool:
+    """Return whether a text begins with JSON that is not an event of the harness."""
+    first = text.lstrip().split("\n", 1)[0]
+    try:
+        _op.decode(first)
+    except (msgspec.DecodeError, RecursionError):
+        return re.match(r'#|//|\[|\{\s*("|$)', first) is not None
+    return False
+
+
+def read_native_jsonl(path: Path, how: ReaderOptions) -> ParsedHistory:
+    """Read a history of the harness, or JSON Lines of another tool. Raises `HistoryError`."""
+    text = head(path)
+    if is_in_run(path) or not (text.lstrip().startswith("{") or is_foreign_json(text)):
+        history, warnings = read_history(path)
+        distinguish_booleans(history)
+        return ParsedHistory(history, Layout(warnings=warnings))
+    if not is_foreign_json(text):
+        # Another tool may write the same fields. Then any other field, or order, must be examined.
+        parsed = _read_if_only_native_fields(path, how)
+        if parsed is not None:
+            return parsed
+        how = how._replace(nil_is_a_value=True)
+    return read_records([json_source(path)], how)
+
+
+def _read_if_only_native_fields(path: Path, how: ReaderOptions) -> ParsedHistory | None:
+    names: dict[str, object] = {}
+
+    def decode(line: bytes) -> Op:
+        names.update(_fields.decode(line))
+        return _op.decode(line)
+
+    try:
+        history, warnings = read_history(path, decode)
+        if not names.keys() <= set(Op.__struct_fields__) or _lacks_values(history):
+            return None
+    except HistoryError:
+        return None
+    distinguish_booleans(history)
+    layout = Layout(warnings=warnings)
+    describe(FieldMap(RecordSource(path, [], [], list(names)), how.options), layout)
+    return ParsedHistory(history, layout)
+
+
+def _lacks_values(history: History) -> bool:
+    """Return whether the invocation of an indeterminate operation lacks its value."""
+    return any(
+        (pair.value is None and pair.invoke.f in WRITE_OPERATIONS)
+        or fill_from_completion(pair.value, pair.completed_value) != pair.value
+        for pair in history.pairs()
+        if pair.type == "info" and pair.invoke.f != "read"
+    )

@@ -1,0 +1,15 @@
+"""Distinguishes real timestamps in a history from placeholders."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from harness.history.operations import Op
+
+_MIN_REAL_TIME_NS: Final = 100_000  # below any real run, above made-up times such as 10, 20
+
+
+def has_real_timestamps(operations: Iterable[Op]) -> bool:
+    """Return whether the times come from a clock. If not, only the order is meaningful."""
+    return any(op.time >= _MIN_REAL_TIME_NS and op.time != op.index for op in operations)

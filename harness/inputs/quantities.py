@@ -1,0 +1,82 @@
+"""Parses durations, sizes, numbers and lists, in the same way for every option.
+
+A duration is `30s`, `500ms`, `2m`, `1.5h` or `1m30s`, with the units of Go and systemd. Each option
+defines the unit of a plain number, usually seconds.
+"""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+
+from harness.errors import UsageError
+
+UNITS = {
+    **dict.fromkeys(("us", "µs", "μs"), Decimal("1e-6")),
+    **dict.fromkeys(("ms", "msec"), Decimal("1e-3")),
+    **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), Decimal(1)),
+    **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), Decimal(60)),
+    **dict.fromkeys(("h", "hr", "hour", "hours"), Decimal(3600)),
+    **dict.fromkeys(("d", "day", "days"), Decimal(86400)),
+}
+THOUSANDS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9}
+SIZES = {"": 1, "k": 10**3, "ki": 2**10, "m": 10**6, "mi": 2**20}
+_NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:e[+-]?\d{1,3})?)"
+_BARE = re.compile(_NUMBER, re.ASCII)
+_TIMES = re.compile(rf"(?:{_NUMBER}\s*([a-zµμ]+)\s*)+", re.ASCII)
+_TIME = re.compile(rf"{_NUMBER}\s*([a-zµμ]+)", re.ASCII)
+_COUNT = re.compile(rf"{_NUMBER}\s*([kmg]?)(?:/s)?", re.ASCII)
+_SIZE = re.compile(rf"{_NUMBER}\s*((?:[km]i?)?)b?", re.ASCII)
+
+
+def parse_duration_s(text: str | float, what: str, *, bare: str = "s") -> float:
+    """Parse a duration into seconds. Raises `UsageError`.
+
+    Args:
+        what: The option's name, for error messages.
+        bare: The unit to assume for a plain number.
+    """
+    if isinstance(text, int | float):
+        return float(Decimal(text) * UNITS[bare])
+    typed = text.strip().lower()
+    if _BARE.fullmatch(typed):
+        return float(Decimal(typed) * UNITS[bare])
+    parts = _TIME.findall(typed) if _TIMES.fullmatch(typed) else []
+    if not parts or any(unit not in UNITS for _, unit in parts):
+        raise UsageError(f"{what} {text}: expected a duration such as 30s, 500ms, 2m or 1.5h")
+    return float(sum(Decimal(number) * UNITS[unit] for number, unit in parts))
+
+
+def parse_quantity(text: str | float, what: str) -> float:
+    """Return a number, which may be written as `20k` or `1.5M`. Raises `UsageError`."""
+    if isinstance(text, int | float):
+        return text
+    typed = text.strip().lower().replace("_", "")
+    if _BARE.fullmatch(typed):
+        return float(typed)
+    found = _COUNT.fullmatch(typed)
+    if found is None:
+        raise UsageError(f"{what} {text}: expected a number such as 500 or 20k")
+    return float(Decimal(found[1]) * THOUSANDS[found[2]])
+
+
+def parse_whole_number(text: str | int, what: str) -> int:
+    """Return a whole number, which may be written as `100k`. Raises `UsageError`."""
+    found = parse_quantity(text, what)
+    if found != int(found):
+        raise UsageError(f"{what} {text}: expected a whole number such as 500 or 20k")
+    return int(found)
+
+
+def parse_byte_size(text: str | int, what: str) -> int:
+    """Return the bytes in a size such as `100`, `10kB` or `64KiB`. Raises `UsageError`."""
+    found = _SIZE.fullmatch(str(text).strip().lower())
+    many = Decimal(found[1]) * SIZES[found[2]] if found is not None else Decimal("0.5")
+    if many != int(many):
+        raise UsageError(f"{what} {text}: expected a size such as 100, 10kB or 1MB")
+    return int(many)
+
+
+def split_list(text: str) -> list[str]:
+    """Return the items of a list: commas, semicolons and blanks separate them."""
+    return [item for item in re.split(r"[\s,;]+", text) if item]

@@ -1,0 +1,140 @@
+"""A partition that a failpoint triggers.
+
+Some windows last one round trip and open once per run: for example, a primary has announced a
+planned failover and has no reply yet. A fault that starts by the clock rarely hits such a window.
+Server code marks its rare steps as failpoints (`harness.points`), and in a simulation the nemesis
+is notified at once. The more often a failpoint has been reached, the less likely it is chosen, so
+that frequent ones do not use up the faults. This follows CrashTuner (Lu et al., SOSP 2019), which
+crashes nodes where they access cluster state.
+
+The fault is a partition because partitions compose: a kill or a pause would interfere with another
+fault that is restarting the same process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from collections.abc import Mapping
+from typing import Any, Literal
+
+from harness.db import Database
+from harness.environments.protocol import CanWatchPoints
+from harness.history.sentences import FaultSentence
+from harness.nemesis.availability import environment_can, target_feature
+from harness.nemesis.compound import (
+    MIN_DEAF_MS,
+    TURN,
+    CompoundFaultState,
+    links_around_victim,
+    links_from_victim,
+    links_to_victim,
+)
+from harness.nemesis.definition import Definition, Parameter, integer, one_of
+from harness.nemesis.partition import Partition, prepare_partition
+from harness.nemesis.protocol import Arguments, Effect, Injected, Layer, Skipped, Traits
+from harness.nemesis.system import System
+
+LINKS = {"both": links_around_victim, "in": links_to_victim, "out": links_from_victim}
+
+
+class Ambush(Definition):
+    """Partition a process from its peers just as it takes a rare step, such as a planned failover.
+    Clients can still reach the process."""
+
+    name = "ambush"
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)
+    tags = frozenset({"lasting", "deferred"})
+    requires = (
+        environment_can(CanWatchPoints, "observe failpoints in servers"),
+        target_feature("marks_points", "failpoints", "has no failpoints in its code"),
+    )
+    parameters = {
+        "way": Parameter(
+            Literal["both", "in", "out", "turn"],
+            "the links to block: `in`, `out`, `both`, or `turn` as in `partition-turn`",
+            one_of(*LINKS, "turn"),
+        ),
+        "after_ms": Parameter(
+            integer(0, 10_000),
+            "the time from the failpoint to the partition; 0 to 50 ms",
+            one_of(0, 0, 2, 10, 50),
+        ),
+        "seed": Parameter(
+            int, "the seed for choosing a failpoint", lambda chance, _: chance.rng.getrandbits(30)
+        ),
+    }
+    records = ("way",)
+    measures = ("struck", *Partition.measures)
+    effective_if = "a failpoint triggered it, and the blocked links held bytes"
+    sentence, detail = "{links} were blocked", "just as {point}"
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
+        """Describe the partition. If a failpoint triggered it, `did` includes the node and the
+        failpoint, which `Events.faults` copies from the effect.
+        """
+        if "node" not in did:
+            return FaultSentence("a partition was set to start at a failpoint")
+        return super().describe(did)
+
+    async def inject(
+        self, system: System[CanWatchPoints, Database], arguments: Arguments
+    ) -> ArmedPartition:
+        return ArmedPartition(system, arguments)
+
+
+class ArmedPartition:
+    """A partition that waits for a failpoint, and is triggered at most once."""
+
+    def __init__(self, system: System[CanWatchPoints, Database], arguments: Arguments) -> None:
+        self.did: dict[str, Any] = {"way": arguments["way"]}
+        self._system = system
+        self._arguments = arguments
+        self._rng = random.Random(arguments["seed"])
+        self._cut: Injected | None = None
+        self._is_turning = False
+        self._struck: dict[str, Any] = {}
+        self._task = asyncio.create_task(self._wait_for_failpoint())
+
+    def _should_trigger(self, before: int) -> bool:
+        """Return whether to trigger at a failpoint that was reached `before` times. The probability
+        is 1/2 at first, and falls with the square of that number."""
+        return self._rng.randrange(8 + before * before) < 4
+
+    async def _wait_for_failpoint(self) -> None:
+        system = self._system
+        began = system.env.now()
+        while self._cut is None:
+            process, point = await system.env.next_point(self._should_trigger)
+            if self._arguments["after_ms"]:
+                await asyncio.sleep(self._arguments["after_ms"] / 1000)
+            after_ms = (system.env.now() - began) // 10**6
+            self._struck = {"struck": {"node": process, "point": point, "after_ms": after_ms}}
+            with contextlib.suppress(Skipped):  # beyond the target's fault tolerance
+                await self._partition_process(process)
+
+    async def _partition_process(self, process: str) -> None:
+        system, way = self._system, self._arguments["way"]
+        peers = [each for each in system.env.processes if each != process]
+        run = CompoundFaultState(system, {"node": process, "peers": peers, "deaf_ms": MIN_DEAF_MS})
+        if way == "turn":
+            self._is_turning = True
+            try:
+                self._cut = await run.run(TURN)
+            finally:
+                self._is_turning = False
+            return
+        # Assigned before it is applied, so that healing can cancel this task at any time.
+        self._cut = await prepare_partition(system, LINKS[way](run), {})
+        await system.network.apply(system.grudge())
+
+    async def heal(self) -> Effect:
+        if self._is_turning:  # links are cut already
+            await asyncio.wait([self._task], timeout=2 * MIN_DEAF_MS / 1000)
+        self._task.cancel()
+        if self._cut is None:
+            return Effect(False, {"struck": None})
+        held = await self._cut.heal()
+        return Effect(held.effective, {**self._struck, **held.measured})

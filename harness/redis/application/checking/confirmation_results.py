@@ -1,0 +1,81 @@
+"""Adds the stored results of confirmation replays to verdicts, so checking needs no server.
+
+A confirmation replay sends a counterexample's commands to a fault-free server, to distinguish a
+real violation from a defect in the model.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from msgspec.structs import replace
+
+from harness.checkers.verdict import UNKNOWN, Checker, Verdict
+from harness.history.application_events import Replayed
+from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
+from harness.redis.application.checking.formatting import describe_command, describe_reply
+from harness.redis.application.checking.operations import AppOperation
+
+
+def model_defects(recorded: Recorded) -> list[int]:
+    """Return the indexes of the operations at which a replay showed the model to be wrong."""
+    replies = (reply for event in recorded.events.of(Replayed) for reply in event.what.replies)
+    return sorted({reply.index for reply in replies if reply.outcome == "model-defect"})
+
+
+def without_model_defects(operations: list[AppOperation], recorded: Recorded) -> list[AppOperation]:
+    """Return the operations, with each model defect replaced by an unknown effect on its keys.
+
+    Violations on other keys, and on these keys once their values are known again, are still found.
+    """
+    defects = set(model_defects(recorded))
+    if not defects:
+        return operations
+    return [_unknown_effect(op) if op.call in defects else op for op in operations]
+
+
+def _unknown_effect(op: AppOperation) -> AppOperation:
+    keys = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
+    return replace(op, f="other", value=(op.value[0], keys, *op.value[2:]))
+
+
+class WithConfirmation:
+    """A check whose verdict includes the result of the replay."""
+
+    def __init__(self, checker: Checker) -> None:
+        self._checker = checker
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        verdict = self._checker.check(recorded)
+        defects = model_defects(recorded)
+        if defects:
+            verdict = replace(verdict, evidence={**verdict.evidence, "model_defects": defects})
+        if verdict.valid is False:
+            outcome, text = _confirmation(recorded)
+            evidence = {**verdict.evidence, "confirmation": outcome}
+            return replace(verdict, why=f"{verdict.why}; {text}", evidence=evidence)
+        if not defects:
+            return verdict
+        first = recorded.by_index[defects[0]]
+        why = (
+            f"the harness's model of the server is wrong about "
+            f"{format_count(len(defects), 'reply', 'replies')}: {describe_command(first)} returned "
+            f"{describe_reply(first)}, which the model rejects, but a fault-free server of the "
+            "same binary returns it too"
+        )
+        return replace(verdict, valid=UNKNOWN, why=why)
+
+
+def _confirmation(recorded: Recorded) -> tuple[str, str]:
+    """Return the outcome of the last replay, and a clause that describes it."""
+    events = recorded.events.of(Replayed)
+    last = events[-1].what if events else Replayed(skipped="the history contains no replay")
+    outcomes = Counter(reply.outcome for reply in last.replies)
+    if confirmed := outcomes["confirmed"]:
+        many = format_count(confirmed, "counterexample")
+        return "confirmed", f"a replay on a fault-free server confirmed {many} of this run"
+    if last.skipped is not None and not last.operations:
+        return "skipped", f"confirmation on a fault-free server was skipped: {last.skipped}"
+    detail = "" if last.skipped is None else f" ({last.skipped})"
+    return "inconclusive", f"a replay on a fault-free server was inconclusive{detail}"

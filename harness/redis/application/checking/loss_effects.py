@@ -1,0 +1,227 @@
+"""Finds the lost writes that matter to the application, and how their loss changed each key.
+
+A lost write is harmless if its effect would have vanished anyway: an element that was pushed and
+then popped, a field that was overwritten, or a key that expired. To exclude such writes, the lost
+operations are re-executed while tracking which writes determine each field, element, value and TTL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from harness.checkers.durability.loss_groups import Change, Effect
+from harness.redis.application.checking.formatting import is_error
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import AppOperation
+
+# `ServerModel.differences` identifies each changed part of a key by a tag such as these, or by a
+# tuple that begins with the tag.
+TTL_PART: Final = "deadline"
+GROUP_PART: Final = "group"
+PENDING_PART: Final = "pending"
+# Commands that add to a part's value, so that earlier writes matter too. Commands that change bytes
+# or bits within a value are not among them: they may replace exactly what an earlier write set.
+ACCUMULATING_COMMANDS: Final = frozenset(
+    {"APPEND", "DECR", "DECRBY", "HINCRBY", "HINCRBYFLOAT", "INCR", "INCRBY", "INCRBYFLOAT",
+     "ZINCRBY"}
+)  # fmt: skip
+
+
+class KeyLoss(NamedTuple):
+    """How a key differs without the lost writes. Times are Unix milliseconds.
+
+    Attributes:
+        expected_until: When the key would have expired with the writes; 0 if they deleted it.
+        actual_until: When it expires without them; 0 if it is absent.
+        change: What differs while the key exists either way.
+    """
+
+    expected_until: int
+    actual_until: int
+    change: Change
+
+    def effect_at(self, time_ms: int) -> Effect | None:
+        """Return how the loss appears to a read at `time_ms`; None if the key is absent by then
+        both with and without the lost writes.
+        """
+        expected, actual = time_ms < self.expected_until, time_ms < self.actual_until
+        if expected and actual:
+            return self.change
+        return "missing" if expected else "came-back" if actual else None
+
+
+class LostWrite(NamedTuple):
+    """An acknowledged write that was lost.
+
+    Attributes:
+        revealed_by: The first operation that shows the loss.
+        losses: The keys that still differed then; empty if the write's effect is not known.
+    """
+
+    write: AppOperation
+    shown: AppOperation
+    losses: Mapping[bytes, KeyLoss] = {}
+
+    @property
+    def keys(self) -> Iterable[bytes]:
+        """The keys that the loss affects. A flush names no keys, so the revealing read's keys are
+        used instead.
+        """
+        return self.losses or self.write.keys or self.shown.keys
+
+
+def visible_losses(losses: Mapping[bytes, KeyLoss], op: AppOperation) -> dict[bytes, KeyLoss]:
+    """Return the losses that were still observable when `op` completed, omitting keys that would
+    have expired regardless.
+    """
+    return {key: loss for key, loss in losses.items() if loss.effect_at(op.value[3]) is not None}
+
+
+class _KeyPart:
+    """A field, member, element, value or TTL of a key.
+
+    Attributes:
+        writes: The writes because of which it differs from its value before the lost operations.
+    """
+
+    def __init__(self, before: Any) -> None:
+        self.writes: list[AppOperation] = []
+        # The original value. For a list element, this is instead the net change in its number of
+        # occurrences.
+        self._before = before
+
+    def change(self, op: AppOperation, difference: Any, *, adds: bool) -> None:
+        if type(difference) is int:
+            self._count(op, difference)
+        elif difference[1] == self._before:
+            self.writes = []
+        else:  # an undelivered write is not reported, so it must not hide the earlier writes
+            self.writes = [*self.writes, op] if adds or op.is_undelivered else [op]
+
+    def _count(self, op: AppOperation, delta: int) -> None:
+        before, self._before = self._before, self._before + delta
+        cancelled = min(abs(before), abs(delta)) if before * delta < 0 else 0
+        del self.writes[:cancelled]
+        self.writes += [op] * (abs(delta) - cancelled)
+
+
+class _KeyChanges:
+    """The changes that the lost operations made to a key."""
+
+    def __init__(self, model: ServerModel, keyspace: Keyspace, key: bytes, absent: Any) -> None:
+        """`absent`: the copy of a key that does not exist."""
+        self._model, self._keyspace, self._key, self._absent = model, keyspace, key, absent
+        self._first = self._current = keyspace.copy(key)
+        self._first_until = self._until = keyspace.lifetime(key)
+        self._last: AppOperation | None = None
+        self._parts: dict[Hashable, _KeyPart] = {}
+
+    def update(self, op: AppOperation) -> None:
+        """Note that the key has changed or expired during an operation."""
+        after = self._keyspace.copy(self._key)
+        expired = op.is_read or 0 < self._until <= op.value[2]
+        if expired and self._last is not None:
+            self._change(self._last, self._absent, adds=False)
+        if not op.is_read:
+            self._change(op, after, adds=_adds_to_value(self._model, op, self._key))
+            self._until = self._keyspace.lifetime(self._key)
+
+    def _change(self, op: AppOperation, after: Any, *, adds: bool) -> None:
+        differences = self._model.differences(self._current, after)
+        self._current = after
+        if differences is None:
+            self._parts.clear()
+        elif differences:
+            self._last = op
+        for name, difference in (differences or {}).items():
+            # None marks a pure reordering of a list; elements are tracked individually.
+            if name is None:
+                continue
+            if name not in self._parts:
+                self._parts[name] = _KeyPart(0 if type(difference) is int else difference[0])
+            self._parts[name].change(op, difference, adds=adds)
+
+    def writes(self) -> list[AppOperation]:
+        """Return the writes that still have an effect."""
+        found = [op for part in self._parts.values() for op in part.writes]
+        if not found and self._last and self._model.differences(self._first, self._current):
+            return [self._last]  # the same elements are in another order
+        return found
+
+    def loss(self) -> KeyLoss:
+        differences = self._model.differences(self._first, self._current) or {}
+        return KeyLoss(self._until, self._first_until, _classify_change(differences))
+
+
+def _classify_change(differences: Mapping[Hashable, Any]) -> Change:
+    """Classify the differences between a key without the lost writes and with them."""
+    kinds = {part[0] if isinstance(part, tuple) else part for part in differences}
+    if kinds == {TTL_PART}:
+        return "ttl-reverted"
+    if kinds == {PENDING_PART} and all(expected is None for _, expected in differences.values()):
+        return "pending-again"
+    if kinds and kinds <= {GROUP_PART, PENDING_PART}:
+        return "group-reverted"
+    return "reverted"
+
+
+def effective_lost_writes(
+    model: ServerModel,
+    keyspace: Keyspace,
+    execute: Callable[[AppOperation], object],
+    lost: Iterable[AppOperation],
+) -> list[tuple[AppOperation, dict[bytes, KeyLoss]]]:
+    """Return the acknowledged writes that still have an effect after all lost operations, each
+    with the keys that show it.
+
+    Args:
+        model: The model of the server.
+        keyspace: The state without the lost operations; afterwards the state with them.
+        execute: Executes an operation in the keyspace.
+        lost: The lost operations, in order of execution.
+    """
+    keys: dict[bytes, _KeyChanges] = {}
+    absent = model.keyspace().copy(b"")
+    for op in lost:
+        for key in keyspace.keys if op.whole else op.keys:
+            if key not in keys:
+                keys[key] = _KeyChanges(model, keyspace, key, absent)
+        keyspace.written.clear()
+        execute(op)
+        for key in keyspace.written:
+            if key in keys:
+                keys[key].update(op)
+    found: dict[AppOperation, dict[bytes, KeyLoss]] = {}
+    for key, changes in keys.items():
+        if writes := [op for op in changes.writes() if op.known]:
+            loss = changes.loss()
+            for op in writes:
+                found.setdefault(op, {})[key] = loss
+    return list(found.items())
+
+
+def overwrites(model: ServerModel, op: AppOperation, key: bytes) -> bool:
+    """Return whether an operation replaces a key regardless of its value."""
+    args, reply, *times = op.value
+    if op.whole:
+        return True
+    if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
+        return False
+    if op.known:
+        commands = zip(args[2], reply, strict=False) if op.f == "exec" else [(args, reply)]
+        if any(model.replaced_key(*each) == key for each in commands):
+            return True
+    keyspace = model.keyspace(op.keys)
+    keyspace.execute(op.f, (args, None, *times), False)
+    return key not in keyspace.unknown
+
+
+def _adds_to_value(model: ServerModel, op: AppOperation, key: bytes) -> bool:
+    """Return whether an operation adds to the value of a key."""
+    args = op.value[0]
+    commands: Sequence[Any] = args[2] if args[0] == "EXEC" else (args,)
+    return any(
+        str(each[0]).upper() in ACCUMULATING_COMMANDS and key in model.keys_of("write", each)
+        for each in commands
+    )

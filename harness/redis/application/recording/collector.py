@@ -1,0 +1,687 @@
+"""Collects the commands of all connections as operations, before their keys are grouped."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+from itertools import chain, count, pairwise
+from typing import Any, Final, NamedTuple
+
+import msgspec
+import redis.exceptions as rx
+from msgspec.structs import replace
+
+from harness.history.operations import NO_REPLY, OpType
+from harness.history.script_events import (
+    AMBIGUOUS_ERROR,
+    CALLING,
+    LIBRARIES_DATABASE,
+    LIBRARIES_KEY,
+    may_raise,
+)
+from harness.redis.application.recording import scripts
+from harness.redis.application.recording.keys import KeyRegistry
+from harness.redis.application.recording.listings import LISTING, SCAN, ScanTracker
+from harness.redis.application.recording.replies import (
+    ReplyConverter,
+    reply_shape_error,
+    to_resp2_shape,
+    wrong_result_count,
+)
+from harness.redis.application.recording.reply_matching import Exchange, Trace
+from harness.redis.application.recording.scripts import (
+    BY_TEXT,
+    FLUSHALL,
+    FUNCTION_CALLS,
+    SCRIPTS,
+    ScriptRegistry,
+)
+from harness.redis.application.recording.server import Server
+from harness.redis.application.recording.sessions import SentCommand, Session, Watch
+from harness.redis.application.recording.values import (
+    MAX_INLINE_VALUE_BYTES,
+    LongArgument,
+    commands_in,
+    reference_long_args,
+    to_history_arg,
+)
+from harness.redis.client import DEFINITE_CODES, Form, outcome_of
+from harness.redis.resp import Command, decode, error_text
+
+# Error codes that count as ordinary results: the server executed the command, and the model can
+# predict the error.
+_RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
+# Error codes that mean a refusal. A script may have produced any other code itself.
+_REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
+# Texts of errors with which a server refuses to execute a command that the model may know.
+_NOT_DONE: Final = ("ERR unknown command", "ERR Can't execute")
+# Errors with which a server rejects the arguments of a command before it changes anything.
+_BAD_ARGUMENTS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
+FLUSHES: Final = frozenset({b"FLUSHALL", b"FLUSHDB"})
+DATABASE_WIDE_COMMANDS: Final = FLUSHES | {b"SWAPDB"}  # affect all keys, as DEBUG POPULATE does
+# Commands that may write, but that a replica does not reject outright.
+WRITES_ALLOWED_ON_REPLICAS: Final = SCRIPTS | {b"PFCOUNT"}
+# Stands for all keys of a database, for scripts that declare no keys.
+ANY: Final = b"(any key)"
+NO_KEY: Final = b"(no key)"  # the key group of traced scripts that used no key
+DATABASES: Final = 16  # the Redis default
+_WRITING_CALLS: Final = frozenset(name for name in CALLING if not name.endswith("_RO"))
+KEY_MAX: Final = 1024  # maximum bytes of an argument that is considered a possible key
+# Commands that name no keys. The data model need not implement them.
+KEYLESS: Final = frozenset(
+    b"ACL ASKING AUTH BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG DBSIZE DEBUG ECHO FAILOVER "
+    b"FUNCTION HELLO INFO KEYS LASTSAVE LATENCY LOLWUT MEMORY MODULE MONITOR PFDEBUG "
+    b"PFSELFTEST PING PSUBSCRIBE PSYNC PUBLISH PUBSUB PUNSUBSCRIBE QUIT RANDOMKEY READONLY "
+    b"READWRITE REPLCONF REPLICAOF ROLE SAVE SCAN SCRIPT SELECT SENTINEL SHUTDOWN SLAVEOF SLOWLOG "
+    b"SPUBLISH SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC TIME UNSUBSCRIBE UNWATCH WAIT WAITAOF".split()
+)
+
+
+class RecordedOperation(msgspec.Struct, gc=False):
+    """A recorded operation.
+
+    Attributes:
+        f: The kind of operation. "other" means that the model cannot execute it.
+        words: The command name and arguments, as histories store them.
+        keys: The key numbers, see `KeyRegistry`.
+        called: When the command was sent, on the recorder's clock.
+        returned: When the reply arrived or, without a reply, when the connection ended.
+        at: The file offset, which orders operations with the same `called`.
+        reply: The reply, as histories store it.
+        by_replica: A replica served the operation. Only a possibility until `roles` has decided.
+        needs_primary: A replica would have refused the operation.
+        heard: The application received the complete reply.
+    """
+
+    f: str
+    words: tuple[Any, ...]
+    keys: tuple[int, ...]
+    writes: bool
+    called: int
+    returned: int
+    connection: int
+    node: str
+    at: int = 0
+    type: OpType = "ok"
+    reply: Any = None
+    error: str | None = None
+    by_replica: bool = False
+    needs_primary: bool = False
+    heard: bool = True
+
+
+class DatabaseWideOp(msgspec.Struct):
+    """An operation on all keys of `databases`, or of every database if that is None."""
+
+    done: RecordedOperation
+    databases: frozenset[int] | None
+
+
+class KeyUsage(NamedTuple):
+    """How a command uses keys.
+
+    Attributes:
+        f: The kind of operation that the command is outside a transaction.
+        keys: The key numbers.
+        writes: The command may write.
+        needs_primary: A replica refuses the command.
+        trace: The commands that a script executed, if the model can execute them too.
+    """
+
+    f: str
+    keys: tuple[int, ...]
+    writes: bool
+    needs_primary: bool = False
+    trace: Trace | None = None
+
+
+class QueuedCommand(NamedTuple):
+    """A command of a transaction that names keys. `place`: the index of its reply."""
+
+    place: int
+    sent: SentCommand
+    use: KeyUsage
+
+
+class OperationCollector:
+    """Collects the operations of all connections.
+
+    Attributes:
+        operations: The operations in order of completion.
+        sweeps: The operations on whole databases.
+        asked: How often each keyless command was sent.
+    """
+
+    def __init__(self, server: Server) -> None:
+        self.keys = KeyRegistry()
+        self.scripts = ScriptRegistry()
+        self.operations: list[RecordedOperation] = []
+        self.sweeps: list[DatabaseWideOp] = []
+        self.asked: Counter[str] = Counter()
+        self.iterations = ScanTracker()
+        self._server = server
+        self._replies = ReplyConverter(server)
+        self._watches = count(1)
+        self._swept = count(1)
+        # Operations with unknown commands, and their arguments that may be keys.
+        self._odd: list[tuple[RecordedOperation, set[tuple[int, bytes]]]] = []
+
+    # --- the commands of a session
+
+    def command(self, session: Session, exchange: Exchange, /) -> None:
+        sent = SentCommand(session.database, exchange.words, exchange.at)
+        use = self._key_usage(exchange.name, sent, exchange.traces[0] if exchange.traces else None)
+        if use is None:
+            if not self._record_listing(session, exchange, sent):
+                self._record_keyless(session, exchange, sent)
+            return
+        local_use = (
+            use
+            if use.f != "other"
+            else use._replace(keys=self._keys_in_database(sent.database, use.keys))
+        )
+        operation = _new_operation(
+            local_use, self._stored_args(sent, use, session, exchange), session, exchange
+        )
+        self._finish(operation, exchange, "script" if exchange.name in SCRIPTS else "command")
+        if use.f == "other":
+            self._note_unknown_commands(operation, [sent])
+            for key in use.keys if local_use.keys != use.keys else ():
+                if key not in local_use.keys:
+                    self.operations.append(replace(operation, keys=(key,)))
+        if use.trace or exchange.name in (b"MOVE", b"COPY"):
+            self._record_cross_database_writes(use.trace or [sent.words], operation)
+
+    def watch(self, session: Session, exchange: Exchange, /) -> Watch:
+        number, names = str(next(self._watches)), exchange.words[1:]
+        use = KeyUsage("read", self._key_numbers(session.database, names), False)
+        args = ("WATCH", number, *map(to_history_arg, names))
+        self._finish(operation := _new_operation(use, args, session, exchange), exchange, "command")
+        return Watch(number, operation.keys)
+
+    def transaction(
+        self, session: Session, exchange: Exchange, commands: Sequence[SentCommand],
+        watches: Sequence[Watch], /,
+    ) -> None:  # fmt: skip
+        """Add a transaction. Each database is checked separately, so it becomes several operations
+        if it changes the database or has a command on whole databases."""
+        parts: list[list[QueuedCommand]] = [[]]
+        traces = iter(exchange.traces or ())
+        for reply_index, sent in enumerate(commands):
+            name = sent.words[0].upper()
+            use = self._key_usage(name, sent, next(traces, None) if name in SCRIPTS else None)
+            if use is None:
+                if self._record_keyless(session, exchange, sent, reply_index):
+                    parts.append([])
+                continue
+            if parts[-1] and parts[-1][-1].sent.database != sent.database:
+                parts.append([])
+            parts[-1].append(QueuedCommand(reply_index, sent, use))
+        first_op_index = len(self.operations)
+        for number, part in enumerate(parts):
+            if part:
+                at = exchange.at if len(parts) == 1 else part[0].sent.at
+                self._add_transaction_part(session, exchange, part, () if number else watches, at)
+        if error := wrong_result_count([each.words for each in commands], exchange.reply):
+            for op in self.operations[first_op_index:]:
+                op.type, op.error, op.reply = "info" if op.writes else "fail", error, None
+
+    def _add_transaction_part(
+        self, session: Session, exchange: Exchange, part: Sequence[QueuedCommand],
+        watches: Sequence[Watch], at: int,
+    ) -> None:  # fmt: skip
+        """Add consecutive commands of a transaction that were sent to one database."""
+        uses, database = [each.use for each in part], part[0].sent.database
+        watches = [watch for watch in watches if self._keys_in_database(database, watch.keys)]
+        key_lists = [*(watch.keys for watch in watches), *(use.keys for use in uses)]
+        by_database: dict[int, list[int]] = {}
+        for key in dict.fromkeys(chain.from_iterable(key_lists)):
+            by_database.setdefault(self.keys.names[key][0], []).append(key)
+        is_modelled = all(use.f != "other" for use in uses)
+        watch_numbers = tuple(watch.number for watch in watches)
+        stored_commands = [
+            self._stored_args(each.sent, each.use, session, exchange) for each in part
+        ]
+        for keys in by_database.values():
+            writes, needs_primary = any(u.writes for u in uses), any(u.needs_primary for u in uses)
+            combined_use = KeyUsage(
+                "exec" if is_modelled else "other", tuple(keys), writes, needs_primary
+            )
+            operation = _new_operation(
+                combined_use, ("EXEC", watch_numbers, tuple(stored_commands)), session, exchange
+            )
+            operation.at = at
+            self._finish(operation, exchange, "exec", [each.place for each in part])
+            if operation.f == "other":
+                self._note_unknown_commands(operation, [each.sent for each in part])
+        for each in part:
+            self._record_cross_database_writes(each.use.trace or [each.sent.words], operation)
+
+    # --- commands
+
+    def _key_usage(self, name: bytes, sent: SentCommand, trace: Trace | None) -> KeyUsage | None:
+        """Return how a command uses keys, None if it names none."""
+        if name in KEYLESS or name in DATABASE_WIDE_COMMANDS:
+            return None
+        args = sent.words
+        key_usage = self._server.key_access_of(args)
+        if key_usage is None:
+            return KeyUsage(
+                "other", self._key_numbers(sent.database, _probable_keys(name, args)), True
+            )
+        writes, key_names = key_usage
+        if (
+            trace is not None
+            and (use := self._key_usage_from_trace(sent.database, key_names, trace)) is not None
+        ):
+            return use
+        if not key_names:
+            if name not in SCRIPTS or name.endswith(b"_RO"):
+                return None
+            key_names = (ANY,)
+        f = "script" if name in SCRIPTS else "write" if writes else "read"
+        writes = writes or (f == "script" and not name.endswith(b"_RO"))
+        needs_primary = writes and name not in WRITES_ALLOWED_ON_REPLICAS
+        return KeyUsage(f, self._key_numbers(sent.database, key_names), writes, needs_primary)
+
+    def _key_usage_from_trace(
+        self, database: int, declared: Sequence[bytes], trace: Trace
+    ) -> KeyUsage | None:
+        """Return how a script used keys according to its trace; None if the trace does not name
+        them all."""
+        keys: dict[int, None] = {}
+        selected, writes, f = database, False, "script"
+        for args in trace:
+            name = args[0].upper()
+            if (
+                name == b"SELECT"
+            ):  # a failed SELECT looks the same, so accept only the default databases
+                if len(args) != 2 or not args[1].isdigit() or int(args[1]) >= DATABASES:
+                    return None
+                selected, f = int(args[1]), "other"
+            elif name not in KEYLESS:
+                use = self._server.key_access_of(args)
+                if use is None or name in DATABASE_WIDE_COMMANDS:
+                    return None
+                writes = writes or use[0]
+                keys.update(dict.fromkeys(self._key_numbers(selected, use[1])))
+        # Every operation needs a key group, so fall back on the declared keys or a placeholder.
+        if not self._keys_in_database(database, tuple(keys)):
+            keys.update(dict.fromkeys(self._key_numbers(database, declared or (NO_KEY,))))
+        return KeyUsage(f, tuple(keys), writes, writes, trace)
+
+    def _keys_in_database(self, database: int, keys: Sequence[int]) -> tuple[int, ...]:
+        return tuple([key for key in keys if self.keys.names[key][0] == database])
+
+    def _key_numbers(self, database: int, key_names: Sequence[bytes]) -> tuple[int, ...]:
+        if len(key_names) == 1:
+            return (self.keys.number(database, key_names[0]),)
+        return tuple(dict.fromkeys([self.keys.number(database, key) for key in key_names]))
+
+    def _stored_args(
+        self, sent: SentCommand, use: KeyUsage, session: Session, exchange: Exchange
+    ) -> tuple[Any, ...]:
+        """Return the name and arguments of a command as histories store them."""
+        args = sent.words
+        name = args[0].upper()
+        if name in FUNCTION_CALLS and len(args) > 1:
+            number = self.scripts.function_call(
+                args[1], _in_flight_period(session, exchange), use.trace
+            )
+            args = (name, b"%b#%d" % (args[1], number), *args[2:])
+        elif name in SCRIPTS and len(args) > 1:
+            sha = args[1].decode("latin-1").lower().replace("#", "?")
+            if name in BY_TEXT:
+                name, sha = BY_TEXT[name].encode(), self.scripts.learn(args[1])
+            self.scripts.used.add(sha)
+            if use.trace is not None:
+                sha += f"#{self.scripts.script_call(use.trace)}"
+            args = (name, sha.encode(), *args[2:])
+        if max(map(len, args)) <= MAX_INLINE_VALUE_BYTES:
+            return tuple(map(to_history_arg, args))
+        names = {self.keys.names[key][1] for key in use.keys}
+        if name in FUNCTION_CALLS:
+            names.add(args[1])
+        return reference_long_args(args, sent.at, names, self._stored_value)
+
+    def _stored_value(self, content: bytes) -> str:
+        """Return how a value appears in a stored reply: as a digest if it is long."""
+        return str(self._server.reply_to("read", ("GET", ""), content))
+
+    def _record_listing(self, session: Session, exchange: Exchange, sent: SentCommand) -> bool:
+        """Record the command if it is a server-wide read, and return whether it is."""
+        name, args = exchange.name, sent.words
+        if (name not in LISTING and name != SCAN) or exchange.reply is None:
+            return False
+        reply = decode(exchange.reply)
+        if type(reply) is dict:
+            return False
+        use = KeyUsage("read", (self.keys.number(sent.database, ANY),), False)
+        arguments = to_history_arg(name), *map(to_history_arg, args[1:])
+        operation = _new_operation(use, arguments, session, exchange)
+        if (shape_error := reply_shape_error(name, reply, exchange.reply)) is not None:
+            self.operations.append(replace(operation, type="fail", error=shape_error))
+            return True
+        if name == SCAN:
+            place = session.node, sent.database
+            iteration = self.iterations.add_reply(place, args, reply, exchange.called)
+            if iteration is None:
+                return True
+            operation.called, reply = iteration.called, iteration.names
+            operation.words = (operation.words[0], "0", *operation.words[2:])
+        operation.reply = self._server.reply_to("read", operation.words, reply)
+        self.operations.append(operation)
+        return True
+
+    def _record_keyless(
+        self, session: Session, exchange: Exchange, sent: SentCommand, place: int | None = None
+    ) -> bool:
+        """Record a keyless command, and return whether it may have changed whole databases.
+
+        `place` is the command's index in its transaction.
+        """
+        args = sent.words
+        name = args[0].upper()
+        if name not in DATABASE_WIDE_COMMANDS and list(map(bytes.upper, args[:2])) != [
+            b"DEBUG",
+            b"POPULATE",
+        ]:
+            self.asked[name.decode("latin-1")] += 1
+            if name == b"SCRIPT" and len(args) == 3 and args[1].upper() == b"LOAD":
+                self.scripts.learn(args[2])
+            elif name == b"FUNCTION" and len(args) > 1:
+                self._record_function_command(session, exchange, args, place)
+            return False
+        if not _may_have_happened(exchange.reply, place):
+            return False
+        databases = None if name == b"FLUSHALL" else frozenset({sent.database})
+        swapped = [int(arg) for arg in args[1:] if arg.isdigit()] if name == b"SWAPDB" else []
+        if name == b"SWAPDB":
+            databases = frozenset(swapped)
+            if len(swapped) == 2 and len(databases) == 1:
+                return False
+        use = KeyUsage("write" if name in FLUSHES else "other", (), True, True)
+        # Each key group gets a copy of this operation; the number identifies the original.
+        numbered = to_history_arg(name), f"#{next(self._swept)}", *map(str, swapped)
+        operation = _new_operation(use, numbered, session, exchange)
+        operation.at = sent.at
+        self.sweeps.append(DatabaseWideOp(operation, databases))
+        # List the flush as an operation too, so that its connection records whether the application
+        # received the reply.
+        if name in FLUSHES:
+            self.operations.append(operation)
+        operation.type, operation.error, _ = _outcome(exchange, "command", writes=True)
+        operation.reply = "OK"
+        return operation.type != "fail"
+
+    def _record_function_command(
+        self, session: Session, exchange: Exchange, args: Command, place: int | None
+    ) -> None:
+        """Record a FUNCTION command that changes or lists the libraries."""
+        action = args[1].upper()
+        if action in scripts.CHANGING and _may_have_happened(exchange.reply, place):
+            change = scripts.library_change(args)
+            use = KeyUsage("other" if change is None else "write", self._libraries(), True, True)
+            operation = _new_operation(
+                use, change or ("FUNCTION", to_history_arg(action)), session, exchange
+            )
+            operation.type, operation.reply = ("ok", "OK") if exchange.reply else ("info", None)
+            operation.error = None if exchange.reply else NO_REPLY
+            self.operations.append(operation)
+            period = _in_flight_period(session, exchange)
+            if action == b"LOAD":
+                sha, functions = self.scripts.learn(args[-1]), self._server.functions_in(args[-1])
+                self.scripts.loads.append(scripts.LibraryLoad(period, sha, functions))
+            elif action == b"RESTORE":
+                self.scripts.loads.append(scripts.LibraryLoad(period, None, None))
+        elif tuple(map(bytes.upper, args)) == scripts.LISTING and place is None:
+            reply = scripts.parse_function_list(exchange.reply and decode(exchange.reply))
+            if reply is not None:
+                use = KeyUsage("read", self._libraries(), False)
+                operation = _new_operation(
+                    use, tuple(map(to_history_arg, scripts.LISTING)), session, exchange
+                )
+                self.operations.append(replace(operation, reply=reply))
+
+    def _libraries(self) -> tuple[int, ...]:
+        return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
+
+    def _record_cross_database_writes(
+        self, commands: Sequence[Command], operation: RecordedOperation
+    ) -> None:
+        """Note that the commands of an operation may have changed keys of other databases, too."""
+        for args in commands if operation.type != "fail" else ():
+            if (target := _transfer_destination(args)) is not None:
+                keys = (self.keys.number(*target),)
+                self.operations.append(replace(operation, f="other", keys=keys, reply=None))
+
+    # --- outcomes
+
+    def _finish(
+        self, operation: RecordedOperation, exchange: Exchange, form: Form, kept: Sequence[int] = ()
+    ) -> None:
+        """Add an operation and set its outcome from the reply.
+
+        For a transaction, `kept` selects the operation's results in the reply to EXEC.
+        """
+        self.operations.append(operation)
+        operation.type, operation.error, is_result = _outcome(
+            exchange, form, writes=operation.writes
+        )
+        if form == "script" and operation.writes and not is_result and exchange.reply is not None:
+            is_result = self._settle_script_error(
+                operation, exchange, error_text(exchange.reply) or ""
+            )
+        if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
+            operation.writes = (
+                operation.writes and operation.type == "info"
+            )  # a command that fails has no effect
+            if operation.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
+                operation.type, operation.error = "fail", error_text(exchange.reply)
+        if not is_result or exchange.reply is None or operation.f == "other":
+            return
+        if form != "exec":
+            operation.reply = self._replies.of(
+                operation.f, operation.words, exchange.name, exchange.reply
+            )
+            return
+        reply = decode(exchange.reply)
+        if (shape_error := reply_shape_error(exchange.name, reply, exchange.reply)) is not None:
+            operation.type, operation.error = "info" if operation.writes else "fail", shape_error
+            return
+        if reply is not None and len(reply) <= kept[-1]:
+            operation.f = "other"  # the replies cannot be matched with the commands
+            return
+        if reply is not None:
+            commands = operation.words[2]
+            reply = [
+                to_resp2_shape(command[0].upper().encode(), reply[i])
+                for i, command in zip(kept, commands, strict=True)
+            ]
+        operation.reply = self._server.reply_to(operation.f, operation.words, reply)
+
+    def _settle_script_error(
+        self, operation: RecordedOperation, exchange: Exchange, error: str
+    ) -> bool:
+        """Set the outcome of a possibly writing script whose error looks like a server's rejection.
+
+        A script can itself return any error, such as BUSY, after it has written. The error is
+        attributed to the script if the trace has a write and the source or arguments contain the
+        error code.
+
+        Returns:
+            Whether the error is the script's own result.
+        """
+        is_unknown_command = error.startswith(_NOT_DONE)
+        start = b" ".join(error.encode().split()[: 2 if is_unknown_command else 1])
+        is_own = may_raise(start, self.scripts.sources(exchange.words), exchange.words[3:])
+        if is_own and exchange.traces:
+            operation.type, operation.error = "ok", None
+        elif is_own or exchange.traces:
+            operation.type, operation.error = "info", f"{AMBIGUOUS_ERROR}: {error[:100]}"
+        return operation.type == "ok"
+
+    # --- analysis that needs the complete recording
+
+    def _note_unknown_commands(
+        self, operation: RecordedOperation, commands: Sequence[SentCommand]
+    ) -> None:
+        args = {(each.database, w) for each in commands for w in each.words if len(w) <= KEY_MAX}
+        self._odd.append((operation, args))
+
+    def resolve_unknown_commands(self) -> None:
+        """Resolve the keys of unknown commands, and find the scripts that cannot be replayed.
+
+        An argument of an unknown command counts as a key if another command used it as a key.
+        """
+        for operation, args in self._odd:
+            extra_keys = {self.keys.known(*each) for each in args} - {None, *operation.keys}
+            all_keys = [*operation.keys, *sorted(key for key in extra_keys if key is not None)]
+            database = self.keys.names[all_keys[0]][0] if all_keys else 0
+            operation.keys = tuple(key for key in all_keys if self.keys.names[key][0] == database)
+        self._odd.clear()
+        self.scripts.find_libraries()
+        wildcard_keys = {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
+        databases = frozenset(database for database, _ in self.keys.names) - {LIBRARIES_DATABASE}
+        for sweep in self.sweeps:
+            sweep.databases = databases if sweep.databases is None else sweep.databases
+        for operation in self.operations:
+            cross_db_commands = (
+                self._cross_database_commands(operation)
+                if operation.f not in ("read", "write")
+                else set()
+            )
+            if not cross_db_commands <= {FLUSHALL}:
+                operation.f = "other"
+            if operation.f == "other" and (
+                cross_db_commands - {None} or not wildcard_keys.isdisjoint(operation.keys)
+            ):
+                self.sweeps.append(DatabaseWideOp(operation, databases))
+            elif None in cross_db_commands:
+                self.sweeps.append(
+                    DatabaseWideOp(operation, frozenset({self.keys.names[operation.keys[0]][0]}))
+                )
+            elif cross_db_commands == {
+                FLUSHALL
+            }:  # the script can still be replayed in its own database
+                other_databases = databases - {self.keys.names[operation.keys[0]][0]}
+                self.sweeps.append(DatabaseWideOp(replace(operation, f="other"), other_databases))
+
+    def _untraced_script_calls(self, operation: RecordedOperation) -> list[Sequence[Any]]:
+        """Return the calls in an operation that may have written and have no trace."""
+        return [
+            command
+            for command in commands_in(operation.words)
+            if command[0] in _WRITING_CALLS
+            and len(command) > 1
+            and not self.scripts.is_traced(command)
+        ]
+
+    def _cross_database_commands(self, operation: RecordedOperation) -> set[str | None]:
+        """Return the commands with which an operation's untraced scripts may use other databases.
+
+        The set contains None if the source of a script was not recorded.
+        """
+        cross_db_commands: set[str | None] = set()
+        for command in self._untraced_script_calls(operation):
+            script_commands = self.scripts.cross_database_commands(command)
+            cross_db_commands |= {None} if script_commands is None else script_commands
+        return cross_db_commands
+
+    def needs_primary(self, operation: RecordedOperation) -> bool:
+        """Return whether a replica would have refused an operation, regardless of its data."""
+        return operation.needs_primary or any(
+            command[0] == "EVALSHA"
+            and (text := self.scripts.text(command[1])) is not None
+            and self._server.begins_with_write(
+                text, [arg.shown if type(arg) is LongArgument else arg for arg in command]
+            )
+            for command in commands_in(operation.words)
+        )
+
+    def databases_with_unnamed_keys(self) -> list[int]:
+        """Return the databases in which untraced scripts or SWAPDB may have created keys whose
+        names were not recorded.
+        """
+        databases = {
+            self.keys.names[operation.keys[0]][0]
+            for operation in self.operations
+            if operation.writes and self._untraced_script_calls(operation)
+        }
+        swaps = (sweep for sweep in self.sweeps if sweep.done.words[0] == "SWAPDB")
+        return sorted(databases.union(*(sweep.databases or () for sweep in swaps)))
+
+    def pseudo_key_numbers(self) -> set[int]:
+        """Return the numbers of the pseudo-keys: `ANY` of each database, and the libraries."""
+        return {
+            number
+            for number, (database, name) in enumerate(self.keys.names)
+            if name == ANY or database == LIBRARIES_DATABASE
+        }
+
+
+def _in_flight_period(session: Session, exchange: Exchange) -> scripts.InFlightPeriod:
+    returned = math.inf if exchange.reply is None else exchange.returned
+    return scripts.InFlightPeriod(session.node, exchange.called, returned)
+
+
+def _probable_keys(name: bytes, args: Command) -> Command:
+    """Guess the keys of a command that the model lacks: usually its first argument."""
+    if name == b"FCALL":
+        count = int(args[2]) if len(args) > 2 and args[2].isdigit() else 0
+        return args[3 : 3 + count] or (ANY,)
+    return args[1:2] if name != b"MIGRATE" else ()
+
+
+def _transfer_destination(args: Command) -> tuple[int, bytes] | None:
+    """Return the database and the key to which a command moves or copies, if it names one."""
+    name = args[0].upper()
+    if name == b"MOVE" and len(args) == 3 and args[2].isdigit():
+        return int(args[2]), args[1]
+    for option, number in reversed([*pairwise(args[3:])]) if name == b"COPY" else ():
+        if option.upper() == b"DB" and number.isdigit():
+            return int(number), args[2]
+    return None
+
+
+def _new_operation(
+    use: KeyUsage, args: tuple[Any, ...], session: Session, exchange: Exchange
+) -> RecordedOperation:
+    return RecordedOperation(
+        use.f, args, use.keys, use.writes, exchange.called, exchange.returned, session.number,
+        session.node, exchange.at, by_replica=session.readonly and not use.needs_primary,
+        needs_primary=use.needs_primary,
+    )  # fmt: skip
+
+
+def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
+    """Return whether a command may have had an effect.
+
+    For a command in a transaction, `reply` is that of EXEC (nil if the transaction was aborted),
+    and `place` is the command's index.
+    """
+    if reply is None:
+        return True
+    result = decode(reply)
+    if place is not None and type(result) is list:
+        result = result[place] if place < len(result) else b""
+    return result is not None and type(result) is not dict
+
+
+def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, str | None, bool]:
+    """Return the outcome (ok, fail or info), the error text, and whether the reply is a result for
+    the model to check.
+    """
+    if exchange.reply is None:
+        return ("info" if writes else "fail"), NO_REPLY, False
+    error = error_text(exchange.reply)
+    if error is None:
+        return "ok", None, True
+    code = error.partition(" ")[0]
+    if error.startswith(_NOT_DONE):
+        return "fail", error[:100], False
+    if code in _RESULTS if form == "command" else form == "script" and code not in _REFUSALS:
+        return "ok", None, True
+    type, text = outcome_of(rx.ResponseError(error), read=not writes, form=form)
+    return type, text, False

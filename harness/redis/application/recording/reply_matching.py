@@ -1,0 +1,333 @@
+"""Matches the replies on a connection with its commands.
+
+A server replies once to each command, in order, with these exceptions: pub/sub messages, MONITOR
+lines and invalidations are pushed; SUBSCRIBE and its relatives are confirmed once for each channel;
+and CLIENT REPLY suppresses replies. Which rule applies depends on the connection's state. A server
+may refuse any command that changes this state, so the state is updated from replies, not requests.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from harness.redis.resp import Command, decode
+from harness.topology import slot_of
+
+# Pub/sub messages in RESP2, which has no type for pushes.
+_MESSAGES: Final = (
+    b"*3\r\n$7\r\nmessage\r\n", b"*3\r\n$8\r\nsmessage\r\n", b"*4\r\n$8\r\npmessage\r\n"
+)  # fmt: skip
+_CONFIRMATION: Final = re.compile(rb"[*>]3\r\n\$\d+\r\n[ps]?(?:un)?subscribe\r\n")
+_MONITOR_LINE: Final = re.compile(rb"\+\d+\.\d+ \[")
+# A successful CLIENT REPLY SKIP gets no reply. These errors show that the server rejected it; any
+# other error belongs to a later command.
+_SKIP_REFUSED: Final = re.compile(
+    rb"(?i)-NOAUTH |-(?!ERR Can't execute).*[`'](?:client\|reply|client|reply)[`']"
+)
+# Maps each command to the subscriptions that it changes: channels (0), patterns (1) or shard
+# channels (2).
+_CHANNELS: Final = {
+    b"SUBSCRIBE": 0, b"PSUBSCRIBE": 1, b"SSUBSCRIBE": 2,
+    b"UNSUBSCRIBE": 0, b"PUNSUBSCRIBE": 1, b"SUNSUBSCRIBE": 2,
+}  # fmt: skip
+_STATEFUL: Final = frozenset(
+    {*_CHANNELS, b"CLIENT", b"DISCARD", b"EXEC", b"HELLO", b"MONITOR", b"MULTI", b"RESET",
+     b"SELECT"}
+)  # fmt: skip
+_REPLICATING: Final = frozenset({b"SYNC", b"PSYNC"})
+_PUSH: Final = ord(">")
+Trace = Sequence[Command]
+
+
+class Exchange(msgspec.Struct, gc=False):
+    """A command and its reply.
+
+    Attributes:
+        name: The command name in upper case.
+        words: The command name and its arguments.
+        called: When the recorder received the command, on the recorder's clock.
+        at: The file offset of the command's frame.
+        returned: When the recorder received the reply.
+        reply: The raw reply, or None if there was none.
+        number: The position of the reply on its connection, starting at 1.
+        silent: The reply was suppressed, for example by CLIENT REPLY.
+        traces: The commands that each script or function executed, according to MONITOR. None if
+            they were not observed completely.
+    """
+
+    name: bytes
+    words: Command
+    called: int
+    at: int
+    returned: int = 0
+    reply: bytes | None = None
+    number: int = 0
+    silent: bool = False
+    traces: Sequence[Trace] | None = None
+
+
+class ReplyMatcher:
+    """Matches the replies on one connection with its commands.
+
+    Attributes:
+        lost: Why later replies cannot be matched with commands; None while they can.
+        replicates: The client replicates from the server, and so writes nothing.
+    """
+
+    def __init__(self, done: Callable[[Exchange], None]) -> None:
+        """`done` is called with each completed exchange, in the order of the commands."""
+        self.lost: str | None = None
+        self.replicates = False
+        self._done = done
+        self._pending_commands: deque[Exchange] = deque()
+        self._replies = 0  # number of replies and pushes received so far
+        # Enables the fast path: true while no mode is active that suppresses replies or sends
+        # messages that look like replies.
+        self._plain = True
+        self._mute = self._skip = self._monitors = self._resp3 = False
+        self._in_multi = False
+        # A queued command's reply number minus this offset is its index in the reply to EXEC.
+        self._multi_began = 0
+        self._queued: list[tuple[int, Exchange]] = []  # stateful commands, by index in EXEC's reply
+        self._subscribed: tuple[set[bytes], ...] = (set(), set(), set())
+        self._confirmed = 0  # channels confirmed so far for the oldest pending (UN)SUBSCRIBE
+        self._databases = {b"0"}  # databases that are known to exist
+        # When a slot moves, the server pushes `sunsubscribe`, which looks like the reply to a
+        # pending SUNSUBSCRIBE. The real reply then follows: a second confirmation, or MOVED.
+        self._unsubscribed: Exchange | None = None
+
+    def asked(self, words: Command, time: int, at: int) -> None:
+        """Queue a command until its reply arrives. `at` is the file offset of its frame."""
+        name = words[0].upper()
+        if name in _REPLICATING:
+            self.replicates = True
+        self._pending_commands.append(Exchange(name, words, time, at))
+
+    def on_reply(self, data: bytes, time: int) -> None:
+        """Note a reply or a push from the server."""
+        self._replies += 1
+        pending = self._pending_commands
+        if self._plain and pending and data[0] != _PUSH and pending[0].name not in _STATEFUL:
+            oldest = pending.popleft()
+            oldest.reply, oldest.returned, oldest.number = data, time, self._replies
+            self._done(oldest)
+            return
+        if self._is_confirmation(data):
+            self._on_subscription_reply(data, time)
+        elif not self._is_push(data):
+            self._reply(data, time)
+        if self._in_multi and data != b"+QUEUED\r\n":
+            self._multi_began += 1
+        self._plain = not (
+            self._mute
+            or self._skip
+            or self._monitors
+            or self._unsubscribed
+            or self._in_subscriber_mode()
+        )
+
+    def ended(self) -> None:
+        """Note that the connection is closed, so pending commands get no reply."""
+        while self._pending_commands:
+            if self._is_reply_suppressed(self._pending_commands[0], b""):
+                self._finish_without_reply()
+            else:
+                self._done(self._pending_commands.popleft())
+
+    # --- pushes
+
+    def _in_subscriber_mode(self) -> bool:
+        """Return whether the connection is in the subscriber mode of RESP2."""
+        return not self._resp3 and any(self._subscribed)
+
+    def _is_push(self, data: bytes) -> bool:
+        if data[0] == _PUSH or (self._monitors and _MONITOR_LINE.match(data)):
+            return True
+        return data.startswith(_MESSAGES) and self._in_subscriber_mode()
+
+    def _is_confirmation(self, data: bytes) -> bool:
+        """Return whether data confirms a change of subscriptions. In other states, an array of the
+        same form is an ordinary reply."""
+        if not _CONFIRMATION.match(data) or type(decode(data)[2]) is not int:
+            return False
+        if data[0] == _PUSH or self._in_subscriber_mode() or self._unsubscribed:
+            return True
+        while self._pending_commands and self._pending_commands[0].name not in _CHANNELS:
+            if not self._is_reply_suppressed(self._pending_commands[0], data):
+                return False
+            self._finish_without_reply()
+        return True
+
+    def _on_subscription_reply(self, data: bytes, time: int) -> None:
+        """Note a confirmation, and complete the pending command if this is its last channel."""
+        kind, channel, _ = decode(data)
+        name, pending = kind.upper(), self._pending_commands
+        if any(
+            each.name == name for each in pending
+        ):  # CLIENT REPLY does not suppress confirmations
+            while pending[0].name != name and self._is_reply_suppressed(pending[0], data):
+                self._finish_without_reply()
+        self._resp3 = data[0] == _PUSH
+        remaining = self._change_subscriptions(name, channel)
+        if not pending or pending[0].name != name or self._in_multi:
+            return
+        oldest, channels = pending[0], pending[0].words[1:]
+        if channels and channel != channels[self._confirmed]:
+            return
+        self._confirmed += 1
+        if self._confirmed == len(channels) or not (channels or remaining):
+            self._finish(data, time)
+            self._unsubscribed = oldest if name == b"SUNSUBSCRIBE" else None
+
+    def _change_subscriptions(self, name: bytes, channel: Any) -> int:
+        """Apply a confirmation; return how many subscriptions of its kind remain."""
+        channels = self._subscribed[_CHANNELS[name]]
+        if type(channel) is bytes:
+            (channels.discard if b"UN" in name[:3] else channels.add)(channel)
+        return len(channels)
+
+    def _redirects_sunsubscribe(self, data: bytes) -> bool:
+        """Return whether `data` is a MOVED reply to a SUNSUBSCRIBE that was already completed,
+        because a pushed `sunsubscribe` message was mistaken for its reply.
+        """
+        if self._unsubscribed is None or not _is_moved_reply_for(data, self._unsubscribed):
+            self._unsubscribed = None
+            return False
+        if self._pending_commands and _is_moved_reply_for(data, self._pending_commands[0]):
+            # The pending command will be redirected too. Give it this MOVED and drop the next.
+            return False
+        self._unsubscribed = None
+        return True
+
+    # --- replies
+
+    def _reply(self, data: bytes, time: int) -> None:
+        if self._redirects_sunsubscribe(data):
+            return
+        while self._pending_commands and self._is_reply_suppressed(self._pending_commands[0], data):
+            self._finish_without_reply()
+        if not self._pending_commands:
+            if data[:1] != b"-":  # an unsolicited error is how a server rejects a connection
+                self.lost = "the server sent an unsolicited reply"
+            return
+        oldest = self._pending_commands[0]
+        if oldest.name == b"EXEC":
+            self._exec(data)
+        elif oldest.name in _STATEFUL and data[0] not in b"-!":
+            if self._in_multi and data == b"+QUEUED\r\n":
+                self._queue(oldest)
+            else:
+                self._apply(oldest)
+        self._finish(data, time)
+
+    def _finish(self, data: bytes, time: int) -> None:
+        oldest = self._pending_commands.popleft()
+        oldest.reply, oldest.returned, oldest.number = data, time, self._replies
+        self._skip, self._confirmed = False, 0
+        self._done(oldest)
+
+    def _is_reply_suppressed(self, oldest: Exchange, data: bytes) -> bool:
+        """Return whether the oldest pending command gets no reply. `data`: the next reply."""
+        mode = _reply_mode(oldest) if not (self._in_multi or self._in_subscriber_mode()) else None
+        if mode == b"ON":
+            return False
+        if oldest.name == b"RESET" and len(oldest.words) == 1:
+            return self._skip
+        if self._mute or self._skip or (self._monitors and oldest.name == b"MONITOR"):
+            return True
+        if mode == b"OFF":
+            return data[:1] != b"-"
+        if mode == b"SKIP" and data.startswith(b"-BUSY "):
+            self.lost = "a busy server may have refused CLIENT REPLY SKIP"
+        return mode == b"SKIP" and not _SKIP_REFUSED.match(data)
+
+    def _finish_without_reply(self) -> None:
+        """Complete the oldest pending command, which gets no reply, as if it had succeeded."""
+        oldest = self._pending_commands.popleft()
+        oldest.silent, self._skip = True, False
+        name = oldest.name
+        if name in (b"RESET", b"MULTI", b"DISCARD") and len(oldest.words) > 1:
+            pass  # these commands take no arguments, so the server rejected the command
+        elif self._is_uncertain(oldest):
+            self.lost = (
+                f"CLIENT REPLY suppressed the reply to {name.decode()}, which may have failed"
+            )
+        elif name in (b"EXEC", b"DISCARD", b"RESET") or not self._in_multi:
+            self._apply(oldest)
+        self._done(oldest)
+
+    def _is_uncertain(self, silent: Exchange) -> bool:
+        """Return whether later replies depend on the unseen outcome of a command."""
+        if self._in_subscriber_mode():
+            return silent.name in (b"SELECT", b"MULTI", b"HELLO")
+        if self._in_multi:
+            return silent.name in (b"SELECT", b"HELLO", b"CLIENT", *_CHANNELS)
+        return silent.name == b"SELECT" and silent.words[-1] not in self._databases
+
+    # --- state
+
+    def _apply(self, exchange: Exchange) -> None:
+        """Change the state for a command that has succeeded."""
+        name, args = exchange.name, exchange.words
+        if name == b"MULTI":
+            self._in_multi, self._multi_began, self._queued = True, self._replies, []
+        elif name in (b"EXEC", b"DISCARD"):
+            self._in_multi = False
+        elif name == b"SELECT":
+            self._databases.add(args[-1])
+        elif name == b"HELLO" and args[1:2] in ((b"2",), (b"3",)):
+            self._resp3 = args[1] == b"3"
+        elif name == b"MONITOR":
+            self._monitors = True
+        elif name == b"RESET":
+            self._mute = self._monitors = self._resp3 = self._in_multi = False
+            self._subscribed = (set(), set(), set())
+        elif (mode := _reply_mode(exchange)) is not None and not self._in_subscriber_mode():
+            self._skip = mode == b"SKIP" and not self._mute
+            self._mute = mode == b"OFF" or (self._mute and mode != b"ON")
+
+    def _queue(self, exchange: Exchange) -> None:
+        """Note a stateful command in a transaction. Some make the reply to EXEC malformed."""
+        replies = 1
+        if exchange.name in _CHANNELS:
+            subscribed = self._subscribed[_CHANNELS[exchange.name]]
+            replies = len(exchange.words) - 1 or max(1, len(subscribed))
+        if replies != 1 or _reply_mode(exchange) in (b"OFF", b"SKIP"):
+            self.lost = f"{exchange.name.decode()} in a transaction changes the number of replies"
+        self._queued.append((self._replies - self._multi_began, exchange))
+
+    def _exec(self, data: bytes) -> None:
+        """End the transaction, and apply the stateful commands that succeeded in it."""
+        queued, self._queued = self._queued if self._in_multi else [], []
+        self._in_multi = False
+        results = decode(data) if queued else None
+        if type(results) is not list:
+            return
+        for index, exchange in queued:
+            result = results[index] if index < len(results) else {}
+            if exchange.name in _CHANNELS and type(result) is list and len(result) == 3:
+                self._change_subscriptions(exchange.name, result[1])
+            elif type(result) is not dict:
+                self._apply(exchange)
+
+
+def _reply_mode(exchange: Exchange) -> bytes | None:
+    """Return ON, OFF or SKIP for a well-formed CLIENT REPLY, else None."""
+    args = exchange.words
+    if exchange.name != b"CLIENT" or len(args) != 3 or args[1].upper() != b"REPLY":
+        return None
+    mode = args[2].upper()
+    return mode if mode in (b"ON", b"OFF", b"SKIP") else None
+
+
+def _is_moved_reply_for(data: bytes, exchange: Exchange) -> bool:
+    """Return whether data is MOVED for the slot of one of a command's arguments."""
+    return data.startswith(b"-MOVED ") and any(
+        data.startswith(b"-MOVED %d " % slot_of(arg.decode("latin-1")))
+        for arg in exchange.words[1:]
+    )

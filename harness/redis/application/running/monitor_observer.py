@@ -1,0 +1,149 @@
+"""Collects the MONITOR output of the nodes while an application runs, see `recording.monitor`.
+
+The observer uses the control addresses, so network faults do not affect it. Unlike a reader of the
+replication stream, it does not count as a replica for WAIT or min-replicas-to-write.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import IO, Final
+
+from harness.errors import EnvironmentFailed
+from harness.redis.application.recording.monitor import CLOSED, GAP, Monitor
+from harness.redis.application.running.final_read import open_authenticated_socket
+from harness.redis.application.running.variables import credentials_of
+from harness.redis.resp import pack
+from harness.running.context import RunContext
+
+POLL_S: Final = 0.02  # lets output accumulate, so that it takes few system calls
+RECONNECT_S: Final = 0.05
+ATTACH_S: Final = 2.0  # the longest wait for a node at the start and at the end
+MAX_BYTES: Final = 8 << 30  # Monitoring of a node stops once its MONITOR output exceeds this size.
+RECEIVE_BYTES: Final = 1 << 20
+# A server flushes its output between commands, and a flush below this size is taken to be complete.
+WHOLE_WRITE_BYTES: Final = 1 << 15
+
+
+class _NodeObserver(threading.Thread):
+    """Copies the output of one node to a file, and reconnects after the node has restarted."""
+
+    def __init__(self, connect: Callable[[], socket.socket], command: str, file: IO[bytes]) -> None:
+        super().__init__(daemon=True)
+        self.attached, self.stopping = threading.Event(), threading.Event()
+        self._connect, self._command, self._file = connect, command, file
+        self._writing = threading.Lock()
+        self._detached = False
+
+    def run(self) -> None:
+        while not self.stopping.is_set():
+            with contextlib.suppress(OSError, EnvironmentFailed), self._connect() as server:
+                self._copy(server)
+            self.attached.set()
+            self.stopping.wait(RECONNECT_S)
+
+    def _copy(self, server: socket.socket) -> None:
+        self._write(GAP)
+        server.sendall(pack([self._command.encode()]))
+        if server.recv(5) != b"+OK\r\n":  # for example, an ACL forbids the command
+            self.stopping.wait(ATTACH_S if self.attached.is_set() else 0)
+            return
+        self.attached.set()
+        tail = b""  # the output since the last reply to PING, while it is short
+        while True:
+            last = self.stopping.wait(POLL_S)
+            # The line of this PING proves that no output before it is missing.
+            with contextlib.suppress(ConnectionError):  # the last output can still be read
+                server.sendall(pack([b"PING"]))
+            received = b""
+            while b"+PONG\r\n" not in received and b"\n-" not in b"\n" + received:
+                more = _receive(server)
+                if not more and _ends_between_commands(tail):
+                    self._write(CLOSED)
+                if not more or not self._write(more):
+                    return
+                received = received[-8:] + more
+                tail = (tail + more)[-WHOLE_WRITE_BYTES:]
+            tail = tail.rpartition(b"+PONG\r\n")[2]
+            if last:
+                return
+
+    def _write(self, data: bytes) -> bool:
+        with self._writing:
+            if self._detached or self._file.tell() > MAX_BYTES:
+                self.stopping.set()
+                return False
+            self._file.write(data)
+            return True
+
+    def detach(self) -> None:
+        """Stop writing to the file, even if the thread still waits for a paused node."""
+        self.join(ATTACH_S)
+        with self._writing:
+            self._detached = True
+
+
+def _receive(server: socket.socket) -> bytes:
+    try:
+        return server.recv(RECEIVE_BYTES)
+    except ConnectionError:
+        return b""
+
+
+def _ends_between_commands(tail: bytes) -> bool:
+    """Return whether the last output of a closed connection ends between two commands. A server
+    that replied -BUSY has written in the middle of a script."""
+    return len(tail) < WHOLE_WRITE_BYTES and tail[-2:] in (b"", b"\r\n") and b"-BUSY " not in tail
+
+
+class MonitorObserver:
+    """Observes the nodes of a run until `stop` is called."""
+
+    def __init__(self, run: RunContext, files: dict[str, IO[bytes]]) -> None:
+        self._files = files
+        self._offset_ns = time.time_ns() - time.monotonic_ns()
+        command = getattr(run.target, "monitor_command", "MONITOR")
+        credentials = credentials_of(run.target)
+
+        def connect(node: str) -> socket.socket:
+            return open_authenticated_socket(run.env.control_address(node), credentials)
+
+        self._threads = [
+            _NodeObserver(partial(connect, node), command, file) for node, file in files.items()
+        ]
+        for thread in self._threads:
+            thread.start()
+        for thread in self._threads:
+            thread.attached.wait(ATTACH_S)
+
+    def stop(self) -> None:
+        for thread in self._threads:
+            thread.stopping.set()
+        for thread in self._threads:
+            thread.detach()
+
+    def monitor(self) -> Monitor:
+        """Return the collected output from its beginning. Call `stop` first."""
+        return Monitor(self._files, self._offset_ns)
+
+
+@contextlib.contextmanager
+def observe_nodes(run: RunContext) -> Iterator[MonitorObserver]:
+    """Observe the nodes if they are local processes, which see the recorder's ports and clock.
+
+    Servers that were already running are never observed: MONITOR would slow down their other
+    users. The files have no name, so the application's values cannot outlive the harness."""
+    nodes = run.env.nodes if run.spec.environment == "local" and not run.spec.addresses else ()
+    with contextlib.ExitStack() as stack:
+        files: dict[str, IO[bytes]] = {
+            node: stack.enter_context(tempfile.TemporaryFile(dir=run.folder.path)) for node in nodes
+        }
+        observer = MonitorObserver(run, files)
+        stack.callback(observer.stop)
+        yield observer

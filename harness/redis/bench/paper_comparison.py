@@ -1,0 +1,165 @@
+"""Compares with the paper: "Amazon MemoryDB", SIGMOD 2024, doi 10.1145/3626246.3653380, section 6.
+
+The paper's numbers depend on its machines. A shape is a property of its measurements that every
+implementation of the design should have, such as a ratio.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from harness.redis.bench.measure import REMOTE_LOG_CLIENTS, Latency, Point, RemoteLogPoint, Results
+from harness.redis.bench.servers import REFERENCE
+
+# The reference MemoryDB must reach at least this fraction of the other server's read throughput.
+MIN_READ_RATIO = 0.75
+WRITE_RATIO_RANGE = (0.35, 0.85)  # the paper reports "about half" and "62 %"
+TOLERANCE_PERCENT = 25  # for values that should be equal
+# Bounds on the maximum latency during a snapshot: off-box, relative to the maximum outside the
+# snapshot; with BGSAVE, relative to the usual latency and to the duration of the fork.
+MAX_OFF_BOX_RATIO = 2.0
+MIN_SPIKE_RATIO, MIN_FORK_RATIO = 2.0, 0.8
+
+
+class PaperComparison(NamedTuple):
+    """A property, as the paper reports it and as measured here. `holds`: whether they agree."""
+
+    what: str
+    paper: str
+    here: str
+    holds: bool
+
+
+def compare_with_paper(results: Results) -> list[PaperComparison]:
+    """Return the comparisons with the paper that the measurements allow, in the paper's order."""
+    found: list[PaperComparison] = []
+    for other in ("redis", "valkey"):
+        found += _compare_servers(results.points, other)
+    found += _compare_remote_log(results.away)
+    found += _compare_snapshots(results)
+    return found
+
+
+def _peak_rate(points: Sequence[Point], server: str, mix: str) -> float:
+    """Return the peak throughput with the smallest values; the paper uses 100 bytes."""
+    size = min(p.size for p in points)
+    return max(p.rate for p in points if (p.server, p.mix, p.size) == (server, mix, size))
+
+
+def _compare_servers(points: Sequence[Point], other: str) -> Iterator[PaperComparison]:
+    servers = {p.server for p in points}
+    if not {REFERENCE, other} <= servers:
+        return
+    for mix, what, paper, low, high in (
+        ("GET", "Peak reads per second", "comparable, or up to 1.5 times", MIN_READ_RATIO, 9.9),
+        ("SET", "Peak writes per second", "0.62; “about half”", *WRITE_RATIO_RANGE),
+    ):
+        ours, theirs = _peak_rate(points, REFERENCE, mix), _peak_rate(points, other, mix)
+        ratio = ours / theirs
+        yield PaperComparison(
+            f"{what}, memorydb compared with {other}",
+            paper,
+            f"{ours:,.0f} and {theirs:,.0f}: {ratio:.2f}",
+            low <= ratio <= high,
+        )
+    client_count = min({p.clients for p in points} - {1} or {1})
+    size = min(p.size for p in points)
+    least_loaded = {
+        (p.server, p.mix): p for p in points if (p.clients, p.size) == (client_count, size)
+    }  # the paper's latencies are for servers that are not saturated
+    reference_latency, other_latency = (
+        least_loaded[REFERENCE, "GET"].reads,
+        least_loaded[other, "GET"].reads,
+    )
+    yield PaperComparison(
+        f"Read latency with {client_count} clients, memorydb compared with {other}",
+        "both: p50 under 1 ms, p99 under 2 ms",
+        _format_latencies(reference_latency, other_latency),
+        max(reference_latency.p50, other_latency.p50) < 1
+        and max(reference_latency.p99, other_latency.p99) < 2,
+    )
+    reference_latency, other_latency = (
+        least_loaded[REFERENCE, "SET"].writes,
+        least_loaded[other, "SET"].writes,
+    )
+    yield PaperComparison(
+        f"Write latency with {client_count} clients, memorydb compared with {other}",
+        "MemoryDB: p50 3 ms, p99 up to 6 ms; Redis: p50 under 1 ms, p99 up to 3 ms",
+        _format_latencies(reference_latency, other_latency),
+        reference_latency.p50 > other_latency.p50 and reference_latency.p99 > other_latency.p99,
+    )
+
+
+def _format_latencies(ours: Latency, theirs: Latency) -> str:
+    return f"p50 {ours.p50:.2f} and {theirs.p50:.2f} ms, p99 {ours.p99:.2f} and {theirs.p99:.2f} ms"
+
+
+def _within_tolerance(value: float, wanted: float) -> bool:
+    return abs(value - wanted) <= wanted * TOLERANCE_PERCENT / 100
+
+
+def _compare_remote_log(away: Sequence[RemoteLogPoint]) -> Iterator[PaperComparison]:
+    if not away:
+        return
+    near, *others = away
+    for far in others:
+        d = far.round_trip_ms
+        more = far.writes.p50 - near.writes.p50
+        yield PaperComparison(
+            f"A write waits for one round trip to the transaction log ({d:g} ms round trip)",
+            "the median write latency equals the latency of the transaction log",
+            f"p50 {near.writes.p50:.2f} ms, then {far.writes.p50:.2f} ms: {more:.1f} ms more",
+            _within_tolerance(more, d),
+        )
+        yield PaperComparison(
+            f"A read of a key with no pending write does not wait for the transaction log ({d:g} "
+            "ms round trip)",
+            "read latency is the same as that of Redis",
+            f"p50 {near.reads.p50:.2f} ms, then {far.reads.p50:.2f} ms",
+            far.reads.p50 < 0.25 * d,
+        )
+        wanted = REMOTE_LOG_CLIENTS / (far.writes.p50 / 1000)
+        yield PaperComparison(
+            f"Write throughput equals the number of clients divided by the latency ({d:g} ms round "
+            "trip to the transaction log)",
+            "each client waits for its reply, so latency limits throughput until a node saturates",
+            f"{far.rate:,.0f} writes per second with {REMOTE_LOG_CLIENTS} clients, expected "
+            f"{wanted:,.0f}",
+            _within_tolerance(far.rate, wanted),
+        )
+        yield PaperComparison(
+            f"A read of a key with a pending write waits for the commit ({d:g} ms round trip to "
+            "the transaction log)",
+            "reads of uncommitted keys inherit the commit's latency",
+            f"p50 {far.hot.p50:.2f} ms, compared with {far.reads.p50:.2f} ms for a key with no "
+            "pending write",
+            far.hot.p50 > 0.4 * d,
+        )
+
+
+def _compare_snapshots(results: Results) -> Iterator[PaperComparison]:
+    for spike in results.spikes:
+        within, outside = spike.max_latency_ms(within=True), spike.max_latency_ms(within=False)
+        seen = (
+            f"maximum latency {within:.1f} ms during the snapshot, {outside:.1f} ms before and "
+            "after"
+        )
+        if spike.fork_ms is None:
+            yield PaperComparison(
+                "A snapshot taken by a separate process (off-box) does not affect latency "
+                f"({spike.server}, {spike.memory_mb:,.0f} MB)",
+                "no effect on latency",
+                seen,
+                within < MAX_OFF_BOX_RATIO * outside,
+            )
+        else:
+            yield PaperComparison(
+                f"BGSAVE causes a latency spike ({spike.server}, {spike.memory_mb:,.0f} MB)",
+                "67 ms at the fork, or 12 ms per GB of data",
+                f"{seen}; the fork took {spike.fork_ms:.1f} ms",
+                within
+                > max(
+                    MIN_SPIKE_RATIO * spike.baseline_latency_ms(), MIN_FORK_RATIO * spike.fork_ms
+                ),
+            )

@@ -1,0 +1,128 @@
+"""Cold keys, which are written once at the start of a run and read until its end.
+
+They detect a database that loses data which is rarely accessed or does not fit in memory. Each
+operation writes or reads a whole batch, because 100,000 single operations would take longer than a
+run. In the history a batch is one register, whose value is 1 when all its keys have their values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.generators import Context, Generator, Step, invocation
+from harness.history.operations import Op
+from harness.redis.client import RedisConnection, WrongReply, replies, with_roles
+from harness.workloads.base import WorkloadOptions
+
+DEFAULT_KEYS = 1000
+DEFAULT_MAX_BYTES = 10**7  # approximate total size, unless --keys is set
+MIN_KEYS_PER_BATCH = 50
+MAX_BATCHES = 200
+FIRST_BATCH = 2 * 10**9  # the key of the first batch in the history
+WRITERS = 2  # workers that write the batches
+READ_CHANCE_BITS = 10
+READS_PER_1024_OPS = 10
+# the value of a batch whose keys all exist
+COMPLETE = 1
+
+
+class WithBatchOps(msgspec.Struct, frozen=True):
+    """Mixes writes and reads of batches into the operations of another generator.
+
+    The first workers begin by writing the batches. Each writes a fixed subset, so that its
+    operations do not depend on the progress of other workers.
+
+    Attributes:
+        begun: The number of writes that each of those workers has invoked.
+    """
+
+    inner: Generator
+    batches: int
+    begun: tuple[int, ...]
+
+    def next(self, ctx: Context, /) -> Step:
+        if ctx.worker < len(self.begun):
+            batch = self.begun[ctx.worker] * len(self.begun) + ctx.worker
+            if batch < self.batches:
+                begun = tuple(n + (i == ctx.worker) for i, n in enumerate(self.begun))
+                op = invocation(ctx, "write", [FIRST_BATCH + batch, COMPLETE])
+                return op, replace(self, begun=begun)
+        if ctx.rng.getrandbits(READ_CHANCE_BITS) < READS_PER_1024_OPS:
+            batch = ctx.rng.getrandbits(32) * self.batches >> 32
+            return invocation(ctx, "read", [FIRST_BATCH + batch, None]), self
+        step = self.inner.next(ctx)
+        # Construct directly: `replace` is slower, and this runs for every operation.
+        return step and (step[0], WithBatchOps(step[1], self.batches, self.begun))
+
+    def update(self, ctx: Context, op: Op, /) -> Generator:
+        if op.value[0] >= FIRST_BATCH:
+            return self
+        inner = self.inner.update(ctx, op)
+        return self if inner is self.inner else WithBatchOps(inner, self.batches, self.begun)
+
+
+class ColdKeys:
+    """The batches of a run: their key names, their generator and their commands."""
+
+    def __init__(self, options: WorkloadOptions) -> None:
+        self._values = options.values
+        self._writers = min(WRITERS, options.concurrency)
+        self._prefix = f"{options.prefix}o"
+        count = options.keys
+        if count is None:
+            count = min(DEFAULT_KEYS, DEFAULT_MAX_BYTES // (options.values.size or 1))
+        self._batch_size = max(
+            self._values.cap_collection_size(MIN_KEYS_PER_BATCH), -(-count // MAX_BATCHES)
+        )
+        self._batches = -(-count // self._batch_size)
+
+    def mix_into(self, inner: Generator) -> Generator:
+        """Return a generator that mixes operations on the batches into `inner`."""
+        return WithBatchOps(inner, self._batches, (0,) * self._writers) if self._batches else inner
+
+    def names(self, batch: int) -> list[str]:
+        """Return the keys of a batch, which share a hash slot."""
+        return [
+            f"{self._prefix}{{{batch - FIRST_BATCH}}}{number}" for number in self._numbers(batch)
+        ]
+
+    def _numbers(self, batch: int) -> Sequence[int]:
+        """Return the numbers that are written to the keys of a batch."""
+        first = (batch - FIRST_BATCH) * self._batch_size
+        return range(first, first + self._batch_size)
+
+    def last_write(self, batch: int) -> tuple[str, ...]:
+        """Return the last SET of a batch, which completes it."""
+        return "SET", self.names(batch)[-1], str(self._numbers(batch)[-1])
+
+    async def apply(self, connection: RedisConnection, op: Op) -> Op:
+        batch = op.value[0]
+        names, numbers = self.names(batch), self._numbers(batch)
+        if op.f == "read":
+            found, role = await with_roles(connection, *[("GET", name) for name in names])
+            seen = [self._is_present(*each) for each in zip(numbers, found, strict=True)]
+            return op.completed("ok", value=[batch, COMPLETE if all(seen) else None], role=role)
+        writes = [("SET", name, self._values.stored(n))
+                  for name, n in zip(names, numbers, strict=True)]  # fmt: skip
+        found = await connection.calls(*writes)
+        errors = [reply for reply in found if isinstance(reply, Exception)]
+        if len(errors) == len(found):
+            raise errors[0]
+        if errors:
+            error = f"{len(errors)} of {len(found)} keys were not written: {errors[0]}"
+            return op.completed("info", error=error[:160])
+        for reply in found:
+            replies.ok("SET", reply)
+        return op.completed("ok")
+
+    def _is_present(self, written: int, reply: object) -> bool:
+        """Return whether a key exists. Raises `WrongReply` if it has an unexpected value."""
+        if isinstance(reply, Exception):
+            raise reply
+        number = self._values.number("GET", reply)
+        if number not in (None, written):
+            raise WrongReply("GET", reply, f"{written}, the only value ever written to this key")
+        return number is not None

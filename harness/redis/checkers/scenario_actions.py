@@ -1,0 +1,157 @@
+"""Converts the transcript of a multi-connection scenario (a dialogue) into atomic actions.
+
+Whether a command was queued, and whether EXEC had to be rejected, depends only on the command's own
+connection. That is resolved here, so that the search in `scenario_search` treats a transaction as
+one action.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, Literal, NamedTuple
+
+from harness.history.columns import freeze
+from harness.history.dialogues import HANG_UP, REFUSED, REPLICA, Step, StepResult, Words
+from harness.redis.checkers.commands import error_in
+
+FLUSHES: Final = ("FLUSHALL", "FLUSHDB")
+UNKNOWN: Final = "no reply"  # stands for a missing reply; no scenario uses this text as a value
+
+
+class Action(NamedTuple):
+    """An atomic step of one connection. Times are in µs since the scenario began.
+
+    It takes effect at one instant between `sent` and `answered`. Without a reply, it takes effect
+    at any later time, or never.
+
+    Attributes:
+        kind: `do` executed `commands`, and `exec` executed them in a transaction. `nil` is an EXEC
+            that was aborted because a watched key changed. `watch` watches the keys in `commands`,
+            and `unwatch` clears them. After `doubt`, the connection's watched keys are unknown.
+        step: The index of the step in the scenario.
+        sent: When the command was sent.
+        answered: When the reply arrived, if it did.
+        commands: The executed commands.
+        replies: Their replies.
+        is_late: It ran on a replica, which may lag.
+        is_script: The commands ran in a script.
+        left: When the client closed the connection, if it did.
+    """
+
+    kind: Literal["do", "exec", "nil", "watch", "unwatch", "doubt"]
+    step: int
+    sent: int
+    answered: int | None
+    commands: tuple[Any, ...] = ()
+    replies: tuple[Any, ...] = ()
+    is_late: bool = False
+    is_script: bool = False
+    left: int | None = None
+
+    @property
+    def flushes(self) -> bool:
+        """Whether it deletes all keys of a shard."""
+        return self.kind in ("do", "exec") and any(w[0] in FLUSHES for w in self.commands)
+
+
+class ImpossibleReply(Exception):
+    """A reply that no state of the keys explains.
+
+    Attributes:
+        step: The index of the step.
+        expected: A description of the expected reply.
+    """
+
+    def __init__(self, step: int, expected: str) -> None:
+        super().__init__(expected)
+        self.step = step
+        self.expected = expected
+
+
+def actions_of(
+    steps: Sequence[Step], exchanges: Sequence[StepResult | None]
+) -> dict[str, list[Action]]:
+    """Return the actions of each connection, in order. Raises `ImpossibleReply`."""
+    connections: dict[str, _Connection] = {}
+    for index, (step, exchange) in enumerate(zip(steps, exchanges, strict=True)):
+        if exchange is not None and step.name != "ROLE":
+            connections.setdefault(step.line, _Connection()).add_step(index, step, exchange)
+    return {name: connection.actions for name, connection in connections.items()}
+
+
+def _script_replies(reply: Any) -> Any:
+    """Return the replies of a script, without the integers that Lua has rounded to a double."""
+    if not isinstance(reply, dict):
+        return reply
+    return {"of": [UNKNOWN if type(r) is int and abs(r) >= 2**53 else r for r in reply["of"]]}
+
+
+class _Connection:
+    """Tracks the MULTI state of one connection, and collects its actions."""
+
+    def __init__(self) -> None:
+        self.actions: list[Action] = []
+        self._queued: list[Words] | None = None
+        self._is_aborted = False  # a command failed to queue
+
+    def add_step(self, index: int, step: Step, exchange: StepResult) -> None:
+        known = exchange.answered is not None
+        error = error_in(exchange.reply) if known else None
+        action = Action("do", index, exchange.sent, exchange.answered, is_late=step.line == REPLICA)
+        name = step.name
+        if name == HANG_UP:
+            self.actions = [each._replace(left=exchange.sent) for each in self.actions]
+        elif name in ("EXEC", "DISCARD"):
+            self._end_transaction(action, name, exchange.reply, error)
+        elif self._queued is not None:
+            if known and error is None and exchange.reply != "QUEUED":
+                raise ImpossibleReply(index, "QUEUED, or an error")
+            self._is_aborted = self._is_aborted or error is not None
+            self._queued.append(step.commands[0])
+        elif name in ("MULTI", "WATCH", "UNWATCH"):
+            if known and error != REFUSED and exchange.reply != "OK":
+                raise ImpossibleReply(index, "OK")
+            if name == "MULTI":
+                self._queued, self._is_aborted = None if error else [], False
+            elif known:
+                kind: Any = "doubt" if error else name.lower()
+                self.actions.append(action._replace(kind=kind, commands=(*step.commands[0][1:],)))
+        elif error == REFUSED:
+            return
+        elif step.script:
+            if error is not None:
+                raise ImpossibleReply(
+                    index, "an array, because the script catches the errors of its commands"
+                )
+            self._add(
+                action._replace(is_script=True), step.commands, _script_replies(exchange.reply)
+            )
+        else:
+            self._add(action, step.commands, {"of": [exchange.reply]})
+
+    def _end_transaction(self, action: Action, name: str, reply: Any, error: str | None) -> None:
+        queued, self._queued = self._queued, None
+        if error is not None or queued is None:
+            self.actions.append(action._replace(kind="doubt"))
+        elif name == "DISCARD":
+            self.actions.append(action._replace(kind="unwatch"))
+        elif self._is_aborted:
+            if action.answered is not None:
+                raise ImpossibleReply(action.step, "EXECABORT, because a command failed to queue")
+        elif reply is None and action.answered is not None:
+            self.actions.append(action._replace(kind="nil"))
+        else:
+            self._add(action._replace(kind="exec"), queued, reply)
+
+    def _add(self, action: Action, commands: Sequence[Words], reply: Any) -> None:
+        """Add an action, without those of its commands that the server rejected."""
+        if action.answered is not None and not isinstance(reply, dict):
+            raise ImpossibleReply(action.step, "an array")
+        replies = [UNKNOWN] * len(commands) if action.answered is None else reply["of"]
+        done = [
+            (freeze(list(args)), freeze(each))
+            for args, each in zip(commands, replies, strict=True)
+            if error_in(each) != REFUSED
+        ]
+        executed, seen = zip(*done, strict=True) if done else ((), ())
+        self.actions.append(action._replace(commands=executed, replies=seen))

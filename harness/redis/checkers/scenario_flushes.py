@@ -1,0 +1,87 @@
+"""Models how a FLUSHALL in one multi-connection scenario may delete the keys of the others."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from harness.checkers.durability.promotions import terms_of_primaries
+from harness.history.dialogues import Step, Transcript, steps_of, transcript_of
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.redis.checkers.scenario_actions import FLUSHES, UNKNOWN, Action
+
+
+class Flush(NamedTuple):
+    """A FLUSHALL or FLUSHDB of some scenario.
+
+    Attributes:
+        by: The invocation index of the scenario's operation.
+        sent: The earliest time at which it was sent, in ns.
+        answered: The latest time at which its reply arrived; None without a reply.
+        node: The node that it was sent to, if known.
+    """
+
+    by: int
+    sent: int
+    answered: int | None = None
+    node: str | None = None
+
+
+class Flushes:
+    """All flushes of a run.
+
+    A scenario's start is known only to lie between its invocation and its completion minus its
+    duration. Each bound is chosen to permit the most behaviours, which avoids false positives.
+    """
+
+    def __init__(self, recorded: Recorded) -> None:
+        self._all = [flush for pair in recorded.pairs for flush in _flushes(pair)]
+        self._terms = terms_of_primaries(recorded) if self._all else []
+
+    def overlapping(self, pair: Pair, transcript: Transcript) -> list[Action]:
+        """Return other scenarios' flushes that may have hit this one's keys, in its time base.
+
+        A flush without a reply may take effect at any later time, but only while its node is the
+        primary.
+        """
+        assert pair.done is not None
+        earliest, end = pair.invoke.time, pair.done.time
+        latest = end - transcript.took * 1000
+        nodes: set[str | None] = {None, *transcript.nodes.values()}
+        nodes.update(node for since, _, node in self._terms if earliest <= since <= end)
+        return [
+            Action("do", -1, (each.sent - latest) // 1000 - 1,
+                   None if each.answered is None else (each.answered - earliest) // 1000 + 2,
+                   ((FLUSHES[0],),), (UNKNOWN,))
+            for each in self._all
+            if each.by != pair.invoke.index and each.sent <= end
+            if (each.node in nodes or transcript.several if each.answered is None
+                else each.answered >= earliest)
+        ]  # fmt: skip
+
+
+def _flushes(pair: Pair) -> Iterator[Flush]:
+    steps = [] if pair.type == "fail" else steps_of(pair.invoke.value)
+    for at in (at for at, step in enumerate(steps) if step.commands and step.name in FLUSHES):
+        if pair.type != "ok" or pair.done is None:
+            yield Flush(pair.invoke.index, pair.invoke.time)
+            continue
+        transcript = transcript_of(pair.value)
+        exchange = transcript.heard[
+            next(n for n in range(at, len(steps)) if not _is_queued(steps, n))
+        ]
+        if exchange is not None:
+            latest = pair.done.time - transcript.took * 1000
+            yield Flush(
+                pair.invoke.index,
+                pair.invoke.time + exchange.sent * 1000,
+                None if exchange.answered is None else latest + exchange.answered * 1000,
+                transcript.nodes[steps[at].line],
+            )
+
+
+def _is_queued(steps: Sequence[Step], at: int) -> bool:
+    """Return whether a step is between MULTI and EXEC."""
+    own = (s.name for s in reversed(steps[: at + 1]) if s.line == steps[at].line)
+    return next((name for name in own if name in ("MULTI", "EXEC", "DISCARD")), "") == "MULTI"

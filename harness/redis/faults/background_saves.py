@@ -1,0 +1,118 @@
+"""Slow background saves, so that the next fault hits a server while its child process is running.
+
+Redis has a debugging setting that makes the child sleep after each key. The child keeps its own
+copy of the setting, so the server's value is restored right after the fork.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections.abc import AsyncIterator
+
+from harness.environments.protocol import Environment
+from harness.errors import EnvironmentFailed
+from harness.nemesis import victims
+from harness.nemesis.availability import STARTS, min_nodes
+from harness.nemesis.definition import (
+    ANY_NODE,
+    PRIMARY,
+    CompletedFault,
+    Definition,
+    Parameter,
+    integer,
+    uniform,
+)
+from harness.nemesis.protocol import Arguments, Effect, Layer, Skipped, Traits
+from harness.nemesis.system import System
+from harness.redis.database import TakesCommands
+from harness.redis.faults.admin_commands import ADMIN_COMMANDS, send_admin_command
+
+DELAY = "rdb-key-save-delay"
+# The delay per key is capped, because keys may be added between counting them and the fork.
+MAX_KEY_DELAY_US = 100_000
+RESYNC_START_TIMEOUT_NS = (
+    3 * 10**9
+)  # How long to wait for a replica to reconnect. It retries once a second.
+Asking = System[Environment, TakesCommands]
+DURATION = Parameter(
+    integer(0, 20_000), "the approximate run time of the child; 0.5 to 3 s", uniform(500, 3000)
+)
+
+
+class Rewrite(Definition):
+    """Make a node slowly rewrite its append-only file (BGREWRITEAOF) while other faults occur."""
+
+    name = "rewrite"
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"processes"}), in_all=False, widens=True)
+    requires = (STARTS, ADMIN_COMMANDS)
+    parameters = {"victim": ANY_NODE, "ms": DURATION}
+    records = ("node", "ms")
+    measures = ("node",)
+    effective_if = "a rewrite began"
+    sentence = "{node} rewrote its append-only file"
+
+    async def inject(self, system: Asking, arguments: Arguments) -> CompletedFault:
+        node = victims.resolve(arguments["victim"], system)
+        async with _slow_background_saves(system, node, arguments["ms"]):
+            began = "started" in str(await send_admin_command(system, node, "BGREWRITEAOF"))
+        return CompletedFault({"node": node, "ms": arguments["ms"]}, Effect(began, {"node": node}))
+
+
+class Resync(Definition):
+    """Force a primary's replicas into a slow full resynchronization while other faults occur. The
+    servers' configuration determines whether it is disk-based, diskless or dual-channel."""
+
+    name = "resync"
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)
+    requires = (STARTS, ADMIN_COMMANDS, min_nodes(2))
+    parameters = {"victim": PRIMARY, "ms": DURATION}
+    records = ("node", "ms")
+    measures = ("node", "full_syncs")
+    effective_if = "a full synchronization began"
+    sentence = "the replicas of {node} were forced to resynchronize"
+
+    async def inject(self, system: Asking, arguments: Arguments) -> CompletedFault:
+        node = victims.resolve(arguments["victim"], system)
+        if not system.target.topology().is_primary(node):
+            raise Skipped(f"{node} is not a primary")
+        before, _ = await _full_sync_status(system, node)
+        async with _slow_background_saves(system, node, arguments["ms"]):
+            await send_admin_command(system, node, "DEBUG", "CHANGE-REPL-ID")
+            await send_admin_command(system, node, "CLIENT", "KILL", "TYPE", "replica")
+            deadline, count, forked = system.env.now() + RESYNC_START_TIMEOUT_NS, before, False
+            while not (count > before and forked) and system.env.now() < deadline:
+                await asyncio.sleep(0.02)
+                # Recompute the delay per key, because clients keep adding keys.
+                await _set_save_delay(system, node, arguments["ms"])
+                count, forked = await _full_sync_status(system, node)
+        measured = {"node": node, "full_syncs": count - before}
+        return CompletedFault(
+            {"node": node, "ms": arguments["ms"]}, Effect(count > before, measured)
+        )
+
+
+async def _full_sync_status(system: Asking, node: str) -> tuple[int, bool]:
+    """Return how many full syncs a node has started, and whether a background save is running."""
+    info = str(await send_admin_command(system, node, "INFO"))
+    found = re.search(r"sync_full:(\d+)", info)
+    return int(found[1]) if found else 0, "rdb_bgsave_in_progress:1" in info
+
+
+async def _set_save_delay(system: Asking, node: str, ms: int) -> None:
+    keys = max(1, int(await send_admin_command(system, node, "DBSIZE")))
+    await send_admin_command(
+        system, node, "CONFIG", "SET", DELAY, min(ms * 1000 // keys, MAX_KEY_DELAY_US)
+    )
+
+
+@contextlib.asynccontextmanager
+async def _slow_background_saves(system: Asking, node: str, ms: int) -> AsyncIterator[None]:
+    try:
+        await _set_save_delay(system, node, ms)
+        yield
+    finally:
+        # A server that has exited has lost the setting anyway.
+        with contextlib.suppress(EnvironmentFailed):
+            await system.target.ask(node, "CONFIG", "SET", DELAY, 0)

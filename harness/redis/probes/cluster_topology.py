@@ -1,0 +1,314 @@
+"""Checks the topology that cluster nodes report against the nodes that actually serve each slot.
+
+Clients route by these replies alone. Listing a replica as the primary costs each write a
+redirection, and listing a departed node costs a timeout. Gossip may be delayed, so the probe polls
+until all replies are correct or it times out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import Any, Final, NamedTuple
+
+import redis.exceptions as rx
+
+from harness.history.events import RoutesSeen
+from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
+from harness.redis.client.parsers import is_malformed_redirection
+from harness.redis.probes.slot_owners import AGREE_S
+from harness.topology import SLOTS, slot_of
+
+POLL_INTERVAL_S: Final = 0.25
+QUERY_TIMEOUT_S: Final = 2.0
+MAX_SAMPLED_KEYS: Final = 6  # queried on every node
+MAX_REPORTED_PROBLEMS: Final = 10
+_QUERIES: Final = (
+    ("CLUSTER", "MYID"), ("CLUSTER", "SLOTS"), ("CLUSTER", "SHARDS"), ("CLUSTER", "NODES"),
+    ("ROLE",), ("INFO", "replication"), ("READWRITE",),
+)  # fmt: skip
+_NOT_SERVED_ERRORS: Final = (rx.MovedError, rx.ClusterDownError)
+# A node that returns one of these errors still owns the slot, which is migrating.
+_MIGRATION_ERRORS: Final = (rx.AskError, rx.TryAgainError)
+
+
+class _NodeReport(NamedTuple):
+    """One node's replies, with exceptions for error replies.
+
+    Attributes:
+        found: For each sampled key, the error that refused it, or None if the node serves it.
+        read: The sampled keys that the node serves after READONLY.
+    """
+
+    id: str
+    views: Mapping[str, View | None]  # by command
+    addresses: Sequence[tuple[str, tuple[str, int]]]  # (node id, address)
+    role: Any
+    info: Any
+    found: Mapping[str, Exception | None]
+    read: Collection[str]
+
+    @property
+    def is_primary(self) -> bool:
+        return replies.role(self.role) == "primary"
+
+
+async def check_reported_topology(
+    nodes: Sequence[str],
+    keys: Sequence[str],
+    open_to: Callable[[str], RedisConnection],
+    now: Callable[[], int],
+) -> RoutesSeen | None:
+    """Poll the nodes until their replies are correct or `AGREE_S` has passed; return any problems.
+
+    Returns None if the nodes are not a cluster, or do not report their id and role to this user.
+    `keys` are the run's keys, and `now` returns nanoseconds.
+    """
+    began, sample = now(), keys[:: len(keys) // MAX_SAMPLED_KEYS + 1]
+    # The (primaries, problems) of each poll in the second half of the timeout.
+    late_polls: list[tuple[list[str], set[str]]] = []
+    while True:
+        responses = dict(
+            zip(
+                nodes,
+                await asyncio.gather(*(_query_node(open_to(n), sample) for n in nodes)),
+                strict=True,
+            )
+        )
+        reports = {node: report for node, report in responses.items() if report is not None}
+        if any(
+            isinstance(reply, Exception)
+            for report in reports.values()
+            for reply in (report.id, report.role)
+        ):
+            return None
+        silent = [node for node, report in responses.items() if report is None]
+        problems = list(_topology_problems(reports, all_replied=not silent))
+        elapsed = now() - began
+        if not silent and elapsed > AGREE_S * 1e9 / 2:
+            late_polls.append(
+                ([node for node, report in reports.items() if report.is_primary], set(problems))
+            )
+        if not (problems or silent) or elapsed > AGREE_S * 1e9:
+            return RoutesSeen(
+                nodes=list(reports), silent=silent, wrong=problems[:MAX_REPORTED_PROBLEMS],
+                count=len(problems), after_ms=elapsed // 1_000_000,
+                unsteady=_is_topology_flapping(late_polls),
+            )  # fmt: skip
+        await asyncio.sleep(POLL_INTERVAL_S)
+
+
+def _is_topology_flapping(polls: Sequence[tuple[list[str], set[str]]]) -> bool:
+    """Return whether the primaries changed more than once and no problem persisted throughout."""
+    changes = sum(one[0] != other[0] for one, other in pairwise(polls))
+    return changes > 1 and not set.intersection(*(wrong for _, wrong in polls))
+
+
+async def _query_node(connection: RedisConnection, keys: Sequence[str]) -> _NodeReport | None:
+    """Query a node. Return None on a timeout or a malformed reply."""
+    try:
+        async with asyncio.timeout(QUERY_TIMEOUT_S):
+            await connection.open()
+            id, slots, shards, nodes, role, info, writes = await connection.calls(*_QUERIES)
+            # Without READWRITE, replicas would seem to serve the keys.
+            if isinstance(writes, Exception):
+                keys = ()
+            found = [(await connection.calls(("EXISTS", key)))[0] for key in keys]
+            await connection.calls(("READONLY",))  # fails without cluster mode
+            read = [key for key in keys if await _serves_read(connection, key)]
+        if not isinstance(role, Exception):
+            replies.role(role)
+        views = {
+            "CLUSTER SLOTS": _parse_slots(slots),
+            "CLUSTER SHARDS": _parse_shards(shards),
+            "CLUSTER NODES": _parse_nodes(nodes),
+        }
+        addresses = list(_addresses(slots))
+    except (ConnectFailed, rx.RedisError, OSError, EOFError, TimeoutError, WrongReply):
+        return None
+    except (ValueError, TypeError, LookupError):  # a malformed reply
+        return None
+    finally:
+        await connection.close()
+    # Ignore other errors: the server may lack the command, or deny it to this user.
+    refusals = {
+        key: reply if _is_not_served_error(reply) else None
+        for key, reply in zip(keys, found, strict=True)
+        if not isinstance(reply, Exception)
+        or _is_not_served_error(reply)
+        or isinstance(reply, _MIGRATION_ERRORS)
+    }
+    return _NodeReport(id, views, addresses, role, info, refusals, read)
+
+
+def _is_not_served_error(reply: Any) -> bool:
+    """Return whether a reply says that the node does not serve the key."""
+    return isinstance(reply, _NOT_SERVED_ERRORS) or is_malformed_redirection(reply)
+
+
+async def _serves_read(connection: RedisConnection, key: str) -> bool:
+    """Return whether a node serves a read of a key, whether or not the key exists."""
+    (reply,) = await connection.calls(("EXISTS", key))
+    return not isinstance(reply, Exception)
+
+
+def _topology_problems(reports: Mapping[str, _NodeReport], *, all_replied: bool) -> Iterator[str]:
+    """Yield a description of each problem.
+
+    `all_replied` is false if a node is silent; that node may be the primary that the others list.
+    """
+    by_id = {report.id: node for node, report in reports.items()}
+    primaries = {node for node, report in reports.items() if report.is_primary}
+    serving: dict[str, list[str]] = {}
+    for node, report in reports.items():
+        for key, reply in report.found.items():
+            serving.setdefault(key, []).extend([] if isinstance(reply, Exception) else [node])
+    for key, servers in serving.items():
+        refused = all_replied and all(
+            report.found.get(key) is not None for report in reports.values()
+        )
+        if len(servers) > 1 or refused:
+            yield f"slot {slot_of(key)} is served by {' and '.join(servers) or 'no node'}"
+    owner = {slot_of(key): servers[0] for key, servers in serving.items() if servers}
+    for node, report in reports.items():
+        for command, view in report.views.items():
+            for problem in _view_problems(view, by_id, primaries, owner, all_replied=all_replied):
+                yield f"{command} on {node} {problem}"
+        node_at = {address: by_id.get(id) for id, address in report.addresses}
+        if node_at:  # otherwise addresses cannot be mapped to nodes
+            yield from _redirection_problems(node, report, node_at, owner)
+        yield from _read_problems(node, report, by_id, owner)
+        yield from _role_problems(node, report, node_at, primaries)
+
+
+# --- cluster views: lists of (first slot, last slot, primary id, replica ids)
+
+View = list[tuple[int, int, str, list[str]]]
+
+
+def _parse_slots(reply: Any) -> View | None:
+    if isinstance(reply, Exception):
+        return None
+    return [
+        (a, b, str(members[0][2]), [str(each[2]) for each in members[1:]])
+        for a, b, *members in reply
+    ]
+
+
+def _addresses(reply: Any) -> Iterator[tuple[str, tuple[str, int]]]:
+    for _, _, *members in () if isinstance(reply, Exception) else reply:
+        yield from ((str(id), (str(host or ""), int(port))) for host, port, id, *_ in members)
+
+
+def _parse_shards(reply: Any) -> View | None:
+    if isinstance(reply, Exception):  # before Redis 7.0
+        return None
+    view: View = []
+    for shard in map(_pairs_to_dict, reply):
+        members = [_pairs_to_dict(each) for each in shard["nodes"]]
+        # A failed primary is still listed as a master, alongside its successor.
+        primaries = sorted((each for each in members if each["role"] == "master"),
+                           key=lambda each: each.get("health") != "online")  # fmt: skip
+        primary = str(primaries[0]["id"]) if primaries else ""
+        replicas = [str(each["id"]) for each in members if each["role"] != "master"]
+        slots = list(map(int, shard["slots"]))
+        view += [(a, b, primary, replicas) for a, b in zip(slots[::2], slots[1::2], strict=True)]
+    return view
+
+
+def _pairs_to_dict(flat: Sequence[Any]) -> dict[str, Any]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+def _parse_nodes(reply: Any) -> View | None:
+    if isinstance(reply, Exception):
+        return None
+    lines = [line.split() for line in str(reply).splitlines()]
+    view: View = []
+    for id, _, _, _, _, _, _, _, *slots in lines:
+        replicas = [line[0] for line in lines if line[3] == id and "fail" not in line[2]]
+        ranges = (text.partition("-") for text in slots if not text.startswith("["))
+        view += [(int(a), int(b or a), id, replicas) for a, _, b in ranges]
+    return view
+
+
+def _view_problems(
+    view: View | None,
+    by_id: Mapping[str, str],
+    primaries: set[str],
+    owner: Mapping[int, str],
+    *,
+    all_replied: bool,
+) -> Iterator[str]:
+    """Yield the problems in a view, given the actual primaries and the owners of sampled slots."""
+    if view is None:
+        return
+    if (listed := sum(last + 1 - first for first, last, *_ in view)) != SLOTS:
+        yield f"lists {listed} slots instead of {SLOTS}"
+    for first, last, primary, replicas in view:
+        if not all_replied and primary not in by_id:
+            continue
+        node = by_id.get(primary, "an unknown node")
+        serves = [server for slot, server in owner.items() if first <= slot <= last]
+        if node not in primaries:
+            yield (
+                f"lists {node} as the primary for slots {first}-{last}, but that node is not a "
+                "primary"
+            )
+        elif any(server != node for server in serves):
+            yield f"lists {node} for slots {first}-{last}, but {serves[0]} serves some of them"
+        for other in {by_id[id] for id in replicas if id in by_id} & primaries:
+            yield f"lists {other} as a replica for slots {first}-{last}, but {other} is a primary"
+
+
+def _redirection_problems(
+    node: str,
+    report: _NodeReport,
+    node_at: Mapping[tuple[str, int], str | None],
+    owner: Mapping[int, str],
+) -> Iterator[str]:
+    for key, reply in report.found.items():
+        slot = slot_of(key)
+        if is_malformed_redirection(reply):
+            yield f"{node} sends a malformed redirection for slot {slot}: {str(reply)[:60]!r}"
+        elif isinstance(reply, rx.MovedError) and slot in owner:
+            to = node_at.get((reply.host, reply.port))
+            if to != owner[slot]:
+                where = to or f"{reply.host}:{reply.port}"
+                yield f"{node} redirects slot {slot} to {where}, but {owner[slot]} serves that slot"
+
+
+def _read_problems(
+    node: str, report: _NodeReport, by_id: Mapping[str, str], owner: Mapping[int, str]
+) -> Iterator[str]:
+    """Yield the slots of other shards for which a node serves reads instead of redirecting."""
+    for slot in sorted({slot_of(key) for key in report.read} & owner.keys()):
+        for first, last, primary, replicas in report.views["CLUSTER SLOTS"] or ():
+            members = [by_id.get(id) for id in (primary, *replicas)]
+            if first <= slot <= last and node not in members:
+                yield f"{node} serves reads for slot {slot}, which belongs to {owner[slot]}"
+
+
+def _role_problems(
+    node: str,
+    report: _NodeReport,
+    node_at: Mapping[tuple[str, int], str | None],
+    primaries: set[str],
+) -> Iterator[str]:
+    """Yield problems in ROLE and INFO: they must agree, and a replica must follow a primary."""
+    info = dict(line.split(":", 1) for line in str(report.info).splitlines() if ":" in line)
+    if not isinstance(report.info, Exception) and info.get("role") != report.role[0]:
+        yield f"{node} reports {report.role[0]} in ROLE, but {info.get('role')} in INFO"
+    if report.is_primary:
+        return
+    for command, host, port in (
+        ("ROLE", report.role[1], report.role[2]),
+        ("INFO", info.get("master_host"), info.get("master_port", 0)),
+    ):
+        primary = node_at.get((str(host), int(port)))
+        if primary is not None and primary not in primaries:
+            yield (
+                f"{command} on {node} lists {primary} as its primary, but {primary} is not a "
+                "primary"
+            )

@@ -1,0 +1,318 @@
+"""Executes a multi-connection scenario (a dialogue), and times each request and reply.
+
+The executor checks nothing and continues after any reply. It skips a broken connection and stops
+waiting for a silent one, because the replies on the other connections are then the most
+informative. A *line* is a named connection of a scenario.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import redis.exceptions as rx
+
+from harness.history.dialogues import (
+    AWAIT_REPLY,
+    HANG_UP,
+    KEYS,
+    MOVE,
+    OTHER_SLOT_KEY,
+    PAUSE,
+    REFUSED,
+    REPLICA,
+    STRANGER,
+    Step,
+    StepResult,
+)
+from harness.redis.client import (
+    DEFINITE_CODES,
+    ConnectFailed,
+    ConnectionProvider,
+    RedisConnection,
+    error_code,
+)
+from harness.topology import Shard
+
+REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}
+# Other errors that mean "not executed": a script used a key of another shard, or a command was
+# renamed.
+REFUSAL_TEXTS: Final = ("non local key", "unknown command")
+DOWN: Final = "The cluster is down"
+REPLY_TIMEOUT_S: Final = 0.7
+PRIMARY_POLL_S: Final = 0.02
+MAX_DIALOGUE_S: Final = 3.0
+_CONNECTION_ERRORS: Final = (rx.RedisError, OSError, EOFError)
+
+
+class ScenarioConnection:
+    """A connection of a dialogue.
+
+    Attributes:
+        waiting: The indices of the steps in flight.
+        is_silent: A reply timed out.
+        is_tainted: The connection broke or a command was rejected, so it must not be reused.
+        is_down: The node replied that the cluster is down.
+    """
+
+    def __init__(self, node: str, connection: RedisConnection, *, readonly: bool) -> None:
+        self.node = node
+        self.connection = connection
+        self.readonly = readonly
+        self.waiting: deque[int] = deque()
+        self.reading: asyncio.Task[None] | None = None
+        self.is_silent = self.is_tainted = self.is_broken = self.is_down = False
+
+
+class ScenarioExecutor:
+    """Executes one dialogue.
+
+    Attributes:
+        heard: The timing and reply of each step, or None if it was not sent.
+        nodes: The node of each line.
+        error: The last error on any line.
+        outlived: See `Transcript`.
+        began: The start time on the event loop's clock.
+    """
+
+    def __init__(
+        self,
+        pool: ConnectionProvider,
+        names: Mapping[str, str],
+        encode: Callable[[Any], bytes],
+        turn: int,
+    ) -> None:
+        """Create a player.
+
+        Args:
+            names: Maps short key names to those on the server. The first selects the shard.
+            encode: Converts an argument to bytes.
+            turn: Selects the node for lines that do not go to the primary.
+        """
+        self.heard: list[StepResult | None] = []
+        self.nodes: dict[str, str] = {}
+        self.error = "nothing was answered"
+        self.outlived: int | None = None
+        self._pool = pool
+        self._names = names
+        self._short_names = {
+            name.encode().decode("latin-1"): short for short, name in names.items()
+        }
+        self._encode = encode
+        self._turn = turn
+        self._lines: dict[str, ScenarioConnection | None] = {}
+        self._time = asyncio.get_running_loop().time
+        self.began = self._time()
+
+    @property
+    def elapsed_us(self) -> float:
+        """The microseconds since the start of the dialogue."""
+        return (self._time() - self.began) * 1e6
+
+    async def play(self, steps: Sequence[Step]) -> None:
+        """Execute the steps, for at most `MAX_DIALOGUE_S`."""
+        self.heard = [None] * len(steps)
+        completed = False
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(MAX_DIALOGUE_S):
+                    await self._play(steps)
+                completed = True
+        finally:
+            await self._release_connections(completed=completed)
+
+    async def _play(self, steps: Sequence[Step]) -> None:
+        first = 0  # the first step of the current pipeline
+        for at, step in enumerate(steps):
+            if not step.then_ms and [s.line for s in steps[at + 1 : at + 2]] == [step.line]:
+                continue
+            if step.line == MOVE:
+                await self._wait_for_primary_change(step.then_ms / 1000)
+            elif step.line == PAUSE:
+                await self._wait(step.then_ms, list(self._lines.values()))
+            elif step.name == HANG_UP:
+                await self._close_connection(step.line, at)
+                await self._wait(step.then_ms, [])
+            else:
+                line = await self._get_connection(step.line)
+                if line is not None:
+                    await self._send(line, steps, range(first, at + 1))
+                await self._wait(step.then_ms, [line])
+            first = at + 1
+        await self._wait(AWAIT_REPLY, list(self._lines.values()))
+
+    # --- topology
+
+    def _shard(self) -> Shard | None:
+        return self._pool.topology().of_keys([next(iter(self._names.values()))])
+
+    def _primary(self) -> str | None:
+        shard = self._shard()
+        return None if shard is None else shard.primary
+
+    async def _wait_for_primary_change(self, timeout_s: float) -> None:
+        before, until = self._primary(), self._time() + timeout_s
+        while self._primary() in (before, None) and self._time() < until:  # noqa: ASYNC110
+            await asyncio.sleep(PRIMARY_POLL_S)
+
+    def _node_of(self, name: str) -> str | None:
+        """Return the node for a new connection of this name."""
+        shard = self._shard()
+        if shard is None or name not in (REPLICA, STRANGER):
+            return None if shard is None else shard.primary
+        shards = [shard] if name == REPLICA else self._pool.topology().shards
+        others = [node for each in shards for node in each.nodes if node != shard.primary]
+        # List other shards' primaries twice to choose them more often, because only primaries
+        # execute scripts.
+        others += [each.primary for each in shards if each.primary in others]
+        return others[self._turn % len(others)] if others else None
+
+    # --- connections
+
+    async def _get_connection(self, name: str) -> ScenarioConnection | None:
+        """Return a named connection, opened on first use; None if it is broken or cannot be
+        opened.
+        """
+        if name not in self._lines:
+            self._lines[name] = None
+            node, readonly = self._node_of(name), name == REPLICA
+            try:
+                if node is None:
+                    raise ConnectFailed("no node claims to be the primary")
+                connection = await self._pool.lend(node, readonly=readonly)
+            except ConnectFailed as e:
+                self.error = f"connect: {e}"
+                return None
+            self._lines[name], self.nodes[name] = (
+                ScenarioConnection(node, connection, readonly=readonly),
+                node,
+            )
+        line = self._lines[name]
+        return None if line is None or line.is_broken else line
+
+    async def _close_connection(self, name: str, at: int) -> None:
+        """Close a connection, even if it has commands in flight."""
+        line, self._lines[name] = self._lines.get(name), None
+        if line is not None:
+            await _stop_reading(line)
+            await line.connection.close()
+            self.heard[at] = StepResult(math.ceil(self.elapsed_us))
+
+    async def _send(
+        self, line: ScenarioConnection, steps: Sequence[Step], step_indices: range
+    ) -> None:
+        for at in step_indices:
+            self.heard[at] = StepResult(math.floor(self.elapsed_us))
+        line.waiting += step_indices
+        try:
+            await line.connection.send(*(self._command(steps[at]) for at in step_indices))
+        except _CONNECTION_ERRORS as e:
+            self._mark_broken(line, e)
+            return
+        if line.reading is None or line.reading.done():
+            line.reading = asyncio.create_task(self._read(line))
+
+    def _command(self, step: Step) -> list[bytes | str]:
+        commands: list[list[bytes | str]] = [
+            [self._encode(self._names.get(w, w) if isinstance(w, str) else w) for w in command]
+            for command in step.commands
+        ]
+        if not step.script:
+            return commands[0]
+        named = (
+            argument
+            for command in step.commands
+            for argument in command
+            if isinstance(argument, str)
+        )
+        own = [argument for argument in dict.fromkeys(named) if argument in self._names] or KEYS[:1]
+        # Always declare a key: a server may assume that a keyless script runs long, and take a long
+        # lease.
+        keys = [
+            self._names[key] for key in ([OTHER_SLOT_KEY] if step.script == "undeclared" else own)
+        ]
+        text = _script([len(command) for command in commands], loop=step.script == "loop")
+        return ["EVAL", text, str(len(keys)), *keys, *(w for command in commands for w in command)]
+
+    async def _read(self, line: ScenarioConnection) -> None:
+        while line.waiting:
+            try:
+                reply = await line.connection.receive()
+            except rx.ResponseError as e:
+                reply = e
+            except _CONNECTION_ERRORS as e:
+                self._mark_broken(line, e)
+                return
+            at = line.waiting.popleft()
+            sent = self.heard[at]
+            assert sent is not None
+            if line.is_down and self.outlived is None:
+                self.outlived = at
+            self.heard[at] = StepResult(
+                sent.sent, math.ceil(self.elapsed_us), self._normalize_reply(reply, line)
+            )
+
+    def _normalize_reply(self, reply: Any, line: ScenarioConnection) -> Any:
+        """Return a reply with short key names, and with errors in the model's representation."""
+        if isinstance(reply, str):
+            return self._short_names.get(reply, reply)
+        if isinstance(reply, list):
+            return [self._normalize_reply(each, line) for each in reply]
+        if not isinstance(reply, Exception):
+            return reply
+        code = error_code(reply)
+        if code in REFUSALS or any(text in str(reply) for text in REFUSAL_TEXTS):
+            self.error, line.is_tainted = f"{code} {reply}", True
+            line.is_down |= DOWN in str(reply)
+            return {"error": REFUSED}
+        return {"error": code}
+
+    def _mark_broken(self, line: ScenarioConnection, error: Exception) -> None:
+        self.error = f"connection: {error}"
+        line.is_broken = line.is_tainted = True
+
+    async def _wait(self, ms: int, lines: Sequence[ScenarioConnection | None]) -> None:
+        """Wait for `ms`, or for the replies on some connections if `ms` is `AWAIT_REPLY`."""
+        if ms != AWAIT_REPLY:
+            if ms:
+                await asyncio.sleep(ms / 1000)
+            return
+        until = self._time() + REPLY_TIMEOUT_S
+        for line in lines:
+            if line and line.reading and not line.reading.done() and not line.is_silent:
+                _, pending = await asyncio.wait([line.reading], timeout=until - self._time())
+                line.is_silent = bool(pending)
+
+    async def _release_connections(self, *, completed: bool) -> None:
+        """Return the clean connections to the pool, and close the others.
+
+        If a line broke, the idle connections to its node are probably dead too. An interrupted
+        dialogue may have left any connection inside MULTI or WATCH, so all are closed unless it
+        `completed`.
+        """
+        for line in filter(None, self._lines.values()):
+            await _stop_reading(line)
+            if line.waiting or line.is_tainted or not completed:
+                await line.connection.close()
+            else:
+                self._pool.take_back(line.node, line.connection, readonly=line.readonly)
+            if line.is_broken:
+                await self._pool.forget(line.node)
+
+
+async def _stop_reading(line: ScenarioConnection) -> None:
+    if line.reading is not None and line.reading.cancel():
+        await asyncio.gather(line.reading, return_exceptions=True)
+
+
+def _script(lengths: Sequence[int], *, loop: bool) -> str:
+    """Return a script that runs ARGV as commands of the given lengths and returns their replies."""
+    calls, first = [], 1
+    for length in lengths:
+        calls.append(f"redis.pcall({','.join(f'ARGV[{first + i}]' for i in range(length))})")
+        first += length
+    return f"{'for i = 1, 3 do end ' if loop else ''}return {{{','.join(calls)}}}"

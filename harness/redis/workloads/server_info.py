@@ -1,0 +1,112 @@
+"""Queries a server's version, clock and commands, for the workloads of random commands."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, NamedTuple
+
+import redis.exceptions as rx
+
+from harness.errors import UsageError
+from harness.redis.client import RedisConnection, error_code, replies
+from harness.redis.workloads.command_docs import CommandDoc, fill_in_subcommands, read_docs
+from harness.registry import load
+
+FAST_ROUND_TRIP_MS = 1.0  # bounds the server's clock offset tightly enough
+CLOCK_SYNC_TIMEOUT_MS = 700.0
+
+
+class ServerInfo(NamedTuple):
+    """The properties of a server that command generation depends on.
+
+    Attributes:
+        model: The model for the server's version.
+        commands: Its commands that use keys.
+        ahead_ms: The offset of its clock from the event loop's.
+    """
+
+    model: Any
+    commands: list[CommandDoc]
+    is_cluster: bool
+    ahead_ms: float
+
+
+def model_of(server: str) -> Any:
+    """Return the model of the commands of a server, given its name and version."""
+    return load("harness.models", "redis").of(server)
+
+
+async def query_server(connection: RedisConnection, workload: str) -> ServerInfo:
+    """Query a server's properties. Raises a `UsageError` that names `workload`."""
+    version = await _version(connection)
+    model = model_of(version)
+    if model.is_too_old:
+        raise UsageError(
+            f"--workload {workload} requires Redis 6.2 or later, but the server is {version}"
+        )
+    is_cluster = "cluster_enabled:1" in str(await connection.call("INFO", "cluster"))
+    ahead_ms = await _measure_clock_offset_ms(connection)
+    try:
+        info = await connection.call("COMMAND")
+    except rx.ResponseError as e:
+        raise UsageError(
+            f"--workload {workload} requires the server to support COMMAND: {e}"
+        ) from e
+    try:
+        docs = await connection.call("COMMAND", "DOCS")
+    except rx.ResponseError:  # before Redis 7.0
+        docs, fallback_info = model.command_docs()
+        info = fill_in_subcommands(info, fallback_info)
+    commands = read_docs(docs, info)
+    if {c.writes for c in commands} != {False, True}:
+        raise UsageError(
+            f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
+            "and commands that write keys"
+        )
+    return ServerInfo(model, commands, is_cluster, ahead_ms)
+
+
+async def _version(connection: RedisConnection) -> str:
+    """Return a server's name and version, or an empty string if it does not report them."""
+    try:
+        info = str(await connection.call("INFO", "server"))
+    except rx.ResponseError:
+        return ""
+    for name in ("valkey", "redis"):
+        for line in info.splitlines():
+            if line.startswith(f"{name}_version:"):
+                return f"{name} {line.partition(':')[2].strip()}"
+    return ""
+
+
+async def _measure_clock_offset_ms(connection: RedisConnection) -> float:
+    """Return a lower bound on the offset of the server's clock from the event loop's.
+
+    A reply is stale by its return trip, so sample until a round trip is fast, and use the largest
+    offset.
+    """
+    began, offsets = loop_ms(), []
+    while True:
+        sent = loop_ms()
+        offsets.append(await _clock_ms(connection) - loop_ms())
+        if loop_ms() - sent <= FAST_ROUND_TRIP_MS or loop_ms() - began > CLOCK_SYNC_TIMEOUT_MS:
+            return max(offsets)
+
+
+async def _clock_ms(connection: RedisConnection) -> float:
+    seconds, micros = replies.array("TIME", await connection.call("TIME"), length=2)
+    return int(seconds) * 1000 + int(micros) / 1000
+
+
+def loop_ms() -> float:
+    """Return the time of the event loop."""
+    return asyncio.get_running_loop().time() * 1000
+
+
+def to_model_reply(reply: Any) -> Any:
+    """Return a reply with all errors, nested ones too, as the model represents them."""
+    if isinstance(reply, Exception):
+        return {"error": error_code(reply)}
+    if isinstance(reply, list):
+        return [to_model_reply(each) for each in reply]
+    return reply

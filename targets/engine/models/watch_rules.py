@@ -1,0 +1,44 @@
+"""Decides which writes invalidate a WATCH.
+
+EXEC must abort if a watched key has changed. A server may always abort, so only a success can be
+wrong, and the model invalidates a WATCH only after a certain change. Reads do not count, even if
+they reveal an unknown value. Neither do writes that affect only a stream's consumer groups.
+
+The tables follow Redis 7.0, and tests compare them with that server. A later version that counts
+more writes as changes only aborts more often.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any, Final
+
+from targets.engine.state import State
+
+# On an existing stream, these commands do not invalidate a WATCH.
+_GROUP_COMMANDS: Final = frozenset(
+    {"XACK", "XAUTOCLAIM", "XCLAIM", "XGROUP|CREATE", "XGROUP|CREATECONSUMER",
+     "XGROUP|DELCONSUMER", "XGROUP|DESTROY", "XGROUP|SETID", "XREADGROUP", "XSETID",
+     "XACKDEL", "XDELEX", "XNACK"}
+)  # fmt: skip
+# These commands return 0 only for an absent key. XLEN also returns 0 for an empty stream.
+EMPTY_IF_ABSENT: Final = frozenset({"EXISTS", "LLEN", "HLEN", "SCARD", "ZCARD"})
+_DELETING: Final = frozenset({"DEL", "GETDEL", "UNLINK"})
+
+
+def keys_ignored_by_watch(name: str, keys: Collection[bytes], state: State) -> Collection[bytes]:
+    """Return the keys that a command may write in `state` without invalidating a WATCH."""
+    if name in _GROUP_COMMANDS:
+        return [key for key in keys if key in state.values]
+    return ()
+
+
+def deleted_all(name: str, seen: Any, held: int, unknown: int) -> bool:
+    """Return whether a reply proves that the command deleted all its keys of unknown value.
+
+    `unknown` is the number of those keys, and `held` the number of its keys known to exist.
+    """
+    if name not in _DELETING:
+        return False
+    count = int(seen is not None) if name == "GETDEL" else seen
+    return type(count) is int and count >= held + unknown

@@ -1,0 +1,132 @@
+"""A node's stream of committed entries: in order, without gaps or duplicates.
+
+Every AZ streams only committed entries, so the node can use the nearest one. An AZ that is
+partitioned from the others stays connected but sends no new entries, which looks like an idle log.
+AZs therefore report in their heartbeats whether they are fresh (in contact with a leader), and a
+node streams only from a fresh AZ.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from harness.points import sometimes
+from targets.memorydb_py.invariants import Broken
+from targets.memorydb_py.log.interface import Batch
+from targets.memorydb_py.log.messages import Applied, Entries, Follow, Trimmed, Unfollow
+from targets.memorydb_py.log.session.azs import Az
+
+
+class EntryStream:
+    """The stream from one AZ, `az`. `applied` is the last position that this node has applied."""
+
+    def __init__(self, azs: Sequence[Az], numbers: Iterator[int]) -> None:
+        """`numbers`: yields unique request numbers."""
+        self.az: Az | None = None
+        self.applied = 0
+        self._azs = azs
+        self._numbers = numbers
+        self._deliver: Callable[[Batch], None] | None = None
+        self._on_trimmed: Callable[[int], None] | None = None
+        self._number = 0  # number of the current `Follow` request, or 0
+        self._received = 0  # n of the last entry delivered
+        self._has_delivered = False  # if not, the first batch may begin before the next entry
+        self._reported = 0  # the last value of `applied` that was reported
+        self._wanted = 0  # the log position that a WAIT on another node needs
+
+    def follow(
+        self, after: int, deliver: Callable[[Batch], None], trimmed: Callable[[int], None]
+    ) -> None:
+        self._received, self._deliver, self._on_trimmed = after, deliver, trimmed
+        self._has_delivered = False
+        self.az, self._number = None, 0
+        self.choose_az()
+
+    def unfollow(self) -> None:
+        if self.az is not None:
+            self.az.send(Unfollow())
+        self._deliver = self._on_trimmed = self.az = None
+        self._number = 0
+
+    def check(self) -> None:
+        """Follow another AZ if the present one is disconnected or not fresh."""
+        if self.az is None or not self.az.up or not self.az.fresh:
+            self.choose_az()
+
+    def choose_az(self) -> None:
+        """Follow the nearest AZ that is connected and fresh."""
+        nearest = next((az for az in self._azs if az.up and az.fresh), None)
+        if self._deliver is None or nearest is None or nearest is self.az:
+            return
+        if self.az is not None:
+            sometimes("a node went over to another AZ to follow the log")
+            self.az.send(Unfollow())
+        self.az = nearest
+        self._number = next(self._numbers)
+        nearest.send(Follow(self._number, self._received))
+        nearest.send(Applied(self.applied))
+
+    def note_fresh(self, az: Az, fresh: bool) -> None:
+        recovered, az.fresh = fresh and not az.fresh, fresh
+        if recovered or self.az is None:
+            self.choose_az()
+
+    def lost(self, az: Az) -> None:
+        if self.az is az:
+            self.az = None
+            self.choose_az()
+
+    # --- entries
+
+    def received(self, message: Entries | Trimmed) -> None:
+        """Handle an answer to `Follow`."""
+        if message.number != self._number:  # belongs to an earlier stream
+            return
+        if isinstance(message, Entries):
+            self._deliver_records(message)
+            return
+        on_trimmed = self._on_trimmed
+        self.unfollow()
+        if on_trimmed is not None:
+            on_trimmed(message.n)
+
+    def _deliver_records(self, message: Entries) -> None:
+        for record in message.records:
+            if self._deliver is None or message.number != self._number:
+                return  # the previous callback ended the stream
+            first, last, received = record.first, record.last, self._received
+            if last <= received:
+                continue
+            if first > received + 1 or (first <= received and self._has_delivered):
+                raise Broken(
+                    f"log entries {first} to {last} were delivered out of order, after entry "
+                    f"{received}"
+                )
+            self._received, self._has_delivered = last, True
+            self._deliver(Batch(record.epoch, first, last, record.payload))
+
+    # --- reporting the applied position
+
+    def connected(self, az: Az) -> None:
+        az.send(Applied(self.applied))
+
+    def note_applied(self, n: int) -> None:
+        self.applied = n
+        if self._reported < self._wanted:
+            self._report()
+
+    def report_at(self, n: int) -> None:
+        """Report at once when the entries up to n are applied."""
+        self._wanted = max(self._wanted, n)
+        self._report()
+
+    def _report(self) -> None:
+        if self.az is not None and self.az.up and self.applied != self._reported:
+            self._reported = self.applied
+            self.az.send(Applied(self.applied))
+
+    def ping(self) -> None:
+        """Report to every AZ, as a heartbeat."""
+        self._reported = self.applied
+        for az in self._azs:
+            az.send(Applied(self.applied))

@@ -1,0 +1,37 @@
+"""Tracks whether the disk accepts writes. An AZ with a failing disk cannot store or lead."""
+
+from __future__ import annotations
+
+from harness.host import Disk
+
+PROBE = "probe"
+_PROBE_BYTES = 4096
+
+
+class DiskWritability:
+    """Whether the disk is writable. `refused` is the error of the last write, if it failed.
+
+    Only a successful record write or probe clears the error: the small `meta` file may still fit on
+    a disk that has no space for records.
+    """
+
+    def __init__(self, disk: Disk) -> None:
+        self.refused: str | None = None
+        self._disk = disk
+
+    def record_write_failure(self, error: OSError) -> None:
+        """Note that a write has failed."""
+        self.refused = error.strerror or str(error)
+
+    def is_writable(self) -> bool:
+        """Return whether the disk accepts writes, probing it if the last write failed."""
+        if self.refused is not None:
+            try:
+                try:
+                    self._disk.append(PROBE, bytes(_PROBE_BYTES))
+                finally:  # a partial probe would take the space that `meta` needs
+                    self._disk.remove(PROBE)
+            except OSError:
+                return False
+            self.refused = None
+        return True

@@ -1,0 +1,214 @@
+"""A node's fast paths: GETs of strings, and the requests of the native front end.
+
+For the native front end (the `NodeFastPath` of `servers.front`), short single-key commands from
+idle connections are admitted as a batch, and executed without the scheduling and queues of their
+connections. `Execution.settle` decides what each reply waits for, as usual, and the front end holds
+the reply. Simulated nodes have no native front end, so tests compare the two paths on real
+processes.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from copy import copy
+from itertools import chain, groupby
+from operator import itemgetter
+from typing import Any, Protocol
+
+from harness.host import Host
+from harness.redis.resp import Command, Error, encode
+from targets.engine.protocol import Context, Engine, PlainStrings
+from targets.engine.table import CommandSpec
+from targets.memorydb_py.node.activity import Activity
+from targets.memorydb_py.node.admission import Admission
+from targets.memorydb_py.node.blocking import Blocking
+from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.execution import Execution
+from targets.memorydb_py.node.settings import Settings
+from targets.memorydb_py.node.shard import Shard
+from targets.memorydb_py.node.tracker import Tracker
+from targets.servers.engine_queue import EngineWorkQueue
+from targets.servers.fast_path import AVAILABLE, REQUEST_BYTES, NativeFastPath, Replies
+from targets.servers.session import UNCOUNTED_BYTES, WRITE_BYTES, NativeTransport
+from targets.servers.statistics import Statistics
+
+GETS_PER_CLOCK_READ = 64  # GETs served between two clock reads
+
+
+class FastReads:
+    """Answers GETs that need nothing but the engine and the tracker."""
+
+    def __init__(
+        self, host: Host, engine: Engine, tracker: Tracker, statistics: Statistics
+    ) -> None:
+        self._spent_ns = host.spent_ns
+        self._strings = engine.strings() if isinstance(engine, PlainStrings) else None
+        self._tracker = tracker
+        self._statistics = statistics
+
+    def answer(self, session: Connection, todo: deque[Command]) -> int:
+        """Serve the leading GETs in `todo`; return how many were served.
+
+        Only absent keys and committed strings without a TTL qualify.
+        """
+        if self._strings is None or session.parked:
+            return 0
+        values, expiring = self._strings
+        out, dirty = session.out, self._tracker.dirty
+        done = misses = size = 0
+        began = self._spent_ns()
+        while todo and done < GETS_PER_CLOCK_READ and size < WRITE_BYTES:
+            command = todo[0]
+            if command[0] != b"GET" or len(command) != 2 or command[1] in dirty:
+                break
+            value = values.get(command[1])
+            if value is None:
+                out.append(encode(None, session.protocol))
+                misses += 1
+            elif type(value) is bytes and command[1] not in expiring:
+                out.append(b"$%d\r\n%s\r\n" % (len(value), value))
+                size += len(value)
+            else:
+                break
+            todo.popleft()
+            done += 1
+        if done:
+            session.last_command = "GET"
+            self._statistics.by_name["GET"].add(done, self._spent_ns() - began)
+        session.out_bytes += size
+        self._statistics.misses += misses
+        self._statistics.hits += done - misses
+        return done
+
+
+Request = tuple[Connection, Command, CommandSpec[Any], bool]  # whether it is a bare SET
+
+
+class FastPathNode(Protocol):
+    """The part of a node that `NodeFastPath` uses."""
+
+    host: Host
+    engine: Engine
+    settings: Settings
+    shard: Shard
+    admission: Admission
+    execution: Execution
+    activity: Activity
+    blocking: Blocking
+    statistics: Statistics
+
+    @property
+    def ordinary(self) -> bool: ...
+
+
+class NodeFastPath:
+    def __init__(self, node: FastPathNode, lane: EngineWorkQueue) -> None:
+        self._node = node
+        self._lane = lane
+        plain = {n: s for n, s in node.engine.commands.items() if s.name in node.admission.plain}
+        self._plain = plain | {name.lower(): spec for name, spec in plain.items()}
+        self._set = plain.get(b"SET") if b"MSET" in node.engine.commands else None
+
+    def may_answer(self) -> bool:
+        admission = self._node.admission
+        free = not self._lane.busy and self._node.ordinary
+        return free and admission.check_lease() and admission.whole
+
+    def take(self, news: Sequence[tuple[Connection, Any]], replies: Replies) -> bool:
+        plain, requests = self._plain, list[Request]()
+        for session, command in news:
+            spec = plain.get(command[0]) if type(command) is tuple else None
+            if spec is not None and session.user.allows_all and not session.closing:
+                stores = spec is self._set and len(command) == 3
+                if stores or spec.fits(command):
+                    requests.append((session, command, spec, stores))
+                    continue
+            self._admit(requests, replies)
+            requests = []
+            _front(session).hear(command)  # this may change the node, and the sessions of others
+        self._admit(requests, replies)
+        writes = len(requests) == len(news) and all(request[2].write for request in requests)
+        return writes and self._node.shard.appends.has_many_waiters
+
+    def _admit(self, requests: Sequence[Request], replies: Replies) -> None:
+        node = self._node
+        if not requests:
+            return
+        if not self.may_answer() or not node.admission.admits_plain(len(requests), REQUEST_BYTES):
+            for session, command, *_ in requests:
+                _front(session).hear(command)
+            return
+        context = copy(node.execution.now())
+        try:
+            for stores, run in groupby(requests, itemgetter(3)):
+                together = stores and not node.settings.notify_keyspace_events
+                (self._store if together else self._execute)(list(run), context, replies)
+        except Exception as e:
+            node.shard.demote()  # the data may differ from the log
+            for session, *_ in requests:
+                _front(session).fail(e)
+        node.statistics.commands += len(requests)
+        node.shard.appends.join(len(requests), replies.held())
+
+    def _execute(self, requests: Sequence[Request], context: Context, replies: Replies) -> None:
+        node = self._node
+        for session, command, spec, _ in requests:
+            if session.closing:
+                continue
+            session.last_command = spec.name
+            session.active_ns = began = node.host.spent_ns()
+            outcome: Any = node.engine.execute(command, context)
+            reply = outcome.reply
+            node.activity.record_command(session, spec, command, began, reply)
+            if isinstance(reply, Error):
+                node.statistics.error(reply)
+            if not spec.write:
+                node.execution.count_hits(outcome)
+            position = node.execution.settle(session, outcome)
+            if not session.closing:  # an invalidation may have exceeded its output limit
+                _answer(session, encode(reply, session.protocol), position, replies)
+            if node.blocking.ready:
+                node.blocking.serve()
+
+    def _store(self, requests: Sequence[Request], context: Context, replies: Replies) -> None:
+        """Execute SETs without options as one MSET, and append them as one entry."""
+        node, commands = self._node, [request[1] for request in requests]
+        began = node.host.spent_ns()
+        words = chain.from_iterable(map(itemgetter(1, 2), commands))
+        outcome: Any = node.engine.execute((b"MSET", *words), context)
+        node.statistics.by_name["SET"].add(len(commands), node.host.spent_ns() - began)
+        outcome.effects[-1:] = commands  # after the deletions of keys that had expired
+        position, hold = node.execution.settle(None, outcome), replies.hold
+        for session, _, _, _ in requests:
+            session.last_command, session.active_ns, session.written = "SET", began, position
+            if not session.closing:
+                hold(session.socket, b"+OK\r\n", position)
+        if node.blocking.ready:
+            node.blocking.serve()
+
+
+def _answer(session: Connection, reply: bytes, position: int, replies: Replies) -> None:
+    """Send a reply. The native fast path holds small ones; large ones count towards limits."""
+    if len(reply) <= UNCOUNTED_BYTES:
+        replies.hold(session.socket, reply, position)
+    else:
+        session.send(reply, position)
+        session.update_idle_state()
+
+
+def _front(session: Connection) -> NativeTransport:
+    assert session.front is not None
+    return session.front
+
+
+def create_native_fast_path(node: FastPathNode, lane: EngineWorkQueue) -> NativeFastPath | None:
+    """Create a node's native fast path; None if the platform or engine does not support it."""
+    if not AVAILABLE or not isinstance(node.engine, PlainStrings):
+        return None
+    values, expiring = node.engine.strings()
+    if type(values) is not dict or type(expiring) is not dict:
+        return None
+    return NativeFastPath(
+        values, expiring, node.shard.tracker.dirty, NodeFastPath(node, lane), node.statistics
+    )

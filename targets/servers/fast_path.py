@@ -1,0 +1,228 @@
+"""The native fast path for client sockets (native/resp/front.hpp), as asyncio transports.
+
+An event loop calls Python for every read and write, between system calls that leave the CPU caches
+cold, which costs more than the command itself. The fast path reads all ready sockets in one call,
+serves GETs from the engine's own dict, and passes the other commands to Python as one list. It
+holds their replies, and sends all that a commit releases in one call.
+
+It does so only for idle ("resting") connections, whose `Session` has nothing in progress. For other
+connections it is an ordinary transport, so command semantics are implemented only once.
+
+While only writes arrive that wait for a batch anyway, it polls once per millisecond, like interrupt
+coalescing in a network card: waking up for a few writes costs more than executing them.
+
+Valkey was also measured as the engine behind such a fast path (docs/memorydb.md). Most of the time
+goes to the kernel and the log, which it would not save.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol
+
+import harness.native._core as _core
+from harness.redis.resp import Command
+from targets.servers.session import Session
+from targets.servers.statistics import Statistics
+
+AVAILABLE = hasattr(_core, "Front")  # where there is epoll
+DOZE_S = 0.001
+REQUEST_BYTES = 16 << 10  # maximum size of a command parsed by the native core
+
+
+class Replies(Protocol):
+    """The native core's interface for holding replies until they commit."""
+
+    def hold(self, socket: int, reply: bytes, position: int, /) -> None: ...
+
+    def held(self) -> int: ...
+
+
+class FastPathHandler(Protocol):
+    """The part of a server that the fast path uses."""
+
+    def may_answer(self) -> bool:
+        """Return whether the requests that have arrived may be answered from the data."""
+        ...
+
+    def take(self, news: Sequence[tuple[Any, Any]], replies: Replies) -> bool:
+        """Handle the result of the core's `poll`, or pass items to their transport's `hear`.
+
+        Return whether all items are writes in a batch that is still waiting for more.
+        """
+        ...
+
+
+class NativeFastPath:
+    """Polls the native `core`, which owns the client sockets, from the event loop."""
+
+    def __init__(
+        self,
+        values: dict[bytes, Any],
+        expiring: dict[bytes, Any],
+        dirty: dict[bytes, int],
+        server: FastPathHandler,
+        statistics: Statistics,
+    ) -> None:
+        """`values`, `expiring`, `dirty`: see the core."""
+        self.core = core = _core.Front(values, expiring, dirty)
+        self._server = server
+        self._statistics = statistics
+        self._loop = asyncio.get_running_loop()
+        self._loop.add_reader(core.fileno(), self._wake)
+
+    def protocol_factory(self, factory: Callable[[], Session]) -> Callable[[], asyncio.Protocol]:
+        """Return a protocol factory that transfers accepted sockets to the native core."""
+        core = self.core
+
+        class Handing(asyncio.Protocol):
+            def connection_made(self, transport: Any) -> None:
+                try:
+                    fd = socket.dup(transport.get_extra_info("socket").fileno())
+                    Transport(core, socket.socket(fileno=fd), factory(), transport)
+                finally:
+                    transport.abort()
+
+        return Handing
+
+    def _wake(self) -> None:
+        if self._poll():
+            self._loop.remove_reader(self.core.fileno())
+            self._loop.call_later(DOZE_S, self._delayed_poll)
+
+    def _delayed_poll(self) -> None:
+        goes_on = False
+        try:
+            goes_on = self._poll()
+        finally:
+            if goes_on:
+                self._loop.call_later(DOZE_S, self._delayed_poll)
+            else:
+                self._loop.add_reader(self.core.fileno(), self._wake)
+
+    def _poll(self) -> bool:
+        """Handle the ready sockets; return whether the next poll may be delayed."""
+        news = self.core.poll(self._server.may_answer)
+        gets, misses, ns, received, sent = self.core.counts()
+        counted = self._statistics
+        counted.input_bytes += received
+        counted.output_bytes += sent
+        if gets:
+            counted.commands += gets
+            counted.hits += gets - misses
+            counted.misses += misses
+            counted.by_name["GET"].add(gets, ns)
+        return bool(news) and self._server.take(news, self.core) and not gets
+
+
+class Transport(asyncio.Transport):
+    """A socket owned by the native core, as an asyncio transport."""
+
+    def __init__(
+        self, core: _core.Front, own: socket.socket, session: Session, accepted: asyncio.Transport
+    ) -> None:
+        names = {name: accepted.get_extra_info(name) for name in ("peername", "sockname")}
+        super().__init__({"socket": own, **names})
+        self._core, self._socket, self._fd = core, own, own.fileno()
+        self._session = session
+        self._loop = asyncio.get_running_loop()
+        self._closing = self._closed = self._paused = False
+        self._high = self._low = 0
+        own.setblocking(False)
+        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        core.add(self._fd, session)
+        session.connection_made(self)
+        session.front, session.socket = self, self._fd
+
+    def hear(self, news: bytes | Command | list[Command] | bool) -> None:
+        """Deliver an event from the core's `poll` to the session.
+
+        This first clears the idle state, which the session may have set again since the poll.
+        """
+        if self._closed:
+            return
+        try:
+            self.rest(0)
+            self.recall()
+            if isinstance(news, bool):
+                (self._sent if news else self.abort)()
+            elif not isinstance(news, bytes):
+                commands = news if isinstance(news, list) else [news]
+                self._session.commands_received(commands, REQUEST_BYTES)
+            elif news:
+                self._session.data_received(news)
+            else:
+                self.close()
+        except Exception as e:
+            self.fail(e)
+
+    def fail(self, error: Exception) -> None:
+        """End the connection for an error of its session, as an event loop does."""
+        self._loop.call_exception_handler({"message": "a session failed", "exception": error})
+        self.abort()
+
+    def _sent(self) -> None:
+        left = self._core.unsent(self._fd)
+        if self._closing and not left:
+            self.abort()
+        elif self._paused and left <= self._low:
+            self._paused = False
+            self._session.resume_writing()
+
+    # --- fast path extensions
+
+    def rest(self, protocol: int) -> None:
+        if not self._closed:
+            self._core.rest(self._fd, protocol)
+
+    def recall(self) -> None:
+        """Give the session the reply that the core holds for it."""
+        held = None if self._closed else self._core.recall(self._fd)
+        if held is not None:
+            self._session.send(*held)
+
+    def held_bytes(self) -> int:
+        return 0 if self._closed else self._core.held_bytes(self._fd)
+
+    def last_get_ns(self) -> int:
+        return 0 if self._closed else self._core.last_get_ns(self._fd)
+
+    # --- a transport
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        left = 0 if self._closed else self._core.write(self._fd, bytes(data))
+        if left > self._high and not self._paused:
+            self._paused = True
+            self._session.pause_writing()
+
+    def get_write_buffer_size(self) -> int:
+        return 0 if self._closed else self._core.unsent(self._fd)
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        self._high, self._low = high or 0, low or 0
+
+    def pause_reading(self) -> None:
+        if not self._closing:
+            self._core.read(self._fd, False)
+
+    def resume_reading(self) -> None:
+        if not self._closing:
+            self._core.read(self._fd, True)
+
+    def is_closing(self) -> bool:
+        return self._closing
+
+    def close(self) -> None:
+        self.pause_reading()
+        self._closing = True
+        if not self.get_write_buffer_size():
+            self.abort()
+
+    def abort(self) -> None:
+        if not self._closed:
+            self._closing = self._closed = True
+            self._core.remove(self._fd)
+            self._socket.close()
+            self._loop.call_soon(self._session.connection_lost, None)

@@ -1,0 +1,428 @@
+"""An oracle for headlines: it parses a headline, and checks each statement against the history.
+
+It shares no code with the checkers. It gets only the text, the history, and the operations and the
+time span of the counterexample. A headline that it can't parse is a failure, so a new wording needs
+a rule here.
+"""
+
+from __future__ import annotations
+
+import re
+from itertools import product
+
+from harness.history.events import Primaries
+
+CAUSE = re.compile(
+    r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) failovers or restarts of the primary"
+    r"|(?P<node>n\d) was (?P<fault>promoted|killed|paused|partitioned from n\d))"
+)
+ANY_CAUSE = re.compile(r"^(After|While) |\d (after|while) ")
+KEYS = re.compile(r"\b(?:[Kk]ey|[Ll]ock)s? ([\w/]+(?:(?:, | and )\d[\w/]*)*)")
+PYTHON = re.compile(r"\w+(Error|Exception)\b|Traceback|Undefined|object at 0x|\{[{%]|\bNone\b")
+FAULTS = {"killed": "kill", "paused": "pause", "partitioned": "partition"}
+# Terms that only the operations of one model justify.
+VOCABULARY = {"lease": "acquire", "owner": "acquire", "token": "acquire", "transfer": "transfer"}
+WRITES = ("write", "put", "append", "add", "push", "enqueue", "insert")
+
+
+def false_statements(headline, violation, recorded):
+    """Return the statements of a headline that the history does not support."""
+    history = History(violation, recorded)
+    cause = CAUSE.search(headline)
+    text = headline if cause is None else headline.replace(cause[0], "", 1).strip(" ,")
+    heading, _, summary = (part.strip() for part in text.partition(": "))
+    checks = {
+        "it shows Python": not PYTHON.search(headline),
+        "the cause": history.cause_is_in_interval(cause)
+        if cause
+        else not ANY_CAUSE.search(heading),
+        "the key": history.has_keys(heading),
+        "the vocabulary": all(
+            any(p.invoke.f.startswith(f) for p in recorded.pairs)
+            for word, f in VOCABULARY.items()
+            if re.search(rf"\b{word}\b", headline)
+        ),
+        "the summary": _summary_holds(history, heading, summary),
+    }
+    return [name for name, holds in checks.items() if not holds]
+
+
+def _summary_holds(history, heading, summary):
+    for pattern_of_heading, pattern, holds in RULES:
+        found = re.fullmatch(pattern, summary)
+        if found and re.match(pattern_of_heading, heading):
+            keys = KEYS.search(heading)
+            history.part = keys[1].partition("/")[2] if keys else ""
+            return holds(history, "lost" in heading.lower(), **found.groupdict())
+    return False
+
+
+class History:
+    """Queries on the operations of one violation.
+
+    Attributes:
+        shown: The operations of the counterexample.
+        ops: All operations on the same keys.
+        part: The key within a transaction to which a statement refers.
+    """
+
+    def __init__(self, violation, recorded):
+        self.recorded, self.violation, self.part = recorded, violation, ""
+        self.shown = [recorded.by_index[index] for index in violation.operations]
+        keys = {str(p.invoke.value[0]) for p in self.shown}
+        self.ops = [p for p in recorded.pairs if str(p.invoke.value[0]) in keys]
+        self.keys = keys
+
+    def has_keys(self, heading):
+        named = KEYS.search(heading)
+        names = re.split(", | and ", named[1]) if named else []
+        steps = [(p.value[0], step) for p in self.shown for step in _steps(p)]
+        return set(names) <= self.keys | {f"{group}/{step[1]}" for group, step in steps}
+
+    def cause_is_in_interval(self, cause):
+        start = min(p.invoke.time for p in self.shown)
+        end = max((p.done or p.invoke).time for p in self.shown)
+        changes = [c for event in self.recorded.events.of(Primaries) for c in event.what.changes]
+        # A promotion is seen late, so the reply of the new primary also counts as evidence.
+        replied = {p.done.node for p in self.shown if p.done}
+        promoted = [
+            node for at, _, node in changes if start <= at and (at <= end or node in replied)
+        ]
+        if cause["count"]:
+            return len(promoted) >= int(cause["count"])
+        if cause["fault"] == "promoted":
+            return cause["node"] in promoted
+        for began, healed in self.recorded.events.faults():
+            if began.what.fault != FAULTS[cause["fault"].split()[0]] or not healed.what.effective:
+                continue
+            overlaps = began.time <= end and healed.time >= start
+            within = start <= began.time <= end
+            if cause["node"] in str(began.what.did) and (
+                overlaps if cause["way"].lower() == "while" else within
+            ):
+                return True
+        return False
+
+    def written(self, p):
+        """Return the values that an operation wrote, as texts."""
+        f, value = p.invoke.f, p.value[1]
+        if _steps(p):
+            return [str(v) for what, key, v in _steps(p) if what != "r" and str(key) == self.part]
+        if f.startswith("cas"):
+            return [str(value[1])] if value[2:] in ([], value[:1]) else []
+        if f.startswith("transfer"):
+            return [str(value.get("number"))]
+        if f == "set":  # of the workload ttl, which sets a key to its name
+            return [str(p.value[0])]
+        return [str(p.invoke.value[1])] if f in WRITES else []
+
+    def results(self, p):
+        """Return the whole values that an operation read."""
+        f, value = p.invoke.f, p.value[1]
+        if p.type != "ok":
+            return []
+        if _steps(p):
+            return [v for what, key, v in _steps(p) if what == "r" and str(key) == self.part]
+        if f.startswith("cas"):
+            return [value[2] if value[2:] else value[0]]
+        if f == "left":
+            return [None if value is None else p.value[0]]
+        if f in ("read", "get", "touch"):
+            return [value["transfers"] if isinstance(value, dict) else value]
+        if f == "contains":
+            return [[value[0]] if value[1] else []]
+        return [[value]] if f in ("pop", "any") else []
+
+    def occurrences(self, p, value):
+        """Return how often an operation returned a value."""
+        counts = [0]
+        for result in self.results(p):
+            if isinstance(result, list):
+                counts.append([str(each) for each in result].count(value))
+            elif p.invoke.f == "get" and any(o.invoke.f == "append" for o in self.ops):
+                counts.append(str(result).count(value))
+            else:
+                counts.append(str(result) == value)
+        return max(counts)
+
+    def writers_or_readers_of(self, value, node):
+        """Return the operations that wrote a value at a node, or without a node, that read it."""
+        if node is None:
+            return [p for p in self.shown if self.occurrences(p, value)]
+        return [p for p in self.at(node) if value in self.written(p)]
+
+    def at(self, node):
+        return [p for p in self.shown if p.type == "ok" and p.done.node == node]
+
+    def lacks(self, p, value):
+        return any(value != str(r) for r in self.results(p)) and not self._all_have(p, value)
+
+    def _all_have(self, p, value):
+        if _steps(p):  # a transaction may read a key again after it has written the value
+            first = self.results(p)[0]
+            return value in map(str, first) if isinstance(first, list) else str(first) == value
+        return self.occurrences(p, value) > 0
+
+    def later(self, p):
+        return [each for each in self.ops if _precedes(p, each)]
+
+
+def _steps(p):
+    value = p.value[1]
+    is_steps = isinstance(value, list) and all(
+        isinstance(step, list) and len(step) == 3 and step[0] in ("r", "w", "append")
+        for step in value
+    )
+    return value if is_steps else []
+
+
+def _precedes(a, b):
+    return a.type == "ok" and a.done.index < b.invoke.index
+
+
+def _brief(value):
+    if value in (None, [], ""):
+        return "nothing"
+    return " and ".join(map(str, value)) if isinstance(value, list) else str(value)
+
+
+def _verify_missing_value(h, lost, value, at, by=None, saw=None):
+    return any(
+        _precedes(first, read)
+        and h.lacks(read, value)
+        and (saw is None or "values" in saw or saw in map(_brief, h.results(read)))
+        and not (lost and any(h.occurrences(p, value) for p in h.later(read) if _is_primary(p)))
+        for first, read in product(h.writers_or_readers_of(value, by), h.at(at))
+    )
+
+
+def _is_primary(p):
+    return p.done is not None and p.done.role != "replica"
+
+
+def _verify_value_gone(h, lost, value, by=None):
+    last = [p for p in h.ops if p.invoke.f == "read" and p.type == "ok"][-1]
+    popped = any(p.invoke.f == "pop" and h.occurrences(p, value) for p in h.ops)
+    return (
+        bool(h.writers_or_readers_of(value, by)) and not h.occurrences(last, value) and not popped
+    )
+
+
+def _returned_after_removal(h, lost, value, by):
+    removals = [p for p in h.at(by) if p.invoke.f == "remove" and p.value[1] == [int(value), True]]
+    return any(
+        _precedes(removal, read)
+        and h.occurrences(read, value)
+        and not (lost and any(p.invoke.f == "read" and h.lacks(p, value) for p in h.later(read)))
+        for removal, read in product(removals, h.shown)
+    )
+
+
+def _verify_duplicate(h, lost, value, at, times="twice"):
+    reads = [p for p in h.at(at) if h.occurrences(p, value) >= int(times.replace("twice", "2")[0])]
+    return bool(reads) and sum(h.written(p).count(value) for p in h.ops if p.type != "fail") == 1
+
+
+def _verify_failed_write(h, lost, value, at):
+    writes = [p for p in h.ops if value in h.written(p)]
+    reads = [p for p in h.at(at) if h.occurrences(p, value)]
+    return any({w.type for w in writes if not _precedes(read, w)} == {"fail"} for read in reads)
+
+
+def _verify_unwritten_value(h, lost, value, at):
+    reads = [p for p in h.at(at) if value in map(_brief, h.results(p)) or h.occurrences(p, value)]
+    return bool(reads) and not any(value in h.written(p) for p in h.ops)
+
+
+def _verify_early_read(h, lost, value, at):
+    reads = [p for p in h.at(at) if h.occurrences(p, value)]
+    writes = [p for p in h.ops if value in h.written(p)]
+    return any(all(_precedes(read, write) for write in writes) for read in reads)
+
+
+def _sum(p):
+    return p.value[1][1] if isinstance(p.value[1], list) else p.value[1]
+
+
+def _verify_low_counter(h, lost, at, low, by=None, high=None):
+    def is_low(p):
+        before = [a for a in h.ops if a.invoke.f == "add" and (_precedes(a, p) or a is p)]
+        return _sum(p) < sum(a.invoke.value[1] for a in before)
+
+    for p in h.at(at):
+        if str(_sum(p)) == low and is_low(p):
+            recovered = any(each.type == "ok" and not is_low(each) for each in h.later(p))
+            seen = by is None or any(str(_sum(a)) == high and _precedes(a, p) for a in h.at(by))
+            return seen and lost != recovered
+    return False
+
+
+def _absent_early(h, lost, at=None):
+    read = h.shown[-1]
+    came_back = any(h.occurrences(p, str(read.value[0])) for p in h.later(read))
+    return h.results(read) == [None] and lost != came_back and at in (None, read.done.node)
+
+
+def _verify_lock_grants(h, lost, **fields):
+    """Check the grants that a summary names: `by` granted `old`, and `at` granted `new`."""
+    named = [("by", "old"), ("at", "new")]
+    return all(
+        any(
+            p.invoke.f == "acquire" and fields.get(token) in (None, str(p.value[1][1]))
+            for p in (h.at(fields[node]) if node in fields else h.shown)
+        )
+        for node, token in named
+    )
+
+
+def _verify_node_reply(h, lost, at, did=""):
+    """Check that a node answered an operation with all numbers that a summary mentions."""
+    numbers = re.findall(r"\d+\b(?! values)", did)
+    return any(all(number in str(p.value) for number in numbers) for p in h.at(at))
+
+
+def _returned_twice(h, lost, value, by, at):
+    both = product(h.at(by), h.at(at))
+    return any(a is not b and h.occurrences(a, value) and h.occurrences(b, value) for a, b in both)
+
+
+def _anomaly(h, lost):
+    """The isolation tests check anomalies clause by clause; see tests/checkers/isolation."""
+    return all(_steps(p) for p in h.shown)
+
+
+def _mentions_hold(h, lost, sentence):
+    """Check that the processes, nodes and times of a sentence are those of the counterexample."""
+    ops = [op for p in h.shown for op in (p.invoke, p.done) if op is not None]
+    return (
+        set(re.findall(r"client (\d+)", sentence)) <= {str(op.process) for op in ops}
+        and set(re.findall(r"\bn\d\b", sentence)) <= {op.node for op in ops}
+        and set(re.findall(r"(?<!expiry )at (\d+\.\d{3}) s", sentence))
+        <= {f"{op.time / 1e9:.3f}" for op in ops}
+    )
+
+
+NOUN = r"(?:transfer |the write of |the push of |element )?"
+AT, VALUE = r"(?P<at>n\d)", rf"{NOUN}(?P<value>.+?)"
+KNEW = rf"(?:(?P<by>n\d) acknowledged|a client had read) {VALUE}"
+LATER = rf"but a later read at {AT}"
+LOST_OR_STALE = "A lost write on|A stale read of"
+NOT_LINEARIZABLE, NO_ORDER = "A linearizability violation", "no order of the operations explains"
+RULES = [
+    (
+        LOST_OR_STALE,
+        rf"{KNEW}, {LATER} (?:did not include it|returned (?P<saw>.+))",
+        _verify_missing_value,
+    ),
+    (
+        LOST_OR_STALE,
+        rf"WAIT confirmed {VALUE} on every replica, {LATER} returned .+",
+        lambda h, lost, value, at: any(
+            _verify_missing_value(h, lost, value, at, p.done.node)
+            for p in h.shown
+            if p.done.everywhere
+        ),
+    ),
+    (
+        "A lost write on",
+        rf"{KNEW}, but it (?:was never popped and )?is missing from the final read",
+        _verify_value_gone,
+    ),
+    (
+        "A lost removal on|A stale read of",
+        rf"(?P<by>n\d) had removed {VALUE}, but a later read returned it",
+        _returned_after_removal,
+    ),
+    (
+        "A duplicated",
+        rf"{VALUE} was written once, but a read at {AT} returned it (?P<times>.+)",
+        _verify_duplicate,
+    ),
+    ("A duplicated", rf"a read at {AT} returned {VALUE} more than once", _verify_duplicate),
+    (
+        "A failed write",
+        rf"the write of {VALUE} had failed, but {AT} returned that value",
+        _verify_failed_write,
+    ),
+    (
+        "An unexpected value",
+        rf"{AT} returned {VALUE}, which no client had written",
+        _verify_unwritten_value,
+    ),
+    (
+        "A read from the future",
+        rf"{AT} returned {VALUE} before any client wrote it",
+        _verify_early_read,
+    ),
+    (
+        "Lost increments|A stale counter value",
+        rf"{AT} returned (?P<low>\d+), less than the sum of the acknowledged increments",
+        _verify_low_counter,
+    ),
+    (
+        "Lost increments",
+        rf"the counter had reached (?P<high>\d+) at (?P<by>n\d), "
+        rf"but {AT} later returned (?P<low>\d+)",
+        _verify_low_counter,
+    ),
+    ("A lost value", r"the key had a TTL of .+, but was missing after .+", _absent_early),
+    (
+        "A stale read of",
+        rf"the key had a TTL of .+, but was missing at {AT} after .+",
+        _absent_early,
+    ),
+    (
+        "A late expiry",
+        r"the key had a TTL of .+, but was still present after .+",
+        lambda h, lost: h.results(h.shown[-1]) != [None],
+    ),
+    (
+        "Two owners",
+        rf"{AT} granted the lock before the previous owner's lease had expired",
+        _verify_lock_grants,
+    ),
+    (
+        "A non-monotonic fencing token",
+        rf"{AT} granted token (?P<new>\d+) after token (?P<old>\d+)",
+        _verify_lock_grants,
+    ),
+    (
+        "A duplicate fencing token",
+        rf"(?P<by>n\d) had granted token (?P<old>\d+), and {AT} granted it again",
+        _verify_lock_grants,
+    ),
+    (
+        "A lost grant",
+        r"(?P<by>n\d) had granted token (?P<old>\d+), but the final read returned token \d+",
+        _verify_lock_grants,
+    ),
+    (
+        "A duplicate delivery",
+        rf"(?P<by>n\d) returned {VALUE}, and {AT} returned it again",
+        _returned_twice,
+    ),
+    (
+        "A lost element",
+        rf"{AT} delivered (?P<did>\d+) to a client and had to retain it .+",
+        _verify_node_reply,
+    ),
+    (
+        "An incorrect empty pop",
+        rf"{AT} returned nothing, although the queue held acknowledged elements",
+        lambda h, lost, at: any(p.value[1] is None for p in h.at(at)),
+    ),
+    (NOT_LINEARIZABLE, rf"{NO_ORDER} that a client (?P<did>.+) at {AT}", _verify_node_reply),
+    (
+        NOT_LINEARIZABLE,
+        rf"{NO_ORDER} the reply of {AT} to (?P<did>.+)",
+        lambda h, lost, at, did: any(did in str(p.value[1]) for p in h.at(at)),
+    ),
+    (NOT_LINEARIZABLE, f"{NO_ORDER} their replies", lambda h, lost: True),
+    ("", r"(?:a client|clients|a transaction|two transactions|each of) .+", _anomaly),
+    (
+        r"[Oo]n (key|lock) |[Kk]ey |[Ll]ock |[Aa]n? ",
+        r"(?P<sentence>.*(?:client \d|\d\.\d{3} s).*|)",
+        _mentions_hold,
+    ),
+    (r"[Oo]n (key|lock) ", r"(?P<sentence>.+)", _mentions_hold),
+]

@@ -1,0 +1,152 @@
+"""Generates commands as the `commands` workload does, and compares the replies of a real server or
+an in-process engine with the model.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import redis.exceptions as rx
+
+from harness.generators import Context
+from harness.history.columns import freeze
+from harness.history.operations import Op
+from harness.models.base import INCONSISTENT
+from harness.redis.resp import Command, Error, to_resp2
+from harness.redis.workloads.commands import CommandsWorkload
+from harness.workloads.base import WorkloadOptions
+from targets.engine.commands import COMMANDS
+from targets.engine.execution import Call
+from targets.engine.models.base import AnyOf, any_of
+from targets.engine.models.sequential import CommandModel
+from targets.engine.protocol import Context as EngineContext
+from targets.engine.state import State
+
+BEGAN_MS = 1_800_000_000_000
+Change = Callable[[Command], Command]
+
+
+class InProcessConnection:
+    """A connection to an engine in this process. `lie`: returns the command that is executed in
+    place of another one."""
+
+    fenced = False
+
+    def __init__(self, lie: Change = lambda command: command) -> None:
+        self._lie = lie
+        self._state = State(sharded=True)
+        self._rng = random.Random(0)
+        self._queue: list[Command] | None = None
+        self._watched: set[bytes] = set()
+        self._touched = False
+
+    async def call(self, *words: Any) -> Any:
+        (reply,) = await self.calls(words)
+        if isinstance(reply, Exception):
+            raise reply
+        return reply
+
+    async def calls(self, *commands: Sequence[Any]) -> list[Any]:
+        return [self._answer(tuple(_encoded(w) for w in each)) for each in commands]
+
+    async def close(self) -> None:
+        """Do nothing."""
+
+    def _answer(self, command: Command) -> Any:
+        name = command[0].decode()
+        documented = CommandModel().command_docs() if name == "COMMAND" else ([], [])
+        seconds, rest = divmod(_time_ms(), 1000)
+        known = {
+            "INFO": "redis_version:7.0.15\r\n", "ROLE": ["master", 0, []], "UNWATCH": "OK",
+            "TIME": [str(seconds), str(rest * 1000)], "COMMAND": documented[len(command) < 2],
+        }  # fmt: skip
+        if name in known:
+            return known[name]
+        if name == "WATCH":
+            self._watched, self._touched = {command[1]}, False
+            return "OK"
+        if name == "MULTI":
+            self._queue = []
+            return "OK"
+        if name == "EXEC":
+            ended = any(self._state.is_expired(key, _time_ms()) for key in self._watched)
+            queue, self._queue, self._watched = self._queue or [], None, set()
+            return None if self._touched or ended else [self._executed(each) for each in queue]
+        if self._queue is not None:
+            self._queue.append(command)
+            return "QUEUED"
+        return self._executed(command)
+
+    def _executed(self, command: Command) -> Any:
+        call = Call(self._state, COMMANDS, EngineContext(_time_ms(), self._rng))
+        reply = call.run(self._lie(command))
+        self._touched = self._touched or not self._watched.isdisjoint(call.writes)
+        return _as_redis_py_reply(to_resp2(reply))
+
+
+def _time_ms() -> int:
+    return BEGAN_MS + int(asyncio.get_running_loop().time() * 1000)
+
+
+def _encoded(word: Any) -> bytes:
+    return word if isinstance(word, bytes) else str(word).encode()
+
+
+def _as_redis_py_reply(reply: Any) -> Any:
+    """Return a reply as redis-py does."""
+    if isinstance(reply, Error):
+        return rx.ResponseError(str(reply))
+    if isinstance(reply, list):
+        return [_as_redis_py_reply(each) for each in reply]
+    return reply.decode("latin-1") if isinstance(reply, bytes) else reply
+
+
+async def operations(connection: Any, version: str, seed: int, count: int) -> list[Op]:
+    """Return the requested number of operations of one client."""
+    workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server=version))
+    await workload.prepare(connection)
+    generator, rng = workload.generator(), random.Random(seed)
+    done = []
+    for i in range(count):
+        step = generator.next(Context(i, 0, 0, rng, 1, 1, 1))
+        assert step is not None
+        assert isinstance(step[0], Op)
+        done.append(await workload.apply(connection, step[0]))
+        generator = step[1].update(Context(i, 0, 0, rng, 1, 1, 1), done[-1])
+    return [op for op in done if not workload.has_field_ttls(op.value[0])]
+
+
+def model_mismatches(ops: Sequence[Op], version: str) -> list[Any]:
+    """Return [words, reply, …] of the operations that the model of a version does not explain."""
+    model = CommandModel.of(version)
+    model.slack_ms = 50
+    states: dict[int, Any] = {}
+    found = []
+    for op in ops:
+        group, seen = op.value
+        value, state = (
+            freeze(seen),
+            _states_after_expiry(model, states.get(group, model.init()), seen),
+        )
+        states[group] = model.step(state, op.f, value, True)
+        if states[group] is INCONSISTENT:
+            found.append(seen)
+            states[group] = model.followed(state, op.f, value)
+    return found
+
+
+def _states_after_expiry(model: CommandModel, state: Any, seen: Any) -> Any:
+    """Return the states that a group may have: a key may have expired, if its earliest deadline has
+    passed when a command returned."""
+    returned = seen[-1] if len(seen) > 2 else 0
+    states = set(state.states) if isinstance(state, AnyOf) else {state}
+    for each in list(states):
+        for item in each:
+            if item.deadline is not None and item.deadline[0] <= returned:
+                value = item.key.decode(), item.deadline[0]
+                after = {model.step(before, "expire", value, True) for before in states}
+                states |= after - {INCONSISTENT}
+    return any_of(states)

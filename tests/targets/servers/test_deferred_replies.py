@@ -1,0 +1,74 @@
+"""Tests that work runs serially and in order, with synchronous and asynchronous engines."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+
+from targets.engine.protocol import Outcome
+from targets.servers.engine_queue import EngineWorkQueue, Steps
+from tests.simulation.worlds import world
+
+
+def test_synchronous_engine_never_queues_work() -> None:
+    done: list[object] = []
+
+    def work() -> Steps:
+        for reply in (1, 2):
+            outcome = yield Outcome(reply)
+            done.append(outcome.reply)
+
+    lane = EngineWorkQueue(done.append)
+    lane.do(work())
+    assert done == [1, 2]
+    assert not lane.busy
+    lane.when_free(lambda: done.append("now"))
+    assert done[-1] == "now"
+
+
+def test_multi_step_work_is_isolated_from_later_requests() -> None:
+    order: list[str] = []
+
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        lane = EngineWorkQueue(order.append)
+
+        def answer() -> Awaitable[Outcome]:
+            future: asyncio.Future[Outcome] = loop.create_future()
+            loop.call_later(0.001, future.set_result, Outcome())
+            return future
+
+        def work(name: str, steps: int) -> Steps:
+            for step in range(steps):
+                yield answer()
+                order.append(f"{name}{step}")
+
+        lane.do(work("a", 3))
+        assert lane.busy
+        for name in ("b", "c"):
+            lane.when_free(lambda name=name: lane.do(work(name, 2)))  # type: ignore[misc]
+        while lane.busy:
+            await asyncio.sleep(0.001)
+
+    world().run(main())
+    assert order == ["a0", "a1", "a2", "b0", "b1", "c0", "c1"]
+
+
+def test_engine_exception_is_reported() -> None:
+    failed: list[BaseException] = []
+
+    async def main() -> None:
+        lane = EngineWorkQueue(failed.append)
+
+        async def broken() -> Outcome:
+            raise OSError("gone")
+
+        def work() -> Steps:
+            yield broken()
+
+        lane.do(work())
+        await asyncio.sleep(0.01)
+        assert lane.busy, "nothing more is asked of it"
+
+    world().run(main())
+    assert [str(e) for e in failed] == ["gone"]

@@ -1,0 +1,94 @@
+"""Tests the native fast path with a stub server whose clock and polling the test controls."""
+
+from __future__ import annotations
+
+import asyncio
+import select
+import socket
+from contextlib import ExitStack
+
+import pytest
+
+from harness.redis.resp import Simple, pack
+from targets.servers.fast_path import AVAILABLE, NativeFastPath
+from targets.servers.session import SLICE_NS, Session, SessionScheduler
+from targets.servers.statistics import Statistics
+from tests.support.conditions import TIMEOUT_S
+
+pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only Linux has a front")
+
+
+class Server:
+    """Replies with the command's name. LOOK polls all connections and uses up the time slice."""
+
+    committed = parked = now_ns = 0
+
+    def __init__(self):
+        self.statistics, self.turns = Statistics(), SessionScheduler(lambda: self.now_ns)
+        self.sessions = []
+        self.begin, self.end = self.sessions.append, self.sessions.remove
+        self.front = NativeFastPath({}, {}, {}, self, self.statistics)
+
+    def handle(self, session, todo):
+        name = todo.popleft()[0]
+        if name == b"LOOK":
+            self.now_ns += SLICE_NS
+            for each in self.sessions:
+                each.update_idle_state()
+        session.reply(Simple(name))
+
+    def may_answer(self):
+        return True
+
+    def take(self, news, replies):
+        for session, what in news:
+            session.front.hear(what)
+
+    def poll(self):
+        """Handle what has come, within this turn of the loop."""
+        assert select.select([self.front.core], [], [], TIMEOUT_S)[0]
+        self.take(self.front.core.poll(self.may_answer), None)
+
+
+BIG = pack([b"SET", b"a", b"v" * 20_000])
+GET = pack([b"GET", b"a"])
+
+
+@pytest.mark.parametrize(
+    "pieces",
+    [(BIG, GET), (pack([b"SET"]), GET), (b"*2\r\n$3\r\nSET\r\n$20\r\n", GET, b"\r\n" + GET)],
+    ids=["big", "small", "its value looks like a request"],
+)
+def test_nothing_overtakes_a_request_that_waits_for_its_turn(pieces):
+    async def scenario(stack):
+        server, loop = Server(), asyncio.get_running_loop()
+
+        async def lines(client, count):
+            data = b""
+            while data.count(b"\n") < count:
+                data += await loop.sock_recv(client, 100)
+            return data.split()
+
+        accepting = server.front.protocol_factory(lambda: Session(server, 1))
+        async with await loop.create_server(accepting, "127.0.0.1") as listener:
+            address = listener.sockets[0].getsockname()
+            clients = [stack.enter_context(socket.create_connection(address)) for _ in range(2)]
+            for each in clients:
+                each.setblocking(False)
+                each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                each.send(pack([b"PING"]))
+                await lines(each, 1)
+            other, client = clients
+            server.front.core.poll(server.may_answer)  # epoll forgets who was ready
+            other.send(pack([b"LOOK"]))
+            for data in pieces:
+                client.send(data)
+                server.poll()
+            try:
+                assert await asyncio.wait_for(lines(client, 2), TIMEOUT_S) == [b"+SET", b"+GET"]
+            finally:
+                for session in list(server.sessions):
+                    session.abort()
+
+    with ExitStack() as stack:
+        asyncio.run(scenario(stack))

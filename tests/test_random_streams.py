@@ -1,0 +1,139 @@
+"""Named random streams: removing a fault or client does not change the random choices of the
+others.
+
+The tests compare histories. A client randomly chooses the kind of operation, the key index and the
+argument. Sequence numbers and values that depend on earlier replies are not random.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from unittest.mock import ANY
+
+import pytest
+
+from harness import pipeline
+from harness.generators import Context, Step
+from harness.history import NEMESIS, Op, read_history
+from harness.history.record import Plan, PlannedFault
+from harness.history.recorded import Recorded
+from harness.redis.workloads.commands import RandomCommands
+from harness.redis.workloads.wait import LIVE_KEYS
+from harness.results import plan_run
+from harness.spec import Spec
+from harness.streams import stream
+from harness.workloads.register import FIRST_QUIET
+from tests.support.exploration import soak
+
+CLIENTS = 10
+# A partition that affects clients, so that replies differ, and a kill.
+GRUDGE = {"c1": ["primary"], "primary": ["c1"]}
+FAULTS = (
+    PlannedFault(at_s=0.5, fault="partition-client", until_s=1.6,
+                 arguments={"kind": "client", "grudge": GRUDGE}),
+    PlannedFault(at_s=1.0, fault="kill", arguments={"victim": "primary"}, until_s=1.5),
+)  # fmt: skip
+
+DRAWN: dict[str, Callable[[Op], Any]] = {
+    "register": lambda op: None,
+    "wait": lambda op: op.value[0] % LIVE_KEYS,
+    "replica-reads": lambda op: op.node,
+    "set": lambda op: None,
+    "counter": lambda op: op.value,
+    "keyspace": lambda op: None,
+    "rw-register": lambda op: [(what, k) for what, k, _ in op.value[1]],
+    "list-append": lambda op: [(what, k) for what, k, _ in op.value[1]],
+    "bank": lambda op: op.value[1] and {**op.value[1], "number": 0},
+    "queue": lambda op: None,
+    "lock": lambda op: op.value[0] if op.f == "acquire" else None,
+    "ttl": lambda op: op.value[1] if op.f == "set" else None,
+}
+
+
+def choices_by_client(
+    folder: Path, workload: str, seed: int, *, clients: int, faults: int
+) -> list[list[Any]]:
+    """Return the random choices of each client until the faults were healed."""
+    spec = Spec(
+        target="memorydb", environment="simulated", workload=workload, seed=seed,
+        concurrency=clients, time_limit_s=2.0, rate=250.0,
+        keys=20 if workload == "register" else None,
+    )  # fmt: skip
+    run = plan_run(folder, spec.directory_name)
+    pipeline.execute(spec, run, plan=Plan(faults=FAULTS[:faults]))
+    recorded = Recorded(read_history(run.history)[0])
+    assert len(recorded.events.faults()) == faults
+    sequences: list[list[Any]] = [[] for _ in range(clients)]
+    for op in recorded.history:
+        if op.process == NEMESIS and op.f == "heal":
+            break
+        if op.type == "invoke" and isinstance(op.process, int):
+            # These take the place of another one: after what WAIT has said, or at a new primary.
+            is_quiet = workload == "register" and op.f == "write" and op.value[0] >= FIRST_QUIET
+            if is_quiet or (workload == "wait" and op.node is not None):
+                sequences[op.process % clients].append(ANY)
+                continue
+            # Whether there is a key to remove depends on the answers.
+            f = "add" if op.f == "remove" else op.f
+            sequences[op.process % clients].append((f, DRAWN.get(workload, str)(op)))
+    return sequences
+
+
+@pytest.mark.parametrize("workload", [w if w == "register" else soak(w) for w in DRAWN])
+def test_client_choices_are_independent_of_other_faults_and_clients(
+    tmp_path: Path, workload: str
+) -> None:
+    seed = list(DRAWN).index(workload)  # all seeds differ
+    whole = choices_by_client(tmp_path, workload, seed, clients=CLIENTS, faults=2)
+    others = {
+        "one fault less": choices_by_client(tmp_path, workload, seed, clients=CLIENTS, faults=1),
+        "one client less": choices_by_client(
+            tmp_path, workload, seed, clients=CLIENTS - 1, faults=2
+        ),
+    }
+    for what, other in others.items():
+        for worker, (a, b) in enumerate(zip(whole, other, strict=False)):
+            shared = min(len(a), len(b))
+            assert shared >= 5, (what, worker)
+            assert a[:shared] == b[:shared], (what, worker)
+    assert len({str(sequence) for sequence in whole}) == CLIENTS, "each draws its own"
+
+
+def test_each_command_consumes_one_random_number_regardless_of_replies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Commands depend on the stored data, so the histories differ. But a client's nth command uses
+    the same random number even when a fault is removed.
+    """
+    chosen = RandomCommands.next
+    numbers: dict[int, list[int]] = {}
+
+    def next(self: RandomCommands, ctx: Context) -> Step:
+        state = ctx.rng.getstate()
+        step = chosen(self, ctx)
+        if step is not None and isinstance(step[0], Op):
+            after = ctx.rng.getstate()
+            ctx.rng.setstate(state)
+            numbers.setdefault(ctx.worker, []).append(ctx.rng.getrandbits(64))
+            assert ctx.rng.getstate() == after, "one number"
+        return step
+
+    monkeypatch.setattr(RandomCommands, "next", next)
+    found = []
+    for faults in (2, 1):
+        numbers.clear()
+        choices_by_client(tmp_path, "commands", 12, clients=CLIENTS, faults=faults)
+        found.append(dict(numbers))
+    assert found[0].keys() == found[1].keys() == set(range(CLIENTS))
+    for worker, its in found[0].items():
+        shared = min(len(its), len(found[1][worker]))
+        assert shared >= 5
+        assert its[:shared] == found[1][worker][:shared]
+
+
+def test_random_stream_is_the_same_on_every_platform() -> None:
+    assert [stream(7, "faults").randrange(10**6) for _ in range(2)] == [708889, 708889]
+    assert stream(7, "faults").random() != stream(7, "workers").random()
+    assert stream(7, "client/1").random() != stream(8, "client/1").random()

@@ -1,0 +1,259 @@
+"""Comparing the data of nodes: each kind of difference, and the conditions that prevent a
+comparison.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import pytest
+
+from harness.history.events import ReplicasCompared
+from harness.redis.probes import replica_data
+from harness.redis.probes.replica_data import compare
+from harness.redis.resp import Error, to_resp2
+from harness.topology import Shard
+from targets.engine.protocol import Context
+from targets.engine.python import PythonEngine
+from targets.engine.version import Version
+
+OLD, NEW = Version("redis", (6, 2)), Version("redis", (8, 2))
+NOW_MS = 1_800_000_000_000
+MADE = (
+    "SET s 1", "SET e 1 PXAT 1900000000000", "RPUSH l 1 2", "SADD c 1 2", "ZADD z 1 a 2 b",
+    "HSET h f 1 g 2", "XADD x 1-1 a 1", "XADD x 1-2 a 2", "XGROUP CREATE x group 0",
+    "XREADGROUP GROUP group me COUNT 1 STREAMS x >",
+)  # fmt: skip
+KEYS = ["s", "e", "l", "c", "z", "h", "x", "absent"]
+
+
+def text(value: Any) -> Any:
+    """Return a reply as a client sees it."""
+    if isinstance(value, bytes):
+        return value.decode("latin-1")
+    if isinstance(value, Error):
+        return RuntimeError(str(value))
+    return list(map(text, value)) if isinstance(value, (list, tuple)) else value
+
+
+class Node:
+    """A fake server.
+
+    Attributes:
+        refuses: The error to return for each rejected command.
+        then: Called before each scan of the keys, with the number of that scan.
+    """
+
+    def __init__(self, role: list[Any], *commands: str, version: Version = NEW) -> None:
+        self.engine = PythonEngine(version=version)
+        self.role = role
+        self.refuses: dict[str, str] = {}
+        self.is_open = True
+        self.history = "a1"
+        self.says = ""  # of its version
+        self.now_ms = NOW_MS
+        self.do(*MADE, *commands)
+
+    def do(self, *commands: str) -> None:
+        for command in commands:
+            assert not isinstance(self._execute(command.split()), RuntimeError), command
+
+    def _execute(self, command: Sequence[Any]) -> Any:
+        words = tuple(str(word).encode() for word in command)
+        context = Context(self.now_ms, random.Random(0))
+        return text(to_resp2(self.engine.execute(words, context).reply))
+
+    async def open(self) -> None: ...
+
+    async def close(self) -> None: ...
+
+    async def calls(self, *commands: Sequence[Any]) -> list[Any]:
+        return [self._answer(command) for command in commands]
+
+    def _answer(self, command: Sequence[Any]) -> Any:
+        name = command[0]
+        if name in self.refuses:
+            return RuntimeError(self.refuses[name])
+        if name == "ROLE":
+            return self.role
+        if name == "INFO":
+            return f"# Replication\r\nmaster_replid:{self.history}\r\n{self.says}\r\n"
+        if name == "TIME":
+            return [str(self.now_ms // 1000), str(self.now_ms % 1000 * 1000)]
+        return self._execute(command)
+
+
+def primary(*commands: str, **how: Any) -> Node:
+    return Node(["master", 100, []], *commands, **how)
+
+
+def replica(*commands: str, **how: Any) -> Node:
+    return Node(["slave", "h", 1, "connected", 100], *commands, **how)
+
+
+@pytest.fixture(autouse=True)
+def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replica_data, "PAUSE_S", 0.0)
+
+
+def compare_nodes(
+    one: Node, other: Node, waited: Callable[[], float] = lambda: 0.0
+) -> ReplicasCompared:
+    nodes = {"n1": one, "n2": other}
+    shard = Shard(nodes=["n1", "n2"], primary="n1")
+    return asyncio.run(compare(shard, KEYS, nodes.__getitem__, waited))  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("goes", [False, True])
+def test_an_expired_key_must_go_without_being_asked_for_at_the_primary(goes: bool) -> None:
+    one, other = (node(f"SET s 1 PXAT {NOW_MS + 1}") for node in (primary, replica))
+    one.now_ms += 1000
+    answer, looks = other._answer, []
+
+    def later(command: Sequence[Any]) -> Any:  # its engine does not know that time has passed
+        if command == ("TYPE", "s"):
+            looks.append(command)
+            if goes and len(looks) == 3:
+                other.do("DEL s")
+        return one._answer(command) if command[0] == "TIME" else answer(command)
+
+    other._answer = later  # type: ignore[method-assign]
+    found = compare_nodes(one, other)
+    assert [each.at_node[-10:] for each in found.differences] == ([] if goes else ["999 ms ago"])
+
+
+def test_long_values_are_shown_where_they_differ() -> None:
+    many = " ".join(map(str, range(1000)))
+    found = compare_nodes(primary(f"RPUSH l {many} mine"), replica(f"RPUSH l {many} other"))
+    (told,) = found.differences
+    assert told.at_primary.startswith("list [1, 2, 0, 1")
+    assert "998, 999, mine]" in told.at_primary
+    assert "998, 999, other]" in told.at_node
+
+
+def test_equal_nodes_are_equal_whatever_the_order_of_members() -> None:
+    found = compare_nodes(primary(), replica("SREM c 1", "SADD c 1", "HDEL h f", "HSET h f 1"))
+    assert (found.count, found.held, found.looks, found.error) == (0, len(KEYS) - 1, 1, None)
+
+
+@pytest.mark.parametrize(
+    ("key", "command", "at_primary", "at_node"),
+    [
+        ("s", "SET s 2", "string 1", "string 2"),
+        ("s", "DEL s", "string 1", "nothing"),
+        ("absent", "SET absent 1", "nothing", "string 1"),
+        ("s", "PEXPIREAT s 1900000000001", "string 1", "expires at 1900000000001 ms"),
+        ("e", "PEXPIREAT e 1900000000001", "1900000000000 ms", "1900000000001 ms"),
+        ("e", "PERSIST e", "1900000000000 ms", "string 1"),
+        ("l", "RPUSH l 3", "list [1, 2]", "list [1, 2, 3]"),
+        ("l", "LMOVE l l LEFT RIGHT", "list [1, 2]", "list [2, 1]"),
+        ("c", "SADD c 3", "set [1, 2]", "set [1, 2, 3]"),
+        ("z", "ZADD z 3 a", "zset", "3"),
+        ("h", "HSET h f 3", "hash", "3"),
+        ("h", "HPEXPIREAT h 1900000000000 FIELDS 1 f", "hash", "fields expire at"),
+        ("x", "XDEL x 1-1", "stream", "stream"),
+        ("x", "XACK x group 1-1", "1-1", "stream"),
+        ("x", "XGROUP SETID x group 1-2", "1-1", "1-2"),
+        ("x", "XGROUP CREATE x other 0", "group", "other"),
+    ],
+)
+def test_difference_is_reported_with_both_values(
+    key: str, command: str, at_primary: str, at_node: str
+) -> None:
+    found = compare_nodes(primary(), replica(command))
+    assert found.count == 1
+    assert found.looks == replica_data.STABLE_ROUNDS
+    (told,) = found.differences
+    assert (told.key, told.primary, told.node) == (key, "n1", "n2")
+    assert at_primary in told.at_primary
+    assert at_node in told.at_node
+
+
+@pytest.mark.parametrize(("command", "count"), [("PFCOUNT s", 0), ("PFADD s b", 1)])
+def test_hyperloglogs_may_differ_only_in_their_cached_count(command: str, count: int) -> None:
+    same = "DEL s", "PFADD s a"
+    assert compare_nodes(primary(*same, command), replica(*same)).count == count
+
+
+def test_transient_difference_is_ignored() -> None:
+    behind = replica("SET s 0")
+    asked = behind.calls
+
+    async def catches_up(*commands: Sequence[Any]) -> list[Any]:
+        replies = await asked(*commands)
+        if commands[0][0] == "GET":
+            behind.do("SET s 1")
+        return replies
+
+    behind.calls = catches_up  # type: ignore[method-assign]
+    found = compare_nodes(primary(), behind)
+    assert (found.count, found.error) == (0, None)
+
+
+def test_a_key_whose_deadline_has_passed_at_either_node_is_left_out() -> None:
+    late = replica("SET e 2 PXAT 1900000000000")
+    late.now_ms = 1900000000001
+    assert compare_nodes(primary(), late).count == 0
+
+
+def test_without_PEXPIRETIME_deadlines_may_differ_by_a_second() -> None:
+    for ms, count in ((1900000000900, 0), (1900000001100, 1)):
+        old = replica(f"PEXPIREAT e {ms}", version=OLD)
+        assert compare_nodes(primary(version=OLD), old).count == count
+
+
+def test_a_replica_of_redis_6_may_keep_a_key_for_longer_but_not_for_less() -> None:
+    for ms, count, late in ((1900000009000, 0, 9000), (1899999991000, 1, 0)):
+        for says in ("redis_version:6.2.5", ""):
+            one, other = primary(version=OLD), replica(f"PEXPIREAT e {ms}", version=OLD)
+            one.says = says
+            found = compare_nodes(one, other)
+            assert (found.count, found.late_ms) == ((count, late) if says else (1, 0))
+    newer = primary()
+    newer.says = "redis_version:7.0.15"
+    assert compare_nodes(newer, replica("PEXPIREAT e 1900000009000")).count == 1
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["ROLE", "TYPE", "PEXPIRETIME", "GET", "LRANGE", "HGETALL", "XINFO", "HKEYS", "HPEXPIRETIME",
+     "TIME"],
+)  # fmt: skip
+def test_nodes_that_deny_access_are_not_compared(command: str) -> None:
+    for refusing in (0, 1):
+        nodes = primary(), replica()
+        nodes[refusing].refuses[command] = "NOPERM this user has no permissions"
+        found = compare_nodes(*nodes)
+        assert found.error is not None
+        assert f"n{1 + refusing}" in found.error
+        assert command in found.error
+        assert "NOPERM" in found.error
+
+
+def test_a_server_whose_hashes_have_no_deadlines_is_compared_without_them() -> None:
+    old = replica()
+    old.refuses["HPEXPIRETIME"] = "ERR unknown command 'HPEXPIRETIME'"
+    assert compare_nodes(primary(), old).error is None
+
+
+def test_nodes_in_the_wrong_state_are_not_compared() -> None:
+    clock = iter(range(1000))
+    behind = replica()
+    behind.role = ["slave", "h", 1, "connected", 99]
+    found = compare_nodes(primary(), behind, lambda: next(clock))
+    assert found.error == (
+        "n2 did not catch up with n1 (replication offset 100) within 30 s: it is at offset 99"
+    )
+    former = replica()  # it has not noticed yet that its primary was restarted
+    former.history = "a0"
+    found = compare_nodes(primary(), former, lambda: next(clock))
+    assert "n2 did not catch up with n1 (replication offset 100)" in str(found.error)
+    assert "it is at offset 100 under a different replication ID" in str(found.error)
+    apart = replica()
+    apart.role = ["slave", "h", 1, "connect", 100]
+    assert "is not connected" in str(compare_nodes(primary(), apart, lambda: next(clock)).error)
+    assert "both claim to be the primary" in str(compare_nodes(primary(), primary()).error)
+    assert "n1 is no longer the primary" in str(compare_nodes(replica(), replica()).error)

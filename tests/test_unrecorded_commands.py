@@ -1,0 +1,71 @@
+"""Detecting commands that servers executed but the recorder did not see."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections import Counter
+
+from harness.history.application_events import UnrecordedTrafficSeen
+from harness.redis.probes.bypass import BypassProbe
+
+
+class Server:
+    """The connection to a server that has executed SET a number of times since the first look, at
+    which another program was connected."""
+
+    is_open = True
+
+    def __init__(self, own: str, executed: int, scripts: int) -> None:
+        self._own, self._executed, self._scripts, self._looks = own, executed, scripts, 0
+
+    async def open(self) -> None:
+        pass
+
+    async def close(self) -> None:
+        pass
+
+    async def calls(self, *commands: tuple[str, ...]) -> list:
+        if commands[0][0] == "COMMAND":
+            return [[[name, 3, ["write"]] for name in commands[0][2:]]]
+        count, scripts = (self._executed, self._scripts) if self._looks else (0, 0)
+        self._looks += 1
+        stats = f"run_id:a\r\nrole:master\r\ncmdstat_set:calls={count},failed_calls=0"
+        stats += f"\r\ncmdstat_eval:calls={scripts},failed_calls=0"
+        return [stats, f"id=1 addr={self._own} cmd=info\nid=2 addr=10.0.0.9:7 cmd=set"]
+
+
+def seen(
+    *, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)
+) -> UnrecordedTrafficSeen:
+    """Return the observed foreign activity. `scripts` is the number of recorded scripts that called
+    SET.
+    """
+    with socket.create_server(("127.0.0.1", 0)) as own:
+        server = Server("{}:{}".format(*own.getsockname()), executed, scripts[0])
+
+        async def none() -> list[str]:
+            return []
+
+        async def ask() -> UnrecordedTrafficSeen:
+            others = BypassProbe(["n1"], lambda node: server, none)
+            async with others.watched():
+                said = Counter({("n1", b"SET"): answered, ("n1", b"EVAL"): scripts[1]})
+                texts = ["redis.call('SET', KEYS[1], 1)"] * scripts[1]
+                return await others.seen(+said, Counter({("n1", b"SET"): unanswered}), texts)
+
+        return asyncio.run(ask())
+
+
+def test_commands_without_a_reply_do_not_hide_foreign_writes() -> None:
+    """A foreign writer was observed, and the server executed more commands than have recorded
+    replies.
+    """
+    assert seen(executed=9, answered=5, unanswered=8).written == {"n1": {"set": 4}}
+    assert seen(executed=5, answered=5, unanswered=8).written == {}
+
+
+def test_commands_of_recorded_scripts_are_not_counted_as_foreign() -> None:
+    assert seen(executed=56, answered=0, scripts=(56, 54)).written == {"n1": {"eval": 2}}
+    beside = seen(executed=56, answered=0, scripts=(54, 54))
+    assert (beside.written, beside.of_scripts) == ({"n1": {"set": 56}}, ["set"])
