@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from harness.checkers.history_files.check import HistoryFileOptions, check_file
@@ -129,6 +129,16 @@ def test_an_exported_history_has_the_same_verdict(
             assert check_file(path, how).verdict.valid == before
             found.add(before)
 
+    if model.endswith("serializable"):  # random transactions are rarely valid
+        write, observed = ("w", 1) if model == "serializable" else ("append", [1])
+        check = example(
+            [
+                Op(0, 0, "invoke", 0, "txn", [0, [[write, "x", 1]]]),
+                Op(1, 10, "ok", 0, "txn", [0, [[write, "x", 1]]]),
+                Op(2, 20, "invoke", 1, "txn", [0, [["r", "x", None]]]),
+                Op(3, 30, "ok", 1, "txn", [0, [["r", "x", observed]]]),
+            ]
+        )(check)
     check()
     assert {True, False} <= found
 
