@@ -7,7 +7,7 @@
         ├── Unreachable     the system could not be reached or started: UNREACHABLE
         │   └── LoginRefused    a server wants another user or password
         ├── NotExecuted     a server refused a command, or never got it
-        └── Unfinished      a step of the harness itself is half done: nobody else is to blame
+        └── StepIncomplete  a step of the harness itself is half done: nobody else is to blame
 
 What the system under test does wrong is never an exception: it is a verdict.
 """

@@ -60,15 +60,20 @@ class _Alias(ModuleType):
         if name.startswith("__") or isinstance(value, _Alias):  # set by the import system
             super().__setattr__(name, value)
             return
-        default = f"{MODULES[self.__name__]}:{name}"
-        module, _, name = NAMES.get(f"{self.__name__}:{name}", default).partition(":")
-        setattr(importlib.import_module(module), name, value)
+        setattr(*_current_location(self.__name__, name), value)
 
     def __delattr__(self, name: str) -> None:
         if name in vars(self):
             super().__delattr__(name)
         else:
-            delattr(importlib.import_module(MODULES[self.__name__]), name)
+            delattr(*_current_location(self.__name__, name))
+
+
+def _current_location(old_module: str, old_name: str) -> tuple[ModuleType, str]:
+    """Return the current module and name of an attribute of a removed module."""
+    default = f"{MODULES[old_module]}:{old_name}"
+    module, _, name = NAMES.get(f"{old_module}:{old_name}", default).partition(":")
+    return importlib.import_module(module), name
 
 
 class _AliasLoader:
@@ -128,6 +133,9 @@ class _RenamedMember:
     def __set__(self, instance: Any, value: Any) -> None:
         _warn(self._old, self._new)
         setattr(instance, self._new, value)
+
+    def __delete__(self, instance: Any) -> None:
+        delattr(instance, self._new)
 
 
 def _resolve(old: str) -> Any:

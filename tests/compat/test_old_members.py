@@ -20,3 +20,5 @@ def test_old_member_forwards_to_an_existing_member_with_a_warning(name):
             alias.__set__(instance, 7)
         with pytest.warns(DeprecationWarning, match=f"renamed to {new}"):
             assert alias.__get__(instance, cls) == getattr(instance, new) == 7
+        alias.__delete__(instance)
+        assert not vars(instance)

@@ -196,3 +196,12 @@ def test_old_names_on_the_command_line_run(
 def test_a_workload_is_made_with_the_arguments_of_earlier_releases() -> None:
     made = make_workload(Spec(target="memorydb"), ["n1"], TargetInfo(target="memorydb", version=""))
     assert "log-audit" in made.claims()
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_patch_of_a_renamed_class_in_a_moved_module_is_undone() -> None:
+    current = importlib.import_module("harness.redis.bench.measure")
+    original = current.SnapshotLatencies
+    with mock.patch("harness.bench.measure.Spike") as patched:
+        assert current.SnapshotLatencies is patched
+    assert current.SnapshotLatencies is original

@@ -63,7 +63,7 @@ def test_the_core_faults_load_without_the_redis_library() -> None:
     program = (
         "import sys; sys.modules['redis'] = None\n"
         "from harness.nemesis import catalogue\n"
-        "print(*(fault.name for fault in catalogue.named('all')))"
+        "print(*(fault.name for fault in catalogue.parse_nemesis_option('all')))"
     )
     loaded = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
     in_core = (
