@@ -21,13 +21,17 @@ Files = dict[str, Path]  # destination path -> local file
 
 
 def server_files(binary: Path) -> Files:
-    """Return a server and its libraries."""
+    """Return a server's executable and the shared libraries that it needs."""
     files = {str(binary): binary}
     return files | _libraries([binary])
 
 
 def package_files() -> Files:
-    """Return this interpreter, its standard library, and this package with what it needs."""
+    """Return the files needed to run this project's Python servers on another system.
+
+    These are the interpreter, its standard library, the packages `harness` and `targets`, their
+    dependencies, and the shared libraries that any of them link to.
+    """
     interpreter = Path(sys.executable).resolve()
     files: Files = {str(interpreter): interpreter}
     for kind in ("stdlib", "platstdlib"):
@@ -39,7 +43,8 @@ def package_files() -> Files:
             root = Path(folder)
             for path in _tree(root, skipped=frozenset()):
                 files[f"{PACKAGES}/{package}/{path.relative_to(root)}"] = path
-    core = importlib.util.find_spec("harness.native._core")  # an editable installation has it apart
+    # An editable installation keeps the compiled extension outside the package's folder.
+    core = importlib.util.find_spec("harness.native._core")
     if core is not None and core.origin is not None:
         files[f"{PACKAGES}/harness/native/{Path(core.origin).name}"] = Path(core.origin)
     for distribution in _dependencies("consistency-harness"):
@@ -73,7 +78,7 @@ def _dependencies(name: str) -> list[importlib.metadata.Distribution]:
             try:
                 found[required] = importlib.metadata.distribution(required)
             except importlib.metadata.PackageNotFoundError:
-                continue  # for another platform
+                continue  # not installed: the requirement is for another platform
             pending.append(required)
     if importlib.util.find_spec("uvloop") is not None:
         found["uvloop"] = importlib.metadata.distribution("uvloop")

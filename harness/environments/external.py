@@ -18,12 +18,12 @@ from harness.inputs.addresses import format_server_address, parse_server_address
 
 
 def parse_nodes(text: str) -> list[Address]:
-    """Return the addresses in `host:port,…`, see `inputs.addresses`; raises `UsageError`."""
+    """Parse a list `host:port,…`; see `inputs.addresses`. Raises `UsageError` if invalid."""
     return list(parse_server_addresses(text).addresses)
 
 
 class ExternalEnvironment(RealTime):
-    """An environment of servers that already run. Of its links those of clients can be cut."""
+    """Servers that are already running. Only the links of clients can be partitioned."""
 
     name = "external"
 

@@ -33,7 +33,8 @@ from harness.inputs.search_path import python_command
 from harness.printing import echo
 
 TRIES, RETRY_DELAY_S, COMMAND_TIMEOUT_S = 5, 1.0, 20.0
-MAX_SHOWN_CHARS = 200  # of a failed command, and of its output
+MAX_SHOWN_CHARS = 200  # how much of a failed command, and of its output, is printed
+# the environment variable that passes the servers' password
 PASSWORD = "HARNESS_PASSWORD"
 
 
@@ -44,6 +45,7 @@ def journals() -> Path:
     """
     folder = Path(tempfile.gettempdir()) / f"harness-guards-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
+    # The commands in journals are executed, so no other user may be able to plant a journal.
     if folder.is_symlink() or folder.stat().st_uid != os.getuid():
         raise PermissionError(
             f"cannot keep cleanup records in {folder}: it is a symbolic link or belongs to another "
@@ -75,6 +77,7 @@ class Guard:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
+                # so that signals to the harness's process group miss the guard
                 start_new_session=True,
                 env=self._env,
             )
@@ -91,6 +94,7 @@ class Guard:
         if process is None or process.stdin is None or process.stdout is None:
             raise EnvironmentFailed("the cleanup guard process is not running")
         try:
+            # The lock pairs each message with its acknowledgement.
             async with self._lock, asyncio.timeout(10):
                 process.stdin.write(json.dumps(message).encode() + b"\n")
                 if not await process.stdout.readline():
@@ -110,7 +114,7 @@ class Guard:
         if process is None or process.stdin is None:
             return
         process.stdin.close()
-        await process.wait()  # each of its commands has a time limit
+        await process.wait()  # no timeout is needed: each cleanup command has its own
         if process.returncode != 0:
             echo(
                 f"could not clean up after the run; fix the problem shown in {self._log}, then run "
@@ -133,9 +137,10 @@ def clean_leftovers(tries: int = TRIES) -> list[str]:
     failed: list[str] = []
     for journal in sorted(journals().glob("*.jsonl")):
         with contextlib.suppress(OSError), journal.open("r+b") as file:
-            # Raises OSError if its guard is alive.
+            # Raises OSError, which skips the journal, if a live guard holds the lock.
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if journal.stat().st_size == 0:  # its guard is about to lock it
+            # a new guard has created the file, but not locked it yet
+            if journal.stat().st_size == 0:
                 continue
             remaining = undo(_registered(file.read().decode().splitlines()), tries)
             failed += [
@@ -172,7 +177,7 @@ def undo(commands: Sequence[Sequence[str]], tries: int = TRIES) -> list[str]:
 
 
 def _registered(lines: Iterable[str]) -> list[Sequence[str]]:
-    """Return the commands that are registered after these lines, the newest first."""
+    """Replay journal lines and return the commands that were not withdrawn, newest first."""
     commands: dict[str, list[str]] = {}
     for line in lines:
         with contextlib.suppress(ValueError):  # a truncated line
@@ -186,7 +191,8 @@ def _registered(lines: Iterable[str]) -> list[Sequence[str]]:
 def _run_command(argv: Sequence[str]) -> str | None:
     """Run a command. Return a one-line error message, or None on success."""
     try:
-        # A pipe would stay open as long as any daemon that the command starts.
+        # Output goes to a file: a pipe would stay open as long as any daemon that the command
+        # starts.
         with _scratch() as output:
             done = subprocess.run(
                 argv, stdout=output, stderr=output, stdin=subprocess.DEVNULL,
@@ -219,8 +225,9 @@ def main() -> None:
         fcntl.flock(journal, fcntl.LOCK_EX)
         for line in sys.stdin:
             lines.append(line)
-            with contextlib.suppress(OSError):  # a full disk, or the harness has exited
+            with contextlib.suppress(OSError):  # cleanup must still run if the disk is full
                 journal.write(line.encode())
+            # the harness may have exited
             with contextlib.suppress(OSError):
                 print("ok", flush=True)
         remaining = undo(_registered(lines))

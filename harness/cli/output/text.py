@@ -26,19 +26,21 @@ RESULTS = click.option(
     help="Folder in which run folders are created.",
 )
 
+# the interval between progress lines when stderr is not a terminal
 PLAIN_EVERY_S = 10.0
 SHOW_ELAPSED_AFTER_S = 2.0  # a step shows its elapsed time once it has taken this long
 TICK_S = 0.5
+# moves the cursor to the first column and clears the row
 ERASE = "\r\x1b[2K"
 INTERRUPTED = "finishing (Ctrl-C again to quit): "
 
 
 class LiveLine:
-    """The progress line, as a context manager that erases the line at its end.
+    """The progress line on stderr, as a context manager that erases the line on exit.
 
     On a terminal the line is overwritten in place. Elsewhere, as in the log of a CI job, a plain
     line is printed every `PLAIN_EVERY_S`. A step that takes long shows its elapsed seconds. The
-    code that erases the line is not a colour, so NO_COLOR does not affect it.
+    escape sequence that erases the line is not a colour, so NO_COLOR does not affect it.
     """
 
     def __init__(self, *, quiet: bool = False) -> None:
@@ -61,8 +63,12 @@ class LiveLine:
         self("")
 
     def __call__(self, text: str, detail: Callable[[], str] = str) -> None:
-        """Show a text until the next one replaces it. A text that ends with a line break is printed
-        permanently. `detail` is polled for a suffix while the text is shown."""
+        """Show a progress message until the next message replaces it.
+
+        Args:
+            text: The message. If it ends with a line break, it is printed permanently.
+            detail: Polled for a suffix while the message is shown.
+        """
         with self._lock:
             if text.endswith("\n"):
                 self._print(text.removesuffix("\n"))
@@ -105,6 +111,7 @@ class LiveLine:
 def _truncate_to_width(line: str, columns: int) -> str:
     """Truncate a line to the terminal's width, because a wrapped row would not be erased."""
     for index, character in enumerate(line):
+        # A combining character takes no column; a wide or full-width character takes two.
         columns -= 0 if combining(character) else 1 + (east_asian_width(character) in "WF")
         if columns < 0:
             return line[:index]

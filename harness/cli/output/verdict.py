@@ -18,7 +18,7 @@ from harness.spec import APPLICATION
 from harness.verdicts import VERDICT_NAMES
 from harness.violations.titles import title
 
-MAX_TERMS: Final = 5  # primary terms whose lost writes are listed
+MAX_TERMS: Final = 5  # the number of primary terms whose lost writes are listed
 PROMPT_ROWS: Final = 1  # the shell's prompt follows the output
 # The labels of checks on a terminal and their colours, the most important last.
 STATUSES: Final = {"passed": "green", "measured": None, "unknown": "yellow", "failed": "red"}
@@ -71,8 +71,11 @@ def print_verdict(
 def _print_for_terminal(
     results: Results, folder: Run, record: RunRecord, known: Sequence[str], reasons: Sequence[str]
 ) -> None:
-    """Print the failures in full and the verdict last. Context is added while the screen has rows
-    left for it."""
+    """Print the failures in full and the verdict last.
+
+    The optional sections (what was tested, anomalies, the replay command) are included, in that
+    order of priority, as long as the output fits on one screen.
+    """
     checks, verbose = _checks_to_list(results, record), screen.is_verbose()
     paths = links(folder, record)
     replay = copyable_line("replay", paths.pop("replay")) if "replay" in paths else []
@@ -97,7 +100,7 @@ def _print_for_terminal(
         - screen.height([*notes, *failures, (), *where, *end])
     )
     for optional in (tested, anomalies, replay):
-        # A valid verdict means little without its scope, so the scope is then always shown.
+        # A valid verdict means little without what was tested, so it always shows that section.
         required = verbose or (optional is tested and results.valid is True)
         if required or screen.height(optional) <= spare:
             spare -= screen.height(optional)
@@ -132,7 +135,10 @@ def _check_paragraph(check_id: str, check: Verdict) -> list[Line]:
 
 
 def _anomalies(checks: Mapping[str, Verdict]) -> list[Line]:
-    """Return the measurements that found an anomaly, although it does not affect the verdict."""
+    """Return the lines for informational checks that found an anomaly.
+
+    These checks are labelled `measured`, and do not affect the verdict.
+    """
     found = {name: each for name, each in checks.items() if not each.judged and each.valid is False}
     return [line for name, check in found.items() for line in _check_paragraph(name, check)]
 
@@ -225,6 +231,7 @@ def _application_lines(results: Results, record: RunRecord) -> list[str]:
 
 
 def _random_choices(record: RunRecord) -> list[str]:
+    """Describe the node count and faults that were chosen for a simulated run."""
     spec = record.spec
     if spec.world is None:
         return []
@@ -232,12 +239,13 @@ def _random_choices(record: RunRecord) -> list[str]:
 
 
 def _coverage_lines(results: Results) -> list[str]:
-    from harness.report.scope import lines  # here, because `harness check` does not need it
+    from harness.report.scope import lines  # imported late: `harness check` does not need it
 
     return [] if results.tested is None else lines(results.tested, results)
 
 
 def _lost_write_lines(results: Results) -> list[str]:
+    """Return a line for each primary term that lost writes, for at most `MAX_TERMS` terms."""
     from harness.report.data import lost_writes
 
     terms = [str(term) for term in lost_writes(results)]
