@@ -12,8 +12,8 @@ from harness.redis.client import RedisConnection, WrongReply, error_of_exec, rep
 from harness.workloads.values import Values
 
 # --- writes
-# A value encodes the command that wrote it, so that a reader can find the write in the log. Some
-# values pass through another key.
+# Each written number encodes the command that writes it, so that a read shows which command to
+# expect in the log. RENAME, COPY and LMOVE first put the value in a temporary key.
 
 VALUE_RANGE: Final = 100_000_000  # value // VALUE_RANGE identifies the command
 SET, RENAME, COPY, MSET = range(4)
@@ -24,14 +24,14 @@ FORBIDDEN_VALUES: Final = 9 * VALUE_RANGE  # values from here on must never be w
 
 
 class WriteCommands:
-    """Builds the commands that append to a list (`appends`) or write a register."""
+    """Builds the commands that append to a list or, if `appends` is false, write a register."""
 
     def __init__(self, values: Values, *, appends: bool) -> None:
         self._values = values
         self._appends = appends
 
     def commands(self, name: str, number: int) -> Sequence[tuple[Any, ...]]:
-        """Return the commands that write a number."""
+        """Return the commands that write `number` to the key `name`."""
         variant, value, temporary = number // VALUE_RANGE, self._values.stored(number), f"{name}-"
         if self._appends:
             if variant == LMOVE:
@@ -44,7 +44,7 @@ class WriteCommands:
         return (("MSET" if variant == MSET else "SET", name, value),)
 
     def check(self, number: int, command: str, reply: Any) -> None:
-        """Check the reply to the last of the commands. Raises `WrongReply`."""
+        """Check the reply to the last command that writes `number`. Raises `WrongReply`."""
         if command == "RPUSH":
             replies.integer(command, reply, least=1)
         elif command == "COPY":
@@ -55,7 +55,7 @@ class WriteCommands:
             raise WrongReply(command, reply, f"{number}, the element of the source list")
 
     def log_effect(self, name: str, number: int) -> tuple[str, ...]:
-        """Return the effect that writing a number has in the log."""
+        """Return the (command, key, value) that writing `number` leaves in the transaction log."""
         command, key, *_ = self.commands(name, number)[0]
         return command, key, str(number)
 
@@ -69,7 +69,7 @@ WATCH_HOLD_S: Final[Mapping[str, float]] = {
     "one by one": 0.0, "held for 20 ms": 0.02, "held for 100 ms": 0.1, "held for 1 s": 1.0,
 }  # fmt: skip
 WATCH_VARIANTS: Final = (PIPELINE, PIPELINE, *WATCH_HOLD_S)
-# How a transaction is abandoned before the next one is sent.
+# Ways to abandon a transaction on a connection before the real transaction is sent.
 DISCARDED: Final = "after DISCARD"
 REFUSED: Final = "after EXECABORT"
 
@@ -131,8 +131,11 @@ async def _send_watched_pipeline(
 async def abandon_transaction(connection: RedisConnection, write: Sequence[Any], how: str) -> None:
     """WATCH a key, queue a write to it, and abandon the transaction. The write must not happen.
 
-    `how` is `DISCARDED`, or `REFUSED` to abort by a command with too few arguments. Error replies
-    are ignored, because the next transaction receives them too.
+    An error reply to DISCARD is ignored: its cause also makes the next transaction fail.
+
+    Args:
+        how: `DISCARDED` to send DISCARD, or `REFUSED` to make EXEC fail by queueing a command with
+            too few arguments.
     """
     begin = ("WATCH", write[1]), ("MULTI",), write
     if how == DISCARDED:
@@ -169,6 +172,8 @@ async def send_in_pipeline(
         is_durable: Whether the server loses no write under any fault, so that the replies to the
             other commands must match exactly.
     """
+    # Each command maps to its expected reply. BLPOP waits on an empty list until it times out, so
+    # the server has to resume the pipeline after blocking.
     before = {
         ("ECHO", private_key): private_key, ("SET", private_key, "5"): "OK",
         ("INCR", private_key): 6, ("GET", private_key): "6",
@@ -205,5 +210,8 @@ async def send_in_pipeline(
 
 
 def _has_expected_type(reply: Any, expected: Any) -> bool:
-    """Return whether a reply is plausible if its key was lost in the middle of the pipeline."""
+    """Return whether a reply is nil or has the expected type.
+
+    Nothing more can be required of a server that may lose the key in the middle of the pipeline.
+    """
     return reply is None or type(reply) is type(expected)

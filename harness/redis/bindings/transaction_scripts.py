@@ -24,9 +24,10 @@ FAILING_ENDINGS: Final[Mapping[str, tuple[str, str]]] = {
 PCALL: Final = "redis.pcall"  # a command in the middle fails, and the script continues
 FUNCTION: Final = "FCALL"
 FAILING_FUNCTION: Final = "FCALL, redis.call"
-# Half of the scripts are plain (None).
+# Half of the scripts are plain (None): none of their commands fails.
 VARIANTS: Final = (None, None, None, None, *FAILING_ENDINGS, PCALL)
 VARIANTS_WITH_FUNCTIONS: Final = (*VARIANTS, FUNCTION, FAILING_FUNCTION)
+# The function's arguments are "fail" or "", then for each command its length and its arguments.
 LIBRARY: Final = """#!lua name=harness
 redis.register_function('harness_run', function(keys, args)
   local done, at = {}, 2
@@ -42,12 +43,14 @@ end)
 
 
 def script_of(commands: Sequence[Sequence[Any]], how: str | None = None) -> str:
-    """Return a script that executes the commands, whose arguments it takes from ARGV.
+    """Return a Lua script that executes the commands, taking their arguments from ARGV.
 
     The script has no loop, because a server that renews a lease cannot bound a loop's duration and
     assumes the worst. There is therefore one script for each sequence of command lengths, and
-    servers cache them all. `how` is one of `VARIANTS`; unless it is None, the first command must be
-    a write.
+    servers cache them all.
+
+    Args:
+        how: One of `VARIANTS`. Unless it is None, the first command must be a write.
     """
     lines, at = [], 1
     for n, command in enumerate(commands):
@@ -102,7 +105,7 @@ class ScriptRunner:
         commands: Sequence[Sequence[Any]],
         fails: bool,
     ) -> tuple[Any] | None:
-        """Return the function's reply in a tuple, or None if the server has no FCALL."""
+        """Run the commands by FCALL; return the reply in a 1-tuple, or None if FCALL is unknown."""
         arguments: list[Any] = ["fail" if fails else ""]
         for command in commands:
             arguments += [len(command), *command]
@@ -122,7 +125,7 @@ class ScriptRunner:
 
 
 async def _reply(connection: RedisConnection, *command: Any) -> Any:
-    """Return the reply to a command; an error reply as an exception."""
+    """Send a command and return its reply. An error reply is returned, not raised."""
     (reply,) = await connection.calls(command)
     return reply
 

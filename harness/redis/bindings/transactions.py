@@ -53,12 +53,17 @@ WITH_ERROR = "with an error"
 EXEC_VARIANTS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
 SLOW_ONE_IN = 6  # one in this many write transactions pauses before EXEC
 PAUSE_S = 0.05
-BEFORE_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # versions without COPY and LMOVE
+BEFORE_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # COPY and LMOVE were added in 6.2
+# The error of a script that the client did not send. See `RedisTransactions._supports`.
 UNTRIED = "not sent before its commands have succeeded in a transaction"
 
 
 class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
-    """Adds the Redis variants of transactions. `scripts`: the variants of `script`."""
+    """Generates the transactions of one key group, including the variants specific to Redis.
+
+    Attributes:
+        scripts: The variants from which each `script` operation is chosen.
+    """
 
     scripts: Sequence[str | None] = transaction_scripts.VARIANTS
 
@@ -77,7 +82,8 @@ class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
             f, how = "txn", pick(EXEC_VARIANTS)
         steps = _random_reads(ctx, 1) if f == "watched" else []
         commands = LIST_WRITES if self.writes == "append" else REGISTER_WRITES
-        # The variants have no reads, because a script that fails does not return them.
+        # Only plain transactions mix reads with their writes, because a script that fails does not
+        # return what it read.
         steps += self._steps(ctx, reads=how is None, offset=lambda: pick(commands) * VALUE_RANGE)
         return invocation(ctx, f, [self.group, steps], how=how)
 
@@ -90,7 +96,7 @@ def _random_reads(ctx: Context, least: int) -> list[Any]:
 
 
 class RedisTransactions(TransactionWorkload):
-    """The commands that both bindings share."""
+    """Sends transactions to Redis; the base of the `rw-register` and `list-append` bindings."""
 
     reads = frozenset({"read", "mget"})
     blind: frozenset[str] = frozenset()
@@ -137,6 +143,7 @@ class RedisTransactions(TransactionWorkload):
             return op.completed("ok", value=[group, read], role=role)
         parts = [self._commands(group, step) for step in steps]
         commands = [command for part in parts for command in part]
+        # A step with two commands starts by writing a temporary key.
         self._other_keys |= {part[0][1]: None for part in parts if len(part) > 1}
         how, role, result = op.how, None, None
         if op.f == "script":
@@ -178,9 +185,12 @@ class RedisTransactions(TransactionWorkload):
             return await send_in_pipeline(
                 connection, private_key, commands, is_durable=is_durable
             ), None
+        # The pause leaves time for the node to lose its role between MULTI and EXEC.
         slow = op.f == "txn" and steps[-1][2] % SLOW_ONE_IN == 0
         pause_s, wrong, name = PAUSE_S if slow else 0.0, None, self._key_name(group, steps[0][1])
         if op.how == WITH_ERROR:
+            # HSET fails with WRONGTYPE, because the first step has just made the key a string or
+            # list.
             wrong = first_step_length
             commands = [
                 *commands[:first_step_length],

@@ -24,7 +24,7 @@ SCRIPT: Final = "EVAL"
 FAILING_SCRIPT: Final = "EVAL that fails"
 BEFORE_NO_OP: Final = "before a write that changes nothing"
 WOKEN: Final = "BLMOVE that was woken"
-# Half of the writes are single commands.
+# Half of the writes are plain (None): one command, sent on its own.
 WRITE_VARIANTS: Final = (
     None, None, None, None, None, EXEC, EXEC_WITH_ERROR, SCRIPT, FAILING_SCRIPT, BEFORE_NO_OP,
 )  # fmt: skip

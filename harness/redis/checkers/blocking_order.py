@@ -3,6 +3,9 @@
 The arrival of a command at the server is not observable. So the order of two blocked clients is
 certain only if the server listed one as blocked before the other arrived. A blocking pop may return
 nothing only if the queue stayed empty until its timeout.
+
+Example: the server lists pop A as blocked, and then pop B is invoked. Element 1 is pushed and
+acknowledged, and then element 2. If B returns 1 and A returns 2, B has overtaken A.
 """
 
 from __future__ import annotations
@@ -91,9 +94,13 @@ def pop_end_indices(recorded: Recorded) -> dict[int, int]:
 def elements_outnumber_pops(entered: Sequence[int], ends: Sequence[int]) -> bool:
     """Return whether there are too few pops to account for the given elements.
 
-    Each pop takes at most one element, and only if it ended after the element was pushed. `entered`
-    has the history indices of the pushes, and `ends` those at which the pops ended.
+    Each pop takes at most one element, and only if it ended after the element was pushed.
+
+    Args:
+        entered: The history indices of the pushes.
+        ends: The history indices at which the pops ended.
     """
+    # Match the latest push with the latest pop, and so on. If this fails, every matching fails.
     ends = sorted(ends, reverse=True)
     latest = sorted(entered, reverse=True)
     return len(latest) > len(ends) or any(
@@ -114,7 +121,11 @@ class BlockedClientOrder:
     """
 
     def __init__(self, timeout_ms: int) -> None:
-        """`timeout_ms` is the timeout of blocking pops; 0 if pops do not block."""
+        """Create the checker.
+
+        Args:
+            timeout_ms: The timeout of blocking pops, or 0 if pops do not block.
+        """
         self._timeout_ms = timeout_ms
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -126,9 +137,8 @@ class BlockedClientOrder:
             )
         findings, clocks = Findings(recorded), ClockErrors(recorded)
         samples = blocked_samples(recorded)
-        if not any(
-            sample.blocked for sample in samples
-        ):  # a server may reply at once, without blocking
+        # A server may reply to a blocking pop at once, without blocking.
+        if not any(sample.blocked for sample in samples):
             return Verdict(
                 valid=UNKNOWN,
                 judged=False,
@@ -165,7 +175,7 @@ class BlockedClientOrder:
 
 
 class _QueueHistory:
-    """The successful operations of one queue."""
+    """Checks the successful operations of one queue for overtaking and missed wake-ups."""
 
     def __init__(
         self,
@@ -184,9 +194,8 @@ class _QueueHistory:
         self._pops = [p for p in pairs if p.invoke.f == "pop"]
         self._nexts = [p for p in pairs if p.invoke.f == "next"]
         self._pushes = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "push"}
-        self._queued_until: dict[
-            Any, int
-        ] = {}  # the index until which each element was certainly queued
+        # For each element, the history index until which it was certainly queued.
+        self._queued_until: dict[Any, int] = {}
         for p in pairs:
             if p.invoke.f == "read":
                 self._queued_until |= dict.fromkeys(p.value[1], p.invoke.index)
@@ -216,7 +225,7 @@ class _QueueHistory:
         return len(compared)
 
     def _ordered_pairs(self, samples: Sequence[BlockedSample]) -> Iterator[tuple[Pair, Pair]]:
-        """Yield (blocked pop, pop that arrived later and got an element)."""
+        """Yield each blocked pop with each pop that arrived after it and received an element."""
         by_node: dict[str | None, list[Pair]] = {}
         for p in self._pops:
             assert p.done is not None
@@ -250,8 +259,10 @@ class _QueueHistory:
         earlier_push, later_push = self._pushes.get(element), self._pushes.get(later.value[1])
         if earlier_push is None:
             return False
+        # The earlier pop's element was pushed only after the later pop had returned.
         if earlier_push.invoke.index > later.done.index:
             return True
+        # Otherwise the later pop overtook if it received the older of the two elements.
         return later_push is not None and later_push.done is not None and (
             later_push.done.index < earlier_push.invoke.index
         )  # fmt: skip
@@ -284,14 +295,20 @@ class _QueueHistory:
                     break
         return len(empty)
 
-    # --- the next element
+    # --- reads that wait for new elements (`next`)
 
     def check_next(self, samples: Sequence[BlockedSample], *, fenced: bool) -> int:
-        """Report `next` operations that missed a new element or returned an old one.
+        """Report `next` operations that missed a new element or returned an old element.
 
-        A `next` is known to be blocked only from a reply to `waiting` that lists it. `fenced` means
-        that replicas, which receive old elements late, do not serve it. Returns how many operations
-        were certainly blocked when an element arrived.
+        A `next` blocks until elements are added, and returns them. It is known to be blocked only
+        from a reply to `waiting` that lists it.
+
+        Args:
+            fenced: Whether the operation is never served by a replica, which receives old elements
+                late.
+
+        Returns:
+            The number of operations that were certainly blocked when an element arrived.
         """
         compared = 0
         pushes = sorted((p for p in self._pushes.values() if p.done is not None),

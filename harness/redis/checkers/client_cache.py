@@ -35,7 +35,8 @@ VALUE_NEVER_READ: Final = TYPES["cache-value-never-read"]
 FLUSH_GRACE_NS: Final = 1_000_000_000
 REDIRECT_ERRORS: Final = ("MOVED", "CLUSTERDOWN", "READONLY")
 NEVER: Final = 1 << 62
-MIN_SAMPLES: Final = 20  # cache hits, and overwritten cached values, needed for a verdict
+# A verdict needs this many cache hits, and this many cached values that were overwritten.
+MIN_SAMPLES: Final = 20
 
 
 def _invocation_time(pair: Pair) -> int:
@@ -47,7 +48,12 @@ def _completion_time(pair: Pair) -> int:
 
 
 def _ends_tracking(failed: Pair, read: Pair, write: Pair) -> bool:
-    """Return whether a failed command shows that an earlier read is no longer tracked."""
+    """Return whether a failed command shows the client that its cached read is no longer tracked.
+
+    Args:
+        failed: A failed command on the connection of `read`.
+        write: The write that overwrote the value that `read` fetched.
+    """
     error = "" if failed.done is None else failed.done.error or ""
     if error.startswith(REDIRECT_ERRORS) and command_of(failed)[1] == command_of(read)[1]:
         return True
@@ -63,7 +69,8 @@ class _TrafficIndex:
     def __init__(self, pairs: Sequence[Pair]) -> None:
         self._reads: dict[tuple[str, str], list[Pair]] = {}  # by key and value
         self._writes: dict[str, list[Pair]] = {}  # acknowledged writes, by key
-        self._answered: dict[int, list[Pair]] = {}  # by connection
+        self._answered: dict[int, list[Pair]] = {}  # successful commands, by connection
+        # all other commands, by connection
         self._failed: dict[int, list[Pair]] = {}
         for pair in pairs:
             name, *args = command_of(pair)
@@ -77,7 +84,8 @@ class _TrafficIndex:
                 self._writes.setdefault(args[0], []).append(pair)
 
     def read_that_cached(self, call: DriverCall) -> Pair | None:
-        """Return the last recorded read that fetched the value that a call returned."""
+        """Return the last GET sent to the server that fetched the value that a driver call
+        returned."""
         reads = self._reads.get((call.command[1], str(call.value)), [])
         at = bisect_right(reads, call.returned or NEVER, key=_invocation_time)
         return reads[at - 1] if at else None
@@ -100,8 +108,9 @@ class _TrafficIndex:
         return next((write for write in writes[at:] if _invocation_time(write) > after), None)
 
     def invalidation_barrier(self, read: Pair, write: Pair) -> tuple[int, Pair | None]:
-        """Return the time by which the invalidation caused by `write` had certainly reached the
-        connection of `read`, and the command that proves it.
+        """Return when the invalidation for `write` had certainly reached the reader's connection.
+
+        The result is the time and the command that proves it, or (`NEVER`, None).
         """
         answered = self._answered[connection_of(read)]
         failed = self._failed.get(connection_of(read), [])
@@ -127,6 +136,7 @@ class _DriverProgress:
     def __init__(self, calls: Sequence[DriverCall]) -> None:
         self._called = [call.called for call in calls]
         returned = [call.returned or NEVER for call in reversed(calls)]
+        # For each call, the earliest return of that call or any later call.
         self._first = [*reversed([*accumulate(returned, min)]), NEVER]
 
     def next_completion_after(self, time: int) -> int:
@@ -152,6 +162,7 @@ class FreshCache:
                 findings.report(
                     VALUE_NEVER_READ, keys=call.command[1:2], time=call.called, call=call
                 )
+            # A call is a cache hit only if the server had sent the value before the call began.
             if read is None or _completion_time(read) >= call.called:
                 continue
             counts["cached"] += 1

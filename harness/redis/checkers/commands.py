@@ -24,7 +24,12 @@ UNEXPLAINED = TYPES["unexplained-reply"]
 
 
 class ServerModel(Model, Protocol):
-    """The part of a server model that these checkers use."""
+    """The part of a server model that the command checkers use.
+
+    Attributes:
+        slack_ms: The clock error that the model allows for in expiry times.
+        is_engine: Whether the server runs the same command engine as the model.
+    """
 
     slack_ms: int
     is_engine: bool
@@ -38,21 +43,19 @@ class ServerModel(Model, Protocol):
         ...
 
     def had_effect(self, args: Sequence[Any], reply_value: Any) -> bool:
-        """Return whether a reply differs from the reply for absent keys."""
+        """Return whether a reply differs from what the command returns if its keys do not exist."""
         ...
 
     def name_of(self, args: Sequence[Any]) -> str:
-        """Return the name of a command, with that of its subcommand."""
+        """Return the name of a command, including its subcommand if it has one."""
         ...
 
     def followed(self, state: Any, f: str, value: Any) -> Any:
-        """Return the state after a completed operation, as far as it is known."""
+        """Return the state after a completed operation, as far as the model can determine it."""
         ...
 
     def is_possible_reply_kind(self, args: Sequence[str], reply_value: Any) -> bool:
-        """Return whether the command could return a reply of this type for any contents of its
-        keys.
-        """
+        """Return whether the command can return this type of reply in any state of its keys."""
         ...
 
 
@@ -72,11 +75,16 @@ class LinearizableCommands:
     def __init__(
         self, model: ServerModel, left_out: Callable[[Hashable], bool] = lambda group: False
     ) -> None:
-        """`left_out` returns whether the commands of a key group are excluded from the check."""
+        """Create the checker.
+
+        Args:
+            left_out: Returns whether the commands of a key group are excluded from the check.
+        """
         self._model = model
         self._left_out = left_out
         self.unexplained: list[Pair] = []  # computed only if the first search fails
-        self.unchecked = 0  # other replies that unexplained writes may have influenced
+        # how many replies were ignored, because unexplained writes may have influenced them
+        self.unchecked = 0
 
     def check(self, recorded: Recorded, /) -> Verdict:
         model = self._model
@@ -97,6 +105,7 @@ class LinearizableCommands:
             return verdict
         self.unexplained = unexplained_replies(checked, model)
         unexplained = {p.invoke.index for p in self.unexplained}
+        # A pair without its completion is indeterminate, so its reply constrains nothing.
         pairs = [Pair(p.invoke) if p.invoke.index in unexplained else p for p in checked]
         if unexplained:
             verdict = check_expiring(recorded, model, expiries, pairs=pairs, optional=True)
@@ -227,10 +236,10 @@ def count_command_effects(recorded: Recorded, model: ServerModel) -> dict[str, i
 
 
 def _count_changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair]) -> int:
-    """Return how many of the `silent` operations changed something, up to a limit.
+    """Return how many LTRIM operations changed their list, up to `MAX_COUNTED_CHANGES`.
 
-    Their replies do not show this, so the commands on their keys are replayed in order of
-    completion.
+    The reply to LTRIM does not show this, so the commands on the trimmed keys are replayed in order
+    of completion.
     """
     changes = 0
     keys: dict[Any, set[Any]] = {}  # by group
@@ -256,15 +265,14 @@ def _count_changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair
 
 
 def unexplained_replies(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]:
-    """Return the operations whose reply has a type that, according to the model, their command can
-    never return.
-    """
+    """Return the operations whose reply has a type that the model never returns for the command."""
     unexplained = []
     is_possible: dict[Any, bool] = {}
     for p in pairs:
         if p.type != "ok":
             continue
         for args, reply_value in _commands_in(p.invoke.f, *p.value[1][:2]):
+            # Cache the model's answer. For a scalar reply, only the type is part of the cache key.
             key = (
                 freeze(args),
                 freeze(reply_value) if isinstance(reply_value, list | tuple) else type(reply_value),

@@ -44,5 +44,6 @@ class SlowFsyncIntervals:
         """Return the earliest time at which a write sent at `sent` can be durable, in ns."""
         for begin, end, sync in self._times:
             if begin < sent < end:
+                # After the interval, fsync may be fast again.
                 return min(sent + sync, end)
         return sent
