@@ -1,5 +1,6 @@
-"""report.html, one self-contained file that explains a run, and the other formats of results.
+"""Writes report.html, a self-contained page that explains a run, and other result formats.
 
-`data` computes a JSON document from the files of a run, and `page` renders it with `templates/` and
-the SVG of `drawings/`. The script in `viewer/` makes the page interactive.
+The module `data` computes a JSON document from the files of a run, and `page` renders that document
+with `templates/` and the SVG drawings of `drawings/`. The script in `viewer/` makes the page
+interactive.
 """

@@ -22,7 +22,7 @@ class Advice(msgspec.Struct, kw_only=True):
 
 
 def advice(record: RunRecord, results: Results) -> list[Advice]:
-    """Return the suggested next steps, the most useful first."""
+    """Return the suggested next steps after a run, the most useful first."""
     simulated = record.environment.simulated
     repeat = Advice(text="Repeat the run: the same seed injects the same faults.",
                     command=record.command)  # fmt: skip
@@ -58,6 +58,7 @@ def _without_the_bug(record: RunRecord) -> Iterator[Advice]:
 
 
 def _is_outage_only(results: Results) -> bool:
+    """Return whether the availability check failed, and all failed checks concern only timing."""
     failed = {
         name for name, check in results.claims.items() if check.judged and check.valid is False
     }
@@ -86,6 +87,7 @@ def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
 
 
 def _suggested_options(record: RunRecord, sentence: str) -> dict[str, str]:
+    """Return the target options (name to value) that the advice `sentence` recommends."""
     stored = record.suggested_options
     return options_of(sentence) if stored is None else stored.get(sentence, {})
 
@@ -129,6 +131,7 @@ def _another_seed(record: RunRecord) -> Iterator[Advice]:
 
 
 def _with_faults(record: RunRecord, kind: str) -> str:
+    """Return the run's command with `kind` as the only fault, or "" if it has no --nemesis."""
     argv = shlex.split(record.command)
     if "--nemesis" not in argv:
         return ""

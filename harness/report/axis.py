@@ -21,22 +21,24 @@ from harness.history.recorded import Recorded
 from harness.history.wording import format_grudge
 from harness.report.downtime import down_intervals, subtract_intervals
 
-# Fraction of the run; a longer gap between lost writes starts a new period.
+# Lost writes that are further apart than this fraction of the run are drawn as separate bars.
 LOSS_GAP_FRACTION: Final = 0.03
 
-# A primary that does not reply for longer may have been demoted.
+# A node is not drawn as the primary across a longer gap between its replies, because it may have
+# been demoted in the meantime.
 MAX_REPLY_GAP_NS: Final = 500_000_000
-# Roles are polled, so a shorter mismatch with the routing is ignored.
+# Roles are polled, so they lag behind the clients' routing. A shorter disagreement is ignored.
 ROLE_POLL_DELAY_NS: Final = 300_000_000
 
 
 class Period(msgspec.Struct, kw_only=True):
-    """An interval on a lane.
+    """A time interval that is drawn as a bar on a lane of the time axis.
 
     Attributes:
         kind: `lost`, `outage` or `fault`. On a node's lane: `primary` (clients were routed to the
             node), `claims` (it reported the primary role, but clients were not routed to it) or
             `restart` (an instant).
+        sentence: The full description of the interval.
         labels: Alternative labels for the bar, the longest first.
     """
 
@@ -106,7 +108,7 @@ def axis(recorded: Recorded, nodes: Sequence[str], results: Results) -> Axis:
     ends = [p.done.time // 1000 for p in recorded.pairs if p.done is not None]
     ends += [period.end for lane in faults for period in lane.periods]
     return Axis(
-        end=max(ends, default=0),  # later events are only the harness's own
+        end=max(ends, default=0),  # the harness's own events after this time are not shown
         lanes=[*losses, *_outages(results), *faults, *roles.values()],
         lost=[b - a for a, b in pairwise([0, *sorted(lost)])],
     )
@@ -151,12 +153,14 @@ def _lag(recorded: Recorded, lane: Lane) -> Lag | None:
     for each in seen:
         for time, behind in zip(each.times, each.behind[lane.name], strict=True):
             known[time // 1000] = behind
+    # A primary has no lag, so end the step function whenever the node becomes the primary.
     known.update((period.begin, None) for period in lane.periods if period.kind == "primary")
     times = sorted(known)
     return Lag(unit=seen[0].unit, times=times, behind=[known[time] for time in times])
 
 
 def _faults(recorded: Recorded) -> list[Lane]:
+    """Return one lane for each kind of fault that was injected."""
     lanes: dict[str, Lane] = {}
     for began, healed in recorded.events.faults():
         if began.happened:
@@ -215,7 +219,8 @@ def _reported_primaries(
 def _primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
     """Yield the periods in which clients were routed to each node as the primary.
 
-    The routing is recorded at the end of a run. Until then, it is inferred from replies.
+    The routing is recorded only at the end of a run. If the run has no such record, the primaries
+    are inferred from the replies.
     """
     routed = recorded.events.of(Primaries)
     if not routed:
@@ -237,7 +242,7 @@ def _primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
 def _primaries_from_replies(recorded: Recorded) -> Iterator[tuple[str, Period]]:
     """Yield the periods in which a node replied as the primary without a long gap."""
     by_node: defaultdict[str, list[int]] = defaultdict(list)
-    for pair in recorded.primary_pairs:  # only reads query a node's role
+    for pair in recorded.primary_pairs:  # only reads record the role of the node that replied
         if (done := pair.done) is not None and done.type == "ok" and done.node is not None:
             by_node[done.node].append(done.time)
     for node, times in sorted(by_node.items()):

@@ -65,13 +65,15 @@ class Document(msgspec.Struct, kw_only=True):
         headline: The result in one sentence.
         extent: Sentences that quantify the violations.
         explained: The violations, grouped by type, the most severe first.
-        tested_lines: `tested` as text.
+        tested: The scope of the run: what it tested.
+        tested_lines: The scope as lines of text.
         table: All client operations.
         logs: The logs of the processes.
         operations: The number of operations.
         counts: The number of operations by function and outcome.
         series: Latency and throughput over time; see `performance.series`.
-        terms: An application's lost writes, by the primary that acknowledged them.
+        terms: The lost writes of a recorded application, grouped by the primary that acknowledged
+            them.
         ladder: The consistency models that held, for each group of reads.
         next: Suggested next steps.
     """
@@ -102,7 +104,7 @@ class Document(msgspec.Struct, kw_only=True):
     next: list[Advice]
 
     def embedded(self) -> Document:
-        """Return the copy for the page, without the parts that the viewer does not use."""
+        """Return the copy to embed in the HTML page, without the data that the viewer ignores."""
         return msgspec.structs.replace(self, series={})
 
 
@@ -144,7 +146,7 @@ def document(
             timed=True,
             keys_of=keys_of,
             prefix=record.prefix,
-            # Sentences about an application's commands name keys as the server does.
+            # Explanations of a recorded application's commands use the server's key names.
             names_of=None if record.spec.is_recorded else key_names,
         ),
         logs=logs(folder, record, recorded, groups),
@@ -179,13 +181,13 @@ def _claim_row(name: str, claim: Verdict) -> ClaimRow:
 
 
 def _warnings(record: RunRecord, results: Results) -> list[str]:
-    """Return the warnings, except the one that the advice already starts with."""
+    """Return the run's warnings, except a warning that the suggested next steps repeat."""
     in_advice = record.volatile if results.by_settings else None
     return [each for each in results.warnings if each != in_advice]
 
 
 def lost_writes(results: Results) -> list[Term]:
-    """Return an application's lost writes, from the evidence of the checks."""
+    """Return the lost writes of a recorded application, from the evidence of the checks."""
     return [
         msgspec.convert(each, Term)
         for claim in results.claims.values()
@@ -194,6 +196,7 @@ def lost_writes(results: Results) -> list[Term]:
 
 
 def _nodes(record: RunRecord, recorded: Recorded) -> list[str]:
+    """Return the run's nodes or, if the record lists none, the nodes that completed operations."""
     if record.nodes:
         return record.nodes
     return sorted({p.done.node for p in recorded.pairs if p.done is not None and p.done.node})

@@ -1,4 +1,4 @@
-"""Computes when nodes were down, and subtracts those intervals from others."""
+"""Computes the intervals in which nodes were down, and subtracts intervals from each other."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ def down_intervals(recorded: Recorded) -> dict[str, list[tuple[int, int]]]:
 def subtract_intervals(
     others: Iterable[tuple[int, int]], since: int, until: int
 ) -> Iterator[tuple[int, int]]:
-    """Yield the parts of the interval from `since` to `until` outside the sorted `others`."""
+    """Yield the parts of the interval [since, until] that no interval in `others` covers.
+
+    `others` must be sorted by time.
+    """
     for begin, end in others:
         if begin < until and end > since:
             if begin > since:

@@ -10,7 +10,12 @@ from harness.history.recorded import Recorded
 
 
 class FaultRow(msgspec.Struct, kw_only=True):
-    """A row in the table of faults. `did` describes the action, `effect` its measured effect."""
+    """A row in the table of faults.
+
+    Attributes:
+        did: A description of the fault's action.
+        effect: A description of the fault's measured effect.
+    """
 
     fault: str
     number: int
@@ -27,7 +32,7 @@ class EventRow(msgspec.Struct, kw_only=True):
 
     Attributes:
         what: The event's name.
-        said: Its description, without a final period.
+        said: The event's description, without a final period.
     """
 
     time_s: float
@@ -36,6 +41,7 @@ class EventRow(msgspec.Struct, kw_only=True):
 
 
 def faults(recorded: Recorded) -> list[FaultRow]:
+    """Return a table row for each fault of the run, including skipped faults."""
     rows = []
     for began, ended in recorded.events.faults():
         end = recorded.ended_at if ended is None else ended.ended or ended.time

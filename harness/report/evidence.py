@@ -1,4 +1,4 @@
-"""The evidence of a check as text and tables. results.json has the same data as JSON."""
+"""Formats the evidence of a check as text and tables. results.json has the same data."""
 
 from __future__ import annotations
 
@@ -9,15 +9,16 @@ import msgspec
 
 from harness.violations import TYPES
 
-MAX_ROWS: Final = 50  # rows of a table, or items of a list
+MAX_ROWS: Final = 50  # limits the rows of a table and the items of a list
 MAX_COLUMNS: Final = 6  # a wider table with few rows is transposed
 # Fields that have their own section or picture in a report.
 SHOWN_ELSEWHERE: Final = frozenset(
     {"witnesses", "operations", "findings", "anomalies", "cycle", "ladder", "terms",
      "lost_writes", "others", "windows", "others_by_id", "violations_by_id", "violation"}
 )  # fmt: skip
-UNITS: Final = ("s", "ms", "ns")  # suffixes of fields
-# Fields whose names do not explain themselves. They are part of results.json and cannot change.
+UNITS: Final = ("s", "ms", "ns")  # field name suffixes that labels show as a unit
+# Labels for evidence fields with unclear names. The names are part of results.json, so they cannot
+# be changed.
 LABELS: Final = {
     "available": "fraction of time available",
     "broken": "violated",
@@ -68,6 +69,7 @@ def evidence_tables(evidence: Mapping[str, Any]) -> dict[str, Table]:
 
 
 def _fields(evidence: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the evidence fields to display, as plain values keyed by their labels."""
     fields = {}
     for name, value in evidence.items():
         if name in SHOWN_ELSEWHERE and not isinstance(value, int):
@@ -81,7 +83,10 @@ def _fields(evidence: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _violations(by_kind: Mapping[str, Any], by_id: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the counts of violations under the wording that the rest of the page uses."""
+    """Return the violation counts, keyed by the type names that the rest of the page uses.
+
+    Falls back to `by_kind` if `by_id` is empty or contains an unknown violation type.
+    """
     worded = {TYPES[id].many: count for id, count in by_id.items() if id in TYPES}
     return worded if len(worded) == len(by_id) > 0 else by_kind
 
@@ -95,6 +100,7 @@ def _label(name: object) -> str:
 
 
 def _table(value: Any) -> Table | None:
+    """Return a dict, or a list of dicts, as a table. Return None for any other value."""
     if not value or not isinstance(value, dict | list | tuple):
         return None
     records = list(value.values() if isinstance(value, dict) else value)
@@ -124,7 +130,7 @@ def _cell(record: Mapping[str, Any], field: str) -> str:
 
 
 def _text(value: Any) -> str:
-    """Return a value as a phrase. Names inside it may be keys of the database, and stay as is."""
+    """Format a value as a phrase. Dict keys are not reworded, since they may be database keys."""
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict):
@@ -146,5 +152,6 @@ def _joined(items: Sequence[str]) -> str:
 
 
 def _is_command(value: Sequence[Any]) -> bool:
+    """Return whether a list looks like a Redis command: an upper-case name and arguments."""
     are_tokens = all(isinstance(each, str) and each and " " not in each for each in value)
     return are_tokens and len(value) > 1 and value[0].isalpha() and value[0].isupper()

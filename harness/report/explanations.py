@@ -29,20 +29,21 @@ from harness.report.drawings import cycle, picture
 from harness.report.drawings.bars import Operation, ValueHighlighter, operation
 from harness.report.drawings.marks import FaultMarks, Mark
 
-# A step does not mention success. Earlier releases stored it as "answered".
+# Matches the prefix of a successful outcome, which explanations omit. Earlier releases stored
+# success as "answered".
 SUCCESS: Final = re.compile(rf"^(?:{OUTCOMES['ok']}|answered)(?:; )?")
 DEFAULT_REPR: Final = " object at 0x"  # marks a model state that has no readable representation
-MAX_DRAWN_OPERATIONS: Final = 8  # operations that are drawn; earlier ones are collapsed
+MAX_DRAWN_OPERATIONS: Final = 8  # the steps before the last this many are collapsed
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
-    """One step of an explanation.
+    """One step in the explanation of a violation.
 
     Attributes:
         kind: `did` (an operation), `stuck` (an operation that no order explains), `edge` (of a
             cycle) or `mark` (a fault or promotion).
-        what: The action.
-        time: In nanoseconds.
+        what: The description of the operation, edge or fault.
+        time: The time of the step in nanoseconds.
         who: The client and the node.
         when: The time as text.
         then: The state after the step, or the reason why the step is impossible.
@@ -111,7 +112,11 @@ class ViolationGroup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Explainer:
-    """Explains the violations of one history. `timed`: whether it has real timestamps."""
+    """Explains the violations of one history.
+
+    Args:
+        timed: Whether the history has real timestamps. Without them, faults are not shown.
+    """
 
     def __init__(self, recorded: Recorded, *, timed: bool = True) -> None:
         self._recorded = recorded
@@ -210,9 +215,10 @@ class Explainer:
 
 
 def _on_key(pair: Pair, key: Any, *, stuck: bool) -> Operation:
-    """Return a transaction for drawing, with only its steps on `key`.
+    """Return a transaction for drawing, reduced to its reads and writes of `key`.
 
-    The value may name a key group before the steps. In that case `key` starts with the group.
+    The operation's value may name a key group before the reads and writes. In that case `key`
+    starts with the group.
     """
     steps = pair.value
     if not is_transaction(steps):
@@ -278,9 +284,10 @@ def _operation_step(
 def _order_steps(
     order: Order, by_index: Mapping[int, Operation], style: picture.DrawingStyle
 ) -> Iterator[Step]:
-    """Yield each operation of an order with the resulting state, then those that cannot follow.
+    """Yield a step for each operation of a partial order, with the resulting state.
 
-    Results of earlier releases store only the final state.
+    Then yield a step for each operation that cannot come next. Results of earlier releases store
+    only the final state.
     """
     states = order.states or [*[""] * (len(order.order) - 1), order.leaves]
     for i, (index, state) in enumerate(zip(order.order, states, strict=False)):
@@ -323,7 +330,7 @@ def _transaction_name(
 def _row_steps(
     rows: Sequence[Row], by_index: Mapping[int, Operation], style: picture.DrawingStyle
 ) -> Iterator[Step]:
-    """Yield the rows of a finding as steps. Faults are omitted: `marks` has the relevant ones."""
+    """Yield the rows of a finding as steps, except faults, which `_with_marks` inserts."""
     for row in rows:
         time, outcome = round(row.begin_s * 1e9), SUCCESS.sub("", row.outcome)
         if row.index is not None:
@@ -357,7 +364,7 @@ def explained(
     groups: dict[tuple[str, str], ViolationGroup] = {}
     for i, each in enumerate(violations(results, recorded)):
         evidence = results.claims[each.claim].evidence
-        # Earlier releases counted by kind.
+        # Earlier releases counted violations by kind instead of by type id.
         by, name = ("_by_id", each.id) if "violations_by_id" in evidence else ("", each.kind)
         group = ViolationGroup(claim=each.claim, id=each.id, kind=each.kind, explained=[],
                     count=evidence.get(f"violations{by}", {}).get(name, 0),
@@ -372,7 +379,8 @@ def explanations(
 ) -> list[Explanation]:
     """Explain the verdict on a history that was checked against a model.
 
-    `orders` are the orders of operations that show a valid history to be valid.
+    Args:
+        orders: For a valid history, the orders of operations that prove it valid.
     """
     explainer = Explainer(recorded, timed=has_real_timestamps(recorded.history))
     keyed = bool(verdict.evidence.get("keyed"))

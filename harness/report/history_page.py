@@ -74,6 +74,7 @@ def shortened(text: str, max_length: int = 64) -> str:
 
 
 def _section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
+    """Return the template variables for the page's section on one history."""
     verdict, recorded = checked.verdict, checked.recorded
     evidence = verdict.evidence
     details = {name: value for name, value in evidence.items() if name != "models"}

@@ -1,4 +1,4 @@
-"""JUnit XML output: a test suite per run or file, and a test case per check that counts.
+"""Writes JUnit XML: a suite per run or file, and a test case per check in the verdict.
 
 JUnit XML has no standard. The output conforms to the schemas of Ant and Jenkins, which other tools
 follow.
@@ -25,10 +25,11 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, kw_only=True)
 class Suite:
-    """A run, or a history file that was checked.
+    """The input for one JUnit test suite: a run, or a history file that was checked.
 
     Attributes:
-        name: Stable across repetitions, so that CI can compare them.
+        name: The suite's name. It is the same for each repetition of a run, so that CI can compare
+            repetitions.
         properties: The details that differ between repetitions.
         began: The start time.
         seconds: The duration of a run. If it is set, the run itself is also a test case.

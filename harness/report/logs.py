@@ -25,8 +25,9 @@ from harness.report.operation_columns import packed
 
 MAX_FILE_BYTES = 1 << 23  # only the tail of a longer file is read
 MAX_LINE_CHARS = 400  # longer lines are truncated
-MAX_TOTAL_CHARS = 1_000_000  # of all lines together, which deflate to a quarter or less
-MARGIN_S = 60  # around the clients' activity; lines outside it belong to other runs
+MAX_TOTAL_CHARS = 1_000_000  # limits all included lines together; they deflate to a quarter or less
+# Lines logged longer than this before the clients start or after they stop belong to other runs.
+MARGIN_S = 60
 
 _SECONDS: Final = re.compile(r"\d+\.\d+(?= )")
 _ISO: Final = re.compile(
@@ -61,7 +62,13 @@ class Logs(msgspec.Struct, kw_only=True):
 
 
 class _Line(NamedTuple):
-    """A log line. `time` is in µs, and `number` is the line number within the file."""
+    """A log line on the run's time axis.
+
+    Attributes:
+        time: Microseconds since the clients started.
+        file: The index of the log file in `Logs.files`.
+        number: The line number within the file.
+    """
 
     time: int
     file: int
@@ -107,7 +114,7 @@ def _read_tail(path: Path) -> str:
 
 def _aligned(texts: Sequence[str], file: int, record: RunRecord, end_s: float) -> list[_Line]:
     """Return the lines of a file that were logged during the run."""
-    if not record.clients_began:  # recorded by an earlier release
+    if not record.clients_began:  # earlier releases did not record the start time
         return []
     began = datetime.fromisoformat(record.clients_began)
     stamped = [(_date(text), text) for text in texts]

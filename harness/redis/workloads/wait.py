@@ -34,23 +34,32 @@ KEY_LIFE_NS = 6 * NANOS
 SHORT_WAIT_EVERY, SHORT_WAIT_MS = 8, 20
 # One WAIT in this many requests one replica more than the write needs.
 EXTRA_REPLICA_EVERY = 2 * SHORT_WAIT_EVERY
+# Extra ways to send a write: in the same pipeline as WAIT, or with a read (EXISTS) between the
+# write and WAIT.
 WITH_WAIT, BEFORE_READ = "in one piece with WAIT", "before a read"
 VARIANTS = (*write_variants.WRITE_VARIANTS, WITH_WAIT, WITH_WAIT, BEFORE_READ, BEFORE_READ)
 
 
 def live_key(slot: int, time: int) -> int:
-    """Return the key of a slot at a time: a new one every `KEY_LIFE_NS`, staggered by slot."""
+    """Return the number of the key that is in use in `slot` at `time`.
+
+    Each of the `LIVE_KEYS` slots moves to a new key every `KEY_LIFE_NS`. The slots are staggered,
+    so that the keys are not all replaced at the same moment.
+    """
     generation = (time + slot * KEY_LIFE_NS // LIVE_KEYS) // KEY_LIFE_NS
     return int(generation) * LIVE_KEYS + slot
 
 
 class Writes(msgspec.Struct, frozen=True):
-    """Generates writes of unique values to the live keys.
+    """Generates writes of unique values to the keys that are currently in use.
 
     After WAIT has confirmed a write on every replica, the worker reads the key on another node.
 
     Attributes:
-        written: By worker, the key and the primary of such a write.
+        nodes: The names of all nodes.
+        count: The number of writes generated so far, which is also the last value written.
+        written: For each worker that has yet to read back a fully replicated write, the key and the
+            primary that executed the write.
     """
 
     nodes: tuple[str, ...]
@@ -77,7 +86,7 @@ class Writes(msgspec.Struct, frozen=True):
 
 
 class Reads(msgspec.Struct, frozen=True):
-    """Reads of the live keys."""
+    """Generates reads of the keys that are currently in use."""
 
     def next(self, ctx: Context, /) -> Step:
         key = live_key(ctx.rng.randrange(LIVE_KEYS), ctx.time)
@@ -146,6 +155,7 @@ class Wait(KeyedWorkload):
         if op.f == "read":
             reply, role = await with_role(connection, "GET", name)
             return op.completed("ok", value=[key, self._values.number("GET", reply)], role=role)
+        # Writes of odd values wait for all replicas, and writes of even values for one replica.
         wanted = max(1, self.options.replicas([name])) if value % 2 else 1
         timeout_ms = SHORT_WAIT_MS if value % SHORT_WAIT_EVERY == SHORT_WAIT_EVERY - 1 else WAIT_MS
         write = "SET", name, self._values.stored(value)
@@ -170,6 +180,7 @@ class Wait(KeyedWorkload):
                 raise before[1]
             replies.ok("SET", before[1])
         if isinstance(reached, Exception):
+            # The SET was executed, so a failed WAIT makes the outcome indeterminate, not a failure.
             return op.completed("info", error=f"WAIT: {reached}"[:160])
         limit = self._max_replicas(connection)
         if limit is not None and op.how == WITH_WAIT:
@@ -210,8 +221,13 @@ def _replica_offsets(role: Any) -> dict[tuple[str, str], int]:
 def _check_offsets(reached: int, before: Any, after: Any) -> None:
     """Raise `WrongReply` if WAIT counted replicas that lack the write according to ROLE.
 
-    `before` and `after` are the replies to ROLE before the write and after WAIT. A replica whose
-    offset has decreased counts, because it may have had the write and then restarted.
+    A replica whose offset has decreased is counted as having the write, because it may have
+    received the write and then restarted.
+
+    Args:
+        reached: The number of replicas that WAIT returned.
+        before: The reply to ROLE before the write.
+        after: The reply to ROLE after WAIT.
     """
     if (
         isinstance(before, list)
