@@ -14,7 +14,8 @@ from pathlib import Path
 
 
 def main() -> None:
-    """Run the command line of the package `harness` that is installed beside this one."""
+    """Run the command line of the `harness` package that is installed in the same directory."""
+    # Load the package by its location, so that a user's `harness.py` cannot shadow it.
     spec = PathFinder.find_spec("harness", [str(Path(__file__).resolve().parents[1])])
     assert spec is not None
     assert spec.loader is not None

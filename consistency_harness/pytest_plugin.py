@@ -1,14 +1,15 @@
-"""Runs of the harness as tests, and a running database for tests of one's own.
+"""A pytest plugin that runs the harness as a test, and provides a database fixture.
 
-@pytest.mark.harness(target="valkey", workload="set", nemesis="kill", time_limit=10)
-def test_nothing_is_lost(): ...
+    @pytest.mark.harness(target="valkey", workload="set", nemesis="kill", time_limit=10)
+    def test_nothing_is_lost(): ...
 
-def test_my_client_follows_a_failover(harness_database):
-    with harness_database.fault("failover"):
-        ...
+    def test_my_client_follows_a_failover(harness_database):
+        with harness_database.fault("failover"):
+            ...
 
-It is loaded in every test run of whoever has installed the harness, so it imports nothing of the
-package `harness` before a test asks for it: a module of the tests may have that name.
+Once the harness is installed, pytest loads this plugin in every session. The plugin therefore
+imports the package `harness` only when a test needs it, because one of the user's modules may have
+the same name.
 """
 
 from __future__ import annotations
@@ -54,8 +55,9 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
-    """Before the test body, run the harness once for each `harness` marker. A test without markers
-    uses those of its class or module.
+    """Run the harness once for each `harness` marker, before the body of the test.
+
+    A test without markers uses the markers of its class or module.
     """
     marked = (
         [marker for marker in node.own_markers if marker.name == MARKER]
@@ -90,9 +92,10 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
         env=env,
     )  # fmt: skip
     runs: list[Mapping[str, Any]] = [json.loads(line) for line in done.stdout.splitlines()]
-    runs = [run for run in runs if "report" in run]  # others have no verdict
+    runs = [run for run in runs if "report" in run]  # only a run with a report has a verdict
     for run in runs:
-        item.user_properties.append(("harness_report", run["report"]))  # in pytest's JUnit
+        # written to the JUnit XML file
+        item.user_properties.append(("harness_report", run["report"]))
     if done.returncode == 0:
         return
     failures = [

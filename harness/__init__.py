@@ -1,6 +1,6 @@
 """Consistency verification for Redis-like databases.
 
-The library's public names; each is imported on first use.
+This module exports the library's public names, and imports each on first use.
 
     import harness
 
@@ -10,7 +10,7 @@ The library's public names; each is imported on first use.
     history, warnings = harness.read_history(path)
     verdict = harness.check_linearizable(history, harness.load("harness.models", "register")())
 
-docs/architecture.md is the map of the packages. `compat` keeps earlier releases' names working.
+docs/architecture.md describes the packages. `compat` keeps earlier releases' names working.
 """
 
 from __future__ import annotations
@@ -58,7 +58,8 @@ if TYPE_CHECKING:
     from harness.spec import Spec
     from harness.workloads.base import Workload, WorkloadOptions
 
-# Public name -> (module, name there). A module of the package with the same name would hide it.
+# Maps each public name to its module and its name in that module. A public name must differ from
+# the names of the submodules, because importing a submodule would hide the export.
 _EXPORTS: dict[str, tuple[str, str]] = {
     "check_isolation": ("harness.checkers.isolation", "check"),
     "check_linearizable": ("harness.checkers.linearizability", "check"),

@@ -1,4 +1,7 @@
-"""Entry point. `main` imports the command line, so that Ctrl-C during the import is handled."""
+"""The entry point of `python -m harness` and of the `harness` command.
+
+The command-line modules are imported inside `main`, so that Ctrl-C during the import is handled.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +15,16 @@ def _raise_sigint(number: int, frame: FrameType | None) -> None:
 
 
 def main() -> None:
-    """Run the command line and exit with its exit code. SIGTERM and SIGHUP, unless they are
-    ignored, count as Ctrl-C: the first signal stops the servers before the history is checked, and
-    a second signal skips the checks."""
+    """Run the command line and exit with its exit code.
+
+    SIGTERM and SIGHUP count as Ctrl-C unless they are ignored. The first signal stops the servers
+    before the history is checked, and a second signal skips the checks.
+    """
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, _raise_sigint)
-    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job
+    # A shell starts background jobs with SIGINT ignored, but stopping a run relies on that signal.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         from harness.inputs.search_path import move_user_paths_last

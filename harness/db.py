@@ -40,8 +40,9 @@ QUERY_TIMEOUT_S: Final = 2.0  # for one call of `ready` or `leaders`
 POLL_S: Final = 0.05
 LEADERS_MAX_AGE_NS: Final = 250_000_000
 
-# What a fault disturbs, and a database or a workload depends on. `clock-rate`: the rate of
-# monotonic clocks, which leases depend on; `wall-clock`: the time of day, which expiry depends on.
+# An aspect of the environment that a fault disturbs, and on which a database or a workload may
+# depend. `clock-rate` is the rate of monotonic clocks, which affects leases. `wall-clock` is the
+# time of day, which affects key expiry.
 Disturbance = Literal["links", "processes", "disks", "roles", "clock-rate", "wall-clock"]
 
 
@@ -158,7 +159,10 @@ class Features:
 
 
 def features_of(kind: type[Database]) -> Features:
-    """Return the features that a class declares; the defaults if only its instances know them."""
+    """Return the features that a database class declares.
+
+    Returns the defaults if `features` is a property, which only an instance can evaluate.
+    """
     return kind.features if isinstance(kind.features, Features) else Features()
 
 
@@ -185,16 +189,16 @@ class Database:
     features: Features = Features()
 
     _leaders: Sequence[str] = ()
-    _polled_at: int | None = None  # None before the start and after the end
+    _polled_at: int | None = None  # None before the first poll and after `close`
     _polling: asyncio.Task[str] | None = None
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
-        """Start nothing yet. Raises `UsageError` for unsupported options."""
+        """Store the configuration without starting nodes. Raises `UsageError` for bad options."""
         self.env = env
         self.options = options
         prepare_ports(env, self.ports, announce=self.announce)
 
-    # --- what a subclass usually defines
+    # --- methods that a subclass usually defines
 
     def process(self, node: str) -> ProcessSpec:
         """Return how to start a node. Called for every start and restart."""
@@ -211,8 +215,11 @@ class Database:
         return True
 
     async def leaders(self) -> Sequence[str]:
-        """Return the nodes that claim to be the leader, the most recently elected first. By default
-        the database is leaderless, and clients use all nodes. An exception counts as no leader."""
+        """Return the nodes that claim to be the leader, the most recently elected first.
+
+        By default the database is leaderless, and clients use all nodes. An exception counts as no
+        leader.
+        """
         return ()
 
     # --- life cycle
@@ -248,7 +255,11 @@ class Database:
             await asyncio.sleep(POLL_S)
 
     async def _not_ready_reason(self) -> str | None:
-        """Return what `settle` still waits for. Raises `EnvironmentFailed` if a node has exited."""
+        """Return why the database is not ready yet, or None if it is ready.
+
+        Raises:
+            EnvironmentFailed: A node has exited.
+        """
         for node in self.env.nodes:
             if await self.env.state(node) == "dead":
                 raise EnvironmentFailed(f"{node} exited: {await self.env.log_tail(node)}")
@@ -265,7 +276,7 @@ class Database:
         return None if self.topology().primaries else f"no node is the leader{cause}"
 
     async def close(self) -> None:
-        """Close what the database object has opened. The environment stops the processes."""
+        """Release this object's connections and tasks. The environment stops the processes."""
         self._polled_at = None
         if self._polling is not None:
             self._polling.cancel()
@@ -290,11 +301,12 @@ class Database:
         )
         if stale and (self._polling is None or self._polling.done()):
             self._polling = asyncio.create_task(self._poll_leaders())
+        # A second node that claims to be the leader indicates a split brain.
         primary, rival, *_ = *self._leaders, None, None
         return Topology((Shard(nodes=self.env.nodes, primary=primary, rival=rival),))
 
     async def _poll_leaders(self) -> str:
-        """Update the known leaders; return the cause if that failed."""
+        """Update the known leaders. Return the cause of a failure as a message suffix, or ""."""
         self._polled_at = self.env.now()
         leaders: Sequence[str] = ()
         try:
@@ -317,8 +329,14 @@ class Database:
     # --- guarantees and results
 
     def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:
-        """Return whether faults may take these processes down and block these directed links at
-        the same time. By default they may."""
+        """Return whether the database is expected to tolerate a combination of faults.
+
+        By default it tolerates every combination.
+
+        Args:
+            out: The processes that would be down at the same time.
+            cut: The directed links that would be blocked at that time.
+        """
         return True
 
     def promise_under(self, fault: str, disturbs: Collection[Disturbance], /) -> Promise | None:
@@ -353,7 +371,11 @@ class Database:
 
 
 def _describe_error(error: Exception) -> str:
-    """Describe an error of `ready` or `leaders`, with its line if it may be a bug there."""
+    """Format an exception from `ready` or `leaders` as a message suffix in parentheses.
+
+    Unless the exception is a network error, the suffix includes the line of the user's code that
+    raised it, if there is one.
+    """
     if isinstance(error, OSError):
         return f" ({str(error) or 'no reply'})"
     return f" ({locate_user_error(error) or describe_exception(error)})"
@@ -377,10 +399,10 @@ class ProbeContext(Protocol):
 
 
 class Probes:
-    """Queries that inspect a database outside the workload, in the order in which a run calls them.
+    """Queries that inspect a database outside the workload, listed in the order of their use.
 
-    A probe records events with `run.note`, which are checked later. The defaults do nothing, and
-    the verdict lists what was therefore not checked.
+    A probe records events with `run.note`, and the events are checked later. The default probes do
+    nothing, and the verdict lists the checks that were skipped as a result.
     """
 
     def __init__(self, run: ProbeContext) -> None:
@@ -394,8 +416,10 @@ class Probes:
     async def ask_primary(
         self, shard: Shard, ask: Callable[[Any], Awaitable[None]], timeout_s: float = 5.0
     ) -> None:
-        """Call `ask` with an open connection to a shard's primary. Only the workloads of the
-        database's own `protocol` need one. Raises `EnvironmentFailed`."""
+        """Call `ask` with an open connection to a shard's primary.
+
+        Only workloads that use the database's own `protocol` call this. Raises `EnvironmentFailed`.
+        """
         raise NotImplementedError
 
     async def watch_clocks(self) -> None:
@@ -427,10 +451,10 @@ class Probes:
         """Record a `ReplicasCompared` event for each shard that has replicas."""
 
     async def record_takeovers(self) -> None:
-        """End `watch_takeovers`, and record its result."""
+        """Stop the probing that `watch_takeovers` started, and record its result."""
 
     async def record_doubts(self) -> None:
-        """Record the reasons why the run cannot be valid, as `Doubt` events, and evictions."""
+        """Record evictions, and each reason for an unknown verdict as a `Doubt` event."""
 
     async def audit(self) -> None:
         """Collect evidence that is complete only after the last write, such as a transaction
@@ -457,6 +481,8 @@ class Operations(Database, ABC):
 
     @classmethod
     def __subclasshook__(cls, other: type) -> bool:
+        # Only the groups that the harness defines are matched by their methods. A user's subclass
+        # of a group gets the ordinary `issubclass` test.
         methods = cls.__abstractmethods__
         if methods and cls.__module__.startswith("harness."):
             return all(hasattr(other, method) for method in methods)
@@ -464,12 +490,17 @@ class Operations(Database, ABC):
 
 
 class Failover(Operations):
-    """Manual failover."""
+    """A database that supports manual failover."""
 
     @abstractmethod
     async def promote(self, node: str) -> dict[str, Any]:
-        """Make a replica the primary of its shard, without contacting the old primary unless
-        `Features.hands_over`. Return the `old` and `new` primary, `old_offset` and `new_offset`."""
+        """Make a replica the primary of its shard.
+
+        The old primary is contacted only if `Features.hands_over` is set.
+
+        Returns:
+            A dict with the `old` and `new` primary, and their `old_offset` and `new_offset`.
+        """
 
     @abstractmethod
     async def repoint(self, nodes: Sequence[str]) -> list[str]:
@@ -477,23 +508,23 @@ class Failover(Operations):
 
 
 class HandsOver(Operations):
-    """Planned failover to a replica that has caught up."""
+    """A database that supports planned failover to a replica that has caught up."""
 
     @abstractmethod
     async def hand_over(self, node: str) -> dict[str, Any]:
-        """Transfer leadership to a replica; return what was observed, as `promote` does."""
+        """Transfer leadership to a replica. Return a dict in the format of `Failover.promote`."""
 
 
 class TakesOver(Operations):
-    """Failover without an election."""
+    """A database that supports failover without an election."""
 
     @abstractmethod
     async def take_over(self, node: str) -> dict[str, Any]:
-        """Make a replica declare itself the primary; return what was observed."""
+        """Make a replica declare itself the primary. Return the details of the failover."""
 
 
 class Upgradable(Operations):
-    """Rolling upgrades of the processes in `Features.upgradable`."""
+    """A database that supports rolling upgrades of the processes in `Features.upgradable`."""
 
     @abstractmethod
     def upgrade(self) -> str:
@@ -501,7 +532,7 @@ class Upgradable(Operations):
 
 
 class MovesSlots(Operations):
-    """Slot migration between shards."""
+    """A database that supports slot migration between shards."""
 
     @abstractmethod
     async def move_slots(self, first: int, last: int, shard: str) -> None:
@@ -521,7 +552,7 @@ class MovesSlots(Operations):
 
 
 class ChangesMembers(MovesSlots):
-    """Adding and removing nodes and shards."""
+    """A database that supports adding and removing nodes and shards."""
 
     @abstractmethod
     async def leave(self, node: str) -> None:
@@ -535,7 +566,7 @@ class ChangesMembers(MovesSlots):
 
 
 class MovesReplicas(Operations):
-    """Moving a replica, with its data, to another shard."""
+    """A database that supports moving a replica, with its data, to another shard."""
 
     @abstractmethod
     async def move_replica(self, node: str, shard: str) -> None:
@@ -543,7 +574,7 @@ class MovesReplicas(Operations):
 
 
 class HasBus(Operations):
-    """Separate links for gossip and elections, which can be partitioned alone."""
+    """A database with separate links for gossip and elections, which can be partitioned alone."""
 
     @abstractmethod
     def bus_links(self) -> set[tuple[str, str]]:
@@ -551,7 +582,7 @@ class HasBus(Operations):
 
 
 class HasLog(Operations):
-    """A replicated transaction log in the separate processes `Features.azs`."""
+    """A database with a replicated transaction log in separate processes (`Features.azs`)."""
 
     @abstractmethod
     async def readmitted(self, process: str) -> bool:

@@ -1,15 +1,15 @@
 """The exceptions of the harness.
 
-    HarnessError            anything that is reported to the user in one line
-    ├── UsageError          the user's mistake: exit code USAGE of `harness.verdicts`
-    ├── HistoryError        a history that can't be written or read
-    └── EnvironmentFailed   a server or the proxy did not do what the run needs: CRASH
-        ├── Unreachable     the system could not be reached or started: UNREACHABLE
-        │   └── LoginRefused    a server wants another user or password
-        ├── NotExecuted     a server refused a command, or never got it
-        └── StepIncomplete  a step of the harness itself is half done: nobody else is to blame
+    HarnessError            any error that is reported to the user in one line
+    ├── UsageError          invalid options or input: exit code USAGE of `harness.verdicts`
+    ├── HistoryError        a history cannot be written or read
+    └── EnvironmentFailed   a server or the proxy failed to do its part: exit code CRASH
+        ├── Unreachable     the system could not be reached or started: exit code UNREACHABLE
+        │   └── LoginRefused    a server rejected the user name or password
+        ├── NotExecuted     a server rejected a command, or never received it
+        └── StepIncomplete  the harness did not complete one of its own steps
 
-What the system under test does wrong is never an exception: it is a verdict.
+Incorrect behaviour of the system under test is reported as a verdict, never as an exception.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class LoginRefused(Unreachable):
 
 
 class Interrupted(Exception):
-    """Ctrl-C during a run; the message names the history that was kept."""
+    """The user pressed Ctrl-C during a run. The message names the saved history."""
 
 
 def error_reason(error: BaseException) -> str:

@@ -113,6 +113,8 @@ def invocation(
 
 
 class _Stateless(msgspec.Struct, frozen=True):
+    """The base of a generator that ignores updates."""
+
     def update(self, ctx: Context, op: Op, /) -> Generator:
         return self  # type: ignore[return-value]
 
@@ -128,7 +130,7 @@ _NOTHING: Final = Nothing()
 
 
 class Repeat(_Stateless, frozen=True):
-    """Repeats forever: invokes each pair (f, value) that `draw(rng)` returns."""
+    """Endlessly invokes the operations that `draw(rng)` returns as (f, value) pairs."""
 
     draw: Callable[[random.Random], tuple[str, Any]]
 
@@ -137,7 +139,7 @@ class Repeat(_Stateless, frozen=True):
 
 
 class Once(_Stateless, frozen=True):
-    """A single invocation."""
+    """A generator that produces a single invocation."""
 
     f: str
     value: Any = None
@@ -174,6 +176,7 @@ class Cycle(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         current, times = self.current, self.times
+        # Two attempts: the current generator and, if that is exhausted, a new one.
         for _ in range(2):
             if current is None:
                 if times == 0:
@@ -219,6 +222,7 @@ class Mix(msgspec.Struct, frozen=True):
                 parts = parts[:i] + parts[i + 1 :]
                 if not parts:
                     return None
+                # Removing part i shifts the indexes that the workers have chosen.
                 chosen = {w: (p - (p > i)) % len(parts) for w, p in chosen.items()}
                 i %= len(parts)
                 continue
@@ -228,6 +232,7 @@ class Mix(msgspec.Struct, frozen=True):
                 del chosen[ctx.worker]
                 return result, Mix(parts, chosen)
             if isinstance(result, Later):
+                # The delay applies to this worker only, since other workers may choose other parts.
                 delay = result if len(parts) == 1 else Later(result.time)
                 break
             i = (i + 1) % len(parts)
@@ -328,7 +333,7 @@ class Synchronize(_Wrapper, frozen=True):
 class UntilOk(_Wrapper, frozen=True):
     """Runs the inner generator until one of its operations completes with `ok`."""
 
-    # processes with an operation from this generator in flight
+    # The processes that have an operation from this generator in flight.
     mine: frozenset[int | str] = frozenset()
     done: bool = False
 
@@ -356,13 +361,15 @@ class On(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         if not self.workers >> ctx.worker & 1:
-            # Only its own workers can detect exhaustion. If the context excludes them all, the
-            # generator can never run and counts as exhausted.
+            # Only a worker in the set can find out that the inner generator is exhausted. If the
+            # context excludes all of these workers, the generator can never run and counts as
+            # exhausted.
             return (PENDING, self) if ctx.workers & self.workers else None
         step = self.inner.next(ctx.restrict(self.workers))
         if step is None:
             return None
         result = step[0]
+        # The inner generator's delay must not hold up the workers outside the set.
         if isinstance(result, Later) and result.everyone and ctx.workers & ~self.workers:
             result = Later(result.time)
         return result, On(self.workers, step[1])

@@ -25,18 +25,20 @@ from pathlib import Path
 from typing import Any, Protocol
 
 Address = tuple[str, int]
-SYNC_THREADS = 2  # per disk
+SYNC_THREADS = 2
+# Unlike CLOCK_MONOTONIC on Linux, CLOCK_BOOTTIME keeps running while the machine is suspended, so a
+# lease cannot outlast its duration because of a suspend.
 _LEASE_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-_Sync = tuple[int, asyncio.AbstractEventLoop, "asyncio.Future[None]"]  # fd, loop, completion
+_Sync = tuple[int, asyncio.AbstractEventLoop, "asyncio.Future[None]"]  # descriptor, loop, result
 
 
 class Disk(Protocol):
-    """A folder of files with flat names. Failures raise OSError with an appropriate errno.
+    """A directory of files without subdirectories. Failures raise OSError with a suitable errno.
 
-    Writes go to a cache that survives the process, not the machine: contents survive a power cut
-    after `fsync`, names (of files created, renamed, removed) after `fsync_dir`. Before that a
-    prefix of the changes survives; the last append may be torn, or end with zeros. After an fsync
-    that failed, the changes that it covered must be considered lost.
+    Writes go to a cache that survives a process crash, but not a power cut. File contents are
+    durable after `fsync`. Creations, renames and removals are durable after `fsync_dir`. Until
+    then, a power cut preserves only a prefix of the changes, and the last append may be torn or end
+    with zeros. After a failed fsync, the changes that it covered must be considered lost.
     """
 
     def names(self) -> list[str]:
@@ -68,7 +70,7 @@ class Disk(Protocol):
         ...
 
     async def fsync_dir(self) -> None:
-        """Make the names that were changed before the call durable."""
+        """Make all earlier file creations, renames and removals durable."""
         ...
 
 
@@ -107,7 +109,7 @@ class Host(Protocol):
         ...
 
     def charge(self, commands: int) -> None:
-        """Account for the execution of `commands` commands: it takes time in a simulation."""
+        """Account for the CPU time of `commands` commands. Only a simulation uses this."""
         ...
 
     def spent_ns(self) -> int:
@@ -158,7 +160,7 @@ def _complete_fsync(done: asyncio.Future[None], failed: OSError | None) -> None:
 
 
 class RealDisk:
-    """A folder of this machine; fsync runs in threads."""
+    """A `Disk` backed by a local directory. Its fsync calls run in worker threads."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -262,7 +264,7 @@ class RealDisk:
 
 
 class RealHost:
-    """This machine, as one process sees it."""
+    """The `Host` of a real process on the local machine."""
 
     wall_ns = staticmethod(time.time_ns)
     spent_ns = staticmethod(time.perf_counter_ns)
@@ -347,6 +349,7 @@ def restrict_source_ports(loop: asyncio.AbstractEventLoop, low: int, high: int) 
                 return await original(factory, sock=sock, **options)
             except OSError as e:
                 sock.close()
+                # Skip a port that is still in use, and try the next one in the range.
                 if e.errno not in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):
                     raise
             except BaseException:

@@ -1,4 +1,7 @@
-"""How `harness hunt` and `harness selftest` fuzz a target: its class attribute `hunting`."""
+"""The fuzzing configuration of a target, for `harness hunt` and `harness selftest`.
+
+A target declares its configuration in the class attribute `hunting`.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +19,14 @@ class HuntScenario(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         nemesis: Faults to inject, in the syntax of --nemesis.
-        nodes: The number of nodes, if the faults require a particular one.
+        nodes: The number of nodes, if the faults require a particular number.
         options: Target options, in addition to `Hunting.options`.
         broken: Checks that the target fails by design under these faults.
         workloads: The workloads that suit these faults best; a hunt starts with each of them.
-        paced: Fields of the `Spec` of a short run; see `TimeScale`.
-        bounds: Fields of the `Spec`, such as `max_unavailable_s`, that state a guarantee for
-            exactly these faults and settings. Nothing else is randomized in such a trial.
-        storm: As --storm.
+        paced: Values for `Spec` fields that apply in short runs; see `TimeScale`.
+        bounds: Values for `Spec` fields, such as `max_unavailable_s`, that state a guarantee for
+            exactly these faults and settings. Nothing else is randomized in such a scenario.
+        storm: Whether to run with --storm.
     """
 
     nemesis: str
@@ -52,8 +55,8 @@ class Weakness(msgspec.Struct, frozen=True, kw_only=True):
     """Faults under which a target fails checks by design.
 
     Attributes:
-        faults: The weakness applies under any of these.
-        keeps: The checks that must pass even so.
+        faults: The weakness applies under any of these faults.
+        keeps: The checks that must pass despite the weakness.
         unless: Target options that remove the weakness if all of them are set.
     """
 
@@ -63,16 +66,16 @@ class Weakness(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Hunting(msgspec.Struct, frozen=True, kw_only=True):
-    """The search space of a hunt for one target.
+    """The search space for fuzzing one target with `harness hunt`.
 
     Attributes:
         workloads: The workloads to run first.
-        trials: The fault combinations that are chosen most often.
-        first: With how many of the trials each workload starts.
-        pace: Set if simulated runs may be short.
+        trials: The scenarios that are chosen most often.
+        first: The number of scenarios that each workload runs at the start of a hunt.
+        pace: The settings for short simulated runs; None if the target does not support them.
         options: Target options for all runs. Fast recovery leaves time for more faults.
         domains: Alternative values to try, by target option.
-        settings: Values to try instead of the usual ones, by field of the `Spec`.
+        settings: Values to try instead of the default candidates, by field of the `Spec`.
         lacks: The workloads whose commands the target does not support.
         weaknesses: The expected failures, by fault.
     """
@@ -90,10 +93,13 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     def fails_by_design(
         self, claim: str, faults: Collection[str], options: Mapping[str, str]
     ) -> bool:
-        """Return whether the target fails a check by design. No weakness covers a crash.
+        """Return whether the target fails a check by design. A crash is never by design.
 
-        `faults` are the kinds in the run's plan, plus `failover` if the servers replaced a primary
-        automatically. `options` are the run's target options.
+        Args:
+            claim: The id of the checked property.
+            faults: The fault kinds in the run's plan, plus `failover` if the servers replaced a
+                primary automatically.
+            options: The run's target options.
         """
         return claim != "crashes" and any(
             claim not in weak.keeps
@@ -109,8 +115,15 @@ def bugs_of(target: str) -> Mapping[str, str]:
 
 
 def hunt_config_of(target: str, program: str | None = None) -> Hunting:
-    """Return the `hunting` attribute of a target's class, or the default. `program`: the value of
-    --command, whose server has its own options and weaknesses. Raises `UsageError`."""
+    """Return the `hunting` attribute of a target's class, or the default configuration.
+
+    Args:
+        target: The name of the target.
+        program: The value of --command. A user's server has its own options and weaknesses.
+
+    Raises:
+        UsageError: The target cannot be loaded.
+    """
     kind = load("harness.targets", target)
     if program is not None:
         kind = features_of(kind).by_command or kind
