@@ -27,9 +27,10 @@ from harness.history.operations import Op, Pair
 from harness.report.drawings.bars import label
 
 MAX_VALUE_BYTES = 2000  # longer values are truncated
-MAX_TOTAL_VALUE_BYTES = 1 << 28  # each value is also limited to an equal share of this
-MAX_SUMMARY_CHARS = 200  # of the summary of a truncated value
-BATCH_SIZE = 2000  # operations processed together, while they are in the CPU cache
+# each value is also limited to this total divided by the number of operations
+MAX_TOTAL_VALUE_BYTES = 1 << 28
+MAX_SUMMARY_CHARS = 200  # limits the summary that replaces a truncated value
+BATCH_SIZE = 2000  # operations are processed in batches that fit into the CPU cache
 OUTCOMES = {"ok": 0, "fail": 1, "info": 2}
 DEFLATE_LEVEL = 4  # level 6 takes twice as long for 5 % less output
 NO_COMPLETION = Op(-1, -1, "info", -1, "")  # placeholder for a missing completion
@@ -79,6 +80,7 @@ class Compressor:
 
 
 def packed(data: bytes) -> str:
+    """Return `data` deflated and base64-encoded, the form that the viewer unpacks."""
     compressor = Compressor()
     compressor.add(data)
     return compressor.text()
@@ -126,7 +128,8 @@ def operations(
     for at in range(0, len(pairs), BATCH_SIZE):
         invokes = [p.invoke for p in pairs[at : at + BATCH_SIZE]]
         dones = [p.done or NO_COMPLETION for p in pairs[at : at + BATCH_SIZE]]
-        # Keep the times monotonic, since the clock may have been set back.
+        # Keep invocation times monotonic even if the clock was set back, so that their deltas are
+        # never negative.
         calls = list(accumulate(_times(invokes, timed=timed), max, initial=last))[1:]
         last = calls[-1]
         numbers["call"].fromlist(calls)
@@ -181,10 +184,11 @@ def _keys_of_all(invokes: Sequence[Op], keys_of: Callable[[Op], Sequence[str]]) 
 
 
 def _keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
+    """Return an operation's keys separated by newlines, or "" if they cannot be determined."""
     try:
         keys = keys_of(invoke)
         return keys[0] if len(keys) == 1 else "\n".join(dict.fromkeys(keys))
-    # Applications send arbitrary commands.
+    # A recorded application may send malformed commands, whose keys cannot be extracted.
     except (TypeError, ValueError, LookupError, AttributeError):
         return ""
 
@@ -203,7 +207,8 @@ def _narrow(numbers: array[int]) -> array[Any]:
     for kind in "BHI":
         parts = array(kind, numbers.tobytes())
         if largest >> 8 * parts.itemsize == 0:
-            return parts[:: numbers.itemsize // parts.itemsize]  # little-endian
+            # on a little-endian machine, this picks the low bytes of each number
+            return parts[:: numbers.itemsize // parts.itemsize]
     return array("d", numbers)
 
 
@@ -231,6 +236,7 @@ class _ValueColumn:
             text = b"".join(_encode_lenient(value) + b"\n" for value in values)
         lines = text.split(b"\n")
         changed = False
+        # Fast path: no NaN or infinity was encoded as null, and no value needs to be truncated.
         usual = text.count(b"null") == values.count(None) and max(map(len, lines)) <= self._longest
         for i, line in enumerate(() if usual else lines[:-1]):
             if b"null" in line and values[i] is not None and _has_non_finite(values[i]):

@@ -24,14 +24,26 @@ NO_VERDICT = {"running": "without a verdict", "error": "did not run"}
 
 
 class FailureGroup(NamedTuple):
-    """Runs that failed in the same way. `what` is their common `failure_signature`."""
+    """Runs that failed in the same way.
+
+    Attributes:
+        what: The `failure_signature` that the runs have in common.
+    """
 
     what: str
     runs: Sequence[Entry]
 
 
 class Test(NamedTuple):
-    """The runs of one test with different seeds. A figure is None if it was not measured."""
+    """The runs of one target, workload and nemesis with different seeds, and their statistics.
+
+    A statistic is None if no run measured it.
+
+    Attributes:
+        verdicts: The number of runs with each verdict.
+        ops_per_s, p99_ms, available: The median over the runs.
+        lost: The largest number of writes that any run lost.
+    """
 
     name: str
     target: str
@@ -92,7 +104,11 @@ def grouped(entries: Sequence[Entry]) -> list[FailureGroup]:
 
 
 class Row(NamedTuple):
-    """A row of the grid. `cells` has the runs of each target, sorted by seed."""
+    """A row of the overview's grid of runs: one workload with one nemesis.
+
+    Attributes:
+        cells: For each target, its runs sorted by seed.
+    """
 
     workload: str
     faults: str
@@ -112,6 +128,7 @@ class Grid(NamedTuple):
 
 
 def grid(entries: Sequence[Entry]) -> Grid:
+    """Arrange runs in a grid, with a row per workload and nemesis and a column per target."""
     targets = sorted({run.target for run in entries})
     by_name: dict[tuple[str, str], list[Entry]] = {}
     for run in sorted(entries, key=lambda run: (run.seed, run.started)):

@@ -30,7 +30,8 @@ def write_report(
 ) -> None:
     """Write report.html. Raises `HistoryError` on failure.
 
-    `keys_of` returns the keys that an operation uses.
+    Args:
+        keys_of: Returns the keys that an operation uses.
     """
     with gc_disabled():
         report = document(record, results, recorded, keys_of, path.parent)
@@ -81,9 +82,13 @@ def _setup_rows(record: RunRecord) -> dict[str, str]:
 
 
 def ladder(places: Sequence[SourceResult]) -> list[tuple[str, list[str]]]:
-    """Return a row for each consistency model that was checked, the strongest first.
+    """Return a table row for each consistency model that was checked, the strongest first.
 
-    A row has the model's name and, for each of `places`, `holds`, `violated`, `unknown` or "".
+    A row has the model's name and one status per group of reads: `holds`, `violated`, `unknown` or
+    "".
+
+    Args:
+        places: The results for each group of reads.
     """
     rows = [(model, [_model_status(model, place) for place in places]) for model in ALL_MODELS]
     return [(model, statuses) for model, statuses in rows if any(statuses)]

@@ -9,11 +9,14 @@ from harness.history.record import Results, Scope
 from harness.history.sentences import format_count, join_with_and, names_with_verb
 
 LINKS: Final = {"nodes": "node-to-node", "clients": "client", "bus": "cluster bus"}
-MAX_COMMANDS: Final = 5  # in one line
+MAX_COMMANDS: Final = 5  # limits the command names that one line lists
 
 
 def lines(tested: Scope, results: Results | None = None) -> list[str]:
-    """Return one or two lines of text. With `results`, they also say if no loss was found."""
+    """Describe what a run tested in one or two lines of text.
+
+    If `results` is passed, the lines also say when failovers lost no writes.
+    """
     operations = ", ".join(f"{count:,} {f}" for f, count in tested.operations.items())
     succeeded = f"successful operations: {operations}" if operations else "no operation succeeded"
     first = [succeeded, *_effects(tested.effects), *_nodes(tested)]

@@ -32,9 +32,11 @@ class Row(NamedTuple):
 
 
 def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: bool = True) -> None:
-    """Append a table row to a file, after the table header if `header` is set.
+    """Append a run's row to the summary file. Raises `UsageError`.
 
-    `notes` precede the reason. Raises `UsageError`.
+    Args:
+        notes: Remarks to put before the reason for the verdict.
+        header: Whether to write the table header first.
     """
     lines = ["", "| run | seed | verdict | reason | report |", "|---|---|---|---|---|"]
     lines = lines if header else []

@@ -22,6 +22,7 @@ from harness.violations.titles import title
 
 TEMPLATES: Final = Path(__file__).with_name("templates")
 VIEWER: Final = Path(__file__).with_name("viewer")
+# The files in viewer/, in the order in which they are concatenated into one script.
 SCRIPTS: Final = (
     "page", "address", "copy", "operations", "points", "words", "rows", "axis", "selection", "logs",
     "table", "witness", "lists", "live",
@@ -49,7 +50,7 @@ def rendered(
 
 
 def render_fragment(template: Path, **data: Any) -> str:
-    """Render a page fragment."""
+    """Render an HTML fragment, without the style sheet and the viewer script."""
     return _templates(template.parent).get_template(template.name).render(**data)
 
 
@@ -93,9 +94,9 @@ def _templates(folder: Path) -> jinja2.Environment:
 
 
 def _make_visible(value: Any) -> Any:
-    """Make invisible characters in strings visible.
+    """Replace unprintable characters in a string with escape sequences.
 
-    Autoescaping keeps bidirectional control characters, with which a value could reverse the text
-    next to it.
+    Jinja's autoescaping keeps bidirectional control characters, with which a value could reverse
+    the text next to it.
     """
     return "\n".join(map(escape_unprintable, value.split("\n"))) if type(value) is str else value

@@ -16,9 +16,9 @@ from harness.history.sentences import describe_fault_action
 from harness.judging.violation_time import ViolationInterval
 from harness.report.downtime import down_intervals, subtract_intervals
 
-MAX_ROWS: Final = 4  # for kinds of fault, and for shards
+MAX_ROWS: Final = 4  # limits the rows for kinds of fault, and separately the rows for shards
 MIN_WIDTH_PERCENT: Final = 0.6  # a narrower segment would be invisible
-MIN_LABELLED_PERCENT: Final = 5.0  # the width that a short label needs
+MIN_LABELLED_PERCENT: Final = 5.0  # a narrower segment has no space for a label
 
 
 class Segment(msgspec.Struct, kw_only=True):
@@ -75,6 +75,7 @@ def timeline(recorded: Recorded, moment: ViolationInterval | None) -> Timeline:
 
 
 def _segment(begin: int, until: int, end: int, description: str, label: str = "") -> Segment:
+    """Return the segment from `begin` to `until`, scaled to a run that ends at `end`."""
     left = min(100 * begin / end, 100 - MIN_WIDTH_PERCENT)
     width = max(MIN_WIDTH_PERCENT, 100 * (min(until, end) - begin) / end)
     times = f"{begin / 1e9:.2f} s to {until / 1e9:.2f} s"
@@ -107,7 +108,8 @@ def _primaries(recorded: Recorded, end: int) -> Iterator[Line]:
 
 
 def _faults(recorded: Recorded, end: int) -> Iterator[Line]:
-    """Yield a line for each of the first kinds of fault, and one for all others."""
+    """Yield a row for each kind of fault. If there are too many kinds, the last ones share a
+    row."""
     by_kind: dict[str, list[Segment]] = {}
     for began, healed in recorded.events.faults():
         if began.happened:

@@ -23,16 +23,18 @@ from harness.history.operations import Pair
 from harness.history.sentences import format_count
 from harness.report.drawings.text_metrics import escape
 
-MAX_STEPS: Final = 4  # transaction steps in a label
-MAX_VALUE_CHARS: Final = 200  # in a tooltip; the table of operations has the rest
+MAX_STEPS: Final = 4  # limits the transaction steps that a label shows
+# limits the value in a tooltip; the table of operations shows more of it
+MAX_VALUE_CHARS: Final = 200
 MAX_LIST_ITEMS: Final = 4  # a longer list is summarized
 STEP_NAMES: Final = {"r": "read", "w": "write"}
+# Functions that `operation_label_lines` labels directly, even if their value is a two-element list.
 PLAIN: Final = frozenset({"write", "put", "get", "append", "add", "set"})
 OUTCOME_NOTES: Final = {"fail": "failed", "info": "outcome unknown"}
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
-    """An operation as it is drawn.
+    """An operation of a history, with the labels and times needed to draw it as a bar.
 
     Attributes:
         index, end: The history indices of its invocation and completion. `end` is None if the
@@ -44,9 +46,9 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         ending: A note on the outcome, such as "failed".
         whole: The full description, for the tooltip.
         values: The values that it read and wrote, as text.
-        place: Its position in an order, if it has one.
-        parts: The lines of each part, if it occurs twice in an order, as when a lock is acquired
-            and its lease later expires.
+        place: Its position in an order of operations, if it has one.
+        parts: The label lines of each occurrence, if the operation occurs twice in an order, as
+            when a lock is acquired and its lease later expires.
     """
 
     index: int
@@ -150,7 +152,7 @@ def _result(evidence: Mapping[str, Any], index: int) -> str:
     entry = Entry(
         evidence["f"], freeze(evidence["value"]), evidence["outcome"] == "ok", index, OPEN
     )
-    # A checker can supply its model's wording.
+    # Prefer the description that the checker supplied, which uses its model's wording.
     return str(evidence.get("did") or action_text(entry))
 
 
@@ -261,7 +263,8 @@ def _scalars(value: Any) -> Iterator[str]:
 
 
 _TOKEN_CHAR: Final = r"[^\s,;:()\[\]]"
-# A token before a colon or after `key` is a key, not a value.
+# Matches a token of a label that may be a value. A token before a colon or after the word `key` is
+# a key, so it does not match.
 _TOKEN: Final = re.compile(rf"(?<!{_TOKEN_CHAR})(?<!key )({_TOKEN_CHAR}+)(?!{_TOKEN_CHAR}|:)")
 
 

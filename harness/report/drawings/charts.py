@@ -1,6 +1,6 @@
 """Draws a run as a static SVG, for printing and for browsers without JavaScript.
 
-The drawing shows latency, throughput and the lanes of `axis`.
+The drawing shows latency, throughput, and the fault and node lanes that the module `axis` computes.
 """
 
 from __future__ import annotations
@@ -36,7 +36,11 @@ def nice_step(span: float, count: int = 8) -> float:
 
 
 def static_chart(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Markup:
-    """Draw the latency, throughput and lanes of a run. For `series`, see `performance.series`."""
+    """Draw the latency, throughput and lanes of a run as an SVG.
+
+    Args:
+        series: The latency and throughput over time, as `performance.series` returns them.
+    """
     end_s = max(1e-6, float(series["width_s"] * series["buckets"]))
     top = 2 * (CHART_HEIGHT + GAP)
     height = top + LANE_HEIGHT * len(lanes) + 20
@@ -67,12 +71,19 @@ def _lines(
     lines: Mapping[str, tuple[str, Mapping[int, float]]], series: Mapping[str, Any], end_s: float,
     top: float,
 ) -> Iterator[str]:  # fmt: skip
-    """Yield labelled lines. Each has a colour and a height from 0 to 1 for each time bucket."""
+    """Yield the SVG paths and legend of a line chart.
+
+    Args:
+        lines: For each name, a colour and the line's height (0 to 1) in each time bucket.
+        top: The y coordinate of the chart's top edge.
+    """
     x = LEFT + 5.0
     for name, (colour, heights) in lines.items():
         path, last = "", -2
         for bucket, share in heights.items():
             at = _x((bucket + 0.5) * series["width_s"], end_s)
+            # Start a new subpath after a gap. Its 1 px stroke ("h1") keeps an isolated point
+            # visible.
             pen = "L" if bucket == last + 1 else "M"
             path += f"{pen}{at:.1f} {top + CHART_HEIGHT * (1 - share):.1f}" + "h1" * (pen == "M")
             last = bucket

@@ -25,7 +25,7 @@ from harness.report.drawings.text_metrics import escape, shortened, width
 MAX_NODES: Final = 8
 MAX_LABEL_PX: Final = 190
 ROW_GAP_PX: Final = 46  # leaves space for an arrow's label
-TIP: Final = 5  # half the width of an arrowhead, in px
+TIP: Final = 5
 NAMES: Final = {"realtime": "real time"}
 
 
@@ -55,7 +55,10 @@ def edge_label(edge: Edge) -> str:
 
 
 def draw(edges: Sequence[Edge], operations: Sequence[Operation], style: DrawingStyle) -> Markup:
-    """Draw a cycle as a ring, and as a column for narrow pages. Empty if `ring` returns None."""
+    """Draw a cycle twice: as a ring for wide pages and as a column for narrow pages.
+
+    The result is empty if `ring` cannot draw the cycle.
+    """
     wide = ring(edges, operations, style)
     if wide is None:
         return Markup()
@@ -161,7 +164,14 @@ def _arrow(
     beside: bool = False,
     at: tuple[float, float] | None = None,
 ) -> str:
-    """Draw an arrow through `points`. Its label is on it, `beside` it, or ends `at` a point."""
+    """Draw a labelled arrow through `points`. By default the label is on the last segment.
+
+    Args:
+        number: The edge's position in the cycle.
+        name: The label.
+        beside: Whether to put the label to the right of the arrow.
+        at: The point at which the label ends.
+    """
     (from_x, from_y), (x, y) = points[-2:]
     length = ((x - from_x) ** 2 + (y - from_y) ** 2) ** 0.5 or 1
     dx, dy = (x - from_x) / length, (y - from_y) / length

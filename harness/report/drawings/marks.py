@@ -18,7 +18,8 @@ from harness.judging.violation_time import LossWindow
 from harness.report.drawings.bars import Operation
 
 MAX_FAULT_MARKS: Final = 2  # faults shown in addition to a promotion
-MAX_PROMOTION_MARKS: Final = 3  # candidates shown if it is unknown which promotion lost a write
+# limits the promotions shown if it is unknown which promotion lost a write
+MAX_PROMOTION_MARKS: Final = 3
 ROUTING_DELAY_NS: Final = 2_000_000_000  # clients learn of a promotion within this time
 
 
@@ -66,11 +67,11 @@ class FaultMarks:
     def between(
         self, operations: Sequence[Operation], loss_window: LossWindow | None = None
     ) -> list[Mark]:
-        """Return the marks that explain the impossible operation, or else the last operation.
+        """Return the faults and promotions that led to the impossible (or else last) operation.
 
-        They are the first promotion since the preceding operations, and the faults active at that
-        time. With a `loss_window`, any promotion in that interval may have lost the write, so
-        several are returned.
+        These are the first promotion since the preceding operations, and the faults that were
+        active at that time. With a `loss_window`, any promotion in that interval may have lost the
+        write, so several are returned.
         """
         if not operations:
             return []
