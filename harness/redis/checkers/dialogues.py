@@ -1,4 +1,7 @@
-"""Checks multi-connection scenarios (dialogues), one at a time, since each has its own keys."""
+"""Checks multi-connection scenarios, which the history calls dialogues.
+
+Each scenario uses its own keys, so each is checked separately.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,8 @@ REPLY_AFTER_CLUSTERDOWN: Final = TYPES["reply-after-clusterdown"]
 UNEXPLAINED: Final = TYPES["dialogue-unexplained-reply"]
 VISIBLE_BEFORE_DURABLE: Final = TYPES["dialogue-visible-before-durable"]
 LAG_US: Final = 40_000  # generous bound on delays in a fault-free simulated network
-# Consecutive fsyncs until a replica has a write; each takes up to twice the minimum.
+# A write reaches a replica after at most this many consecutive fsyncs. Each fsync takes up to twice
+# its minimum duration.
 MAX_SYNCS_TO_REPLICATE: Final = 3
 SIMULATED_CLOCK_ERROR_MS: Final = 3  # the error of a simulated clock without faults
 MAX_UNDECIDED_PERCENT: Final = 5  # share of scenarios that may exceed the search budget
@@ -60,7 +64,8 @@ class LinearizableScenarios:
         self._closes = closes
         self._logged = logged
         self.unexplained: Findings | None = None
-        self.unchecked = 0  # scenarios that pass only without the replies about tainted keys
+        # How many scenarios pass only if the keys of unexplained writes are no longer checked.
+        self.unchecked = 0
 
     def check(self, recorded: Recorded, /) -> Verdict:
         clocks, syncs, findings = (
@@ -157,9 +162,9 @@ def _fault_free_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
 
 
 def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
-    """Return until when message delays were bounded, or 0 if they never were.
+    """Return the time until which message delays were bounded, or 0 if they never were.
 
-    They are bounded in a simulation with the default network, as long as faults only slow down
+    Delays are bounded in a simulation with the default network, as long as faults only slow down
     fsync or migrate slots.
     """
     record = recorded.record
@@ -172,7 +177,7 @@ def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     ]
     first: dict[str, str | None] = {}
     terms = terms_of_primaries(recorded)
-    # The cause of a failover may have begun well before it.
+    # The cause of a failover may have begun well before the failover, so go back one second.
     changed = [time - 10**9 for time, shard, node in terms if first.setdefault(shard, node) != node]
     return min(others + changed, default=recorded.ended_at)
 
@@ -181,11 +186,11 @@ class _SharedRunContext(NamedTuple):
     """The context that all scenarios of a run share.
 
     Attributes:
-        flushes: The flushes of all scenarios.
+        flushes: The FLUSHDB and FLUSHALL commands of all scenarios.
         syncs: The slow-fsync intervals; None unless visible writes must be durable.
-        calm_until: Until when there was no fault other than slow fsync, in ns.
+        calm_until: The time until which there was no fault other than slow fsync, in ns.
         spare_ms: By how much the model's expiry intervals exceed the actual clock error.
-        prompt_until: Until when message delays were bounded, in ns.
+        prompt_until: The time until which message delays were bounded, in ns.
         closes: The target guarantees that a connection gets no further reply after CLUSTERDOWN.
     """
 
@@ -198,11 +203,12 @@ class _SharedRunContext(NamedTuple):
 
 
 class _Scenario:
-    """A completed scenario.
+    """Checks the replies of one completed scenario.
 
     Attributes:
         answered: The indices of the steps that got a reply, in order of reply.
-        is_excused: It passes only if keys are not checked after unexplained writes to them.
+        is_excused: The scenario passes only if keys are not checked after unexplained writes to
+            them.
     """
 
     def __init__(self, model: Any, pair: Pair, run: _SharedRunContext) -> None:
@@ -233,7 +239,9 @@ class _Scenario:
         self.answered = sorted(times, key=lambda at: (times[at], at))
 
     def check(self, findings: Findings, unexplained: Findings) -> bool:
-        """Report the first reply that no order explains, and all unexplained replies.
+        """Report the first reply that no order of the commands explains.
+
+        Replies that their command can never return are reported separately, in `unexplained`.
 
         Returns whether a write was acknowledged. Raises `SearchTooLarge`.
         """
@@ -245,6 +253,8 @@ class _Scenario:
             self._report(findings, CONTRADICTION, e.step, required=e.expected)
             return False
         holds, unexplained_steps = search.finds_linearization(), search.unexplained
+        # A write with an unexplained reply may have done anything to its keys. Search again without
+        # checking those keys after the write.
         if not holds and search.unexplained_writes:
             self._tainting = list(search.unexplained_writes)
             search = self._search(len(self.answered))
@@ -267,6 +277,7 @@ class _Scenario:
             self.answered[failing_count - 1],
             self._search(failing_count, timed=False),
         )
+        # If the replies are consistent without the fsync delays, a write was visible too early.
         if untimed_search.finds_linearization():
             self._report_visible_before_durable(findings, at)
             return
@@ -277,7 +288,15 @@ class _Scenario:
         self._report(findings, CONTRADICTION, at, required=None, expected=descriptions)
 
     def _search(self, replies: int, *, timed: bool = True) -> Search:
-        """Return a search that sees only the first `replies` replies. Raises `ImpossibleReply`."""
+        """Return a search that sees only the first `replies` replies.
+
+        Args:
+            timed: Whether a write may be visible only after the earliest time at which it can be
+                durable.
+
+        Raises:
+            ImpossibleReply: If a reply is wrong in every order of the commands.
+        """
         exchanges, transcript = list(self._transcript.heard), self._transcript
         for at in self.answered[replies:]:
             exchanges[at] = StepResult(self._exchanges[at].sent)
@@ -293,6 +312,7 @@ class _Scenario:
         return Search(self._model, lines, self._flushes, circumstances, self._tainting)
 
     def _earliest_durable_us(self, sent: int) -> int:
+        """Return the earliest time at which a write can be durable; both times are scenario µs."""
         if self._syncs is None:
             return sent
         return max(

@@ -97,6 +97,7 @@ class AtMostOnceChecker:
                 _report(findings, EFFECT_DENIED, call, attempts)
             elif complete and _is_fabricated_reply(call, attempts):
                 _report(findings, REPLY_INVENTED, call, attempts)
+            # A second attempt may have taken effect. That is harmless if the call is idempotent.
             elif known + unknown + reported_no_effect > 1 and not {*call.command[:2]} & {
                 *self._repeatable
             }:
@@ -105,10 +106,10 @@ class AtMostOnceChecker:
         return _verdict(findings, counts, suspect, complete=complete)
 
     def _effects(self, recorded: Recorded) -> dict[str, EffectInference]:
-        """Return the analysis of each key's commands."""
+        """Return, for each key, the inference of which commands on that key took effect."""
         found = self._analyzer.of(recorded).found
         uncertain_until: dict[str, int] = {}
-        for lost in found.lost:  # uncertain until the loss was observed
+        for lost in found.lost:  # the key's state proves nothing until the loss was observed
             key = lost.write.pair.invoke.value[0]
             uncertain_until[key] = max(uncertain_until.get(key, -1), lost.shown.pair.invoke.index)
         unclear = [done.pair.invoke.value[0] for done in found.wrong]
@@ -190,9 +191,12 @@ def _verdict(
 
 
 class Outage(NamedTuple):
-    """An interval in which a caller's calls failed or were slow, in ns.
+    """An interval in which a caller's calls failed or were slow.
 
-    `until` is the time of the next successful reply, or None if there was none.
+    Attributes:
+        caller: The number of the caller.
+        since: When the first failed or slow call began, in ns.
+        until: The time of the next successful reply, in ns, or None if there was none.
     """
 
     caller: int
@@ -220,7 +224,7 @@ def outages(calls: Sequence[DriverCall]) -> Iterator[Outage]:
 
 
 class CallerOutages:
-    """Measures how long callers went without a reply, and which of them never recovered."""
+    """Measures how long the driver's callers went without a reply, and which never recovered."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
         calls = calls_of(recorded)

@@ -39,12 +39,12 @@ def command_of(pair: Pair) -> tuple[str, ...]:
 
 
 def reply_to(pair: Pair) -> Any:
-    """Return the reply to a recorded command, None without one."""
+    """Return the reply to a recorded command, or None if there was no reply."""
     return pair.value[1][1]
 
 
 def is_answered(pair: Pair) -> bool:
-    """Return whether a command has a reply that is known."""
+    """Return whether the history contains the reply to a command."""
     return pair.type == "ok" and pair.invoke.f != "other"
 
 
@@ -63,7 +63,7 @@ class _LockOwners:
         # The history indices between which each owner knew that it held the lock.
         self._since: dict[str, int] = {}
         self._until: dict[str, int] = {}
-        # (owner in a rejection, call index, return index).
+        # For each failed acquire: the owner in its reply, and its invocation and completion index.
         self._named: list[tuple[str, int, int]] = []
 
     def add(self, name: str, pair: Pair) -> None:
@@ -78,9 +78,7 @@ class _LockOwners:
             self._since.setdefault(command_of(pair)[-2], began)
 
     def held_lock_unknowingly(self, owner: str) -> bool:
-        """Return whether `owner` held the lock without knowing it, as another client's failed
-        acquire shows.
-        """
+        """Return whether a failed acquire shows that `owner` held the lock without knowing it."""
         since, until = self._since.get(owner, OPEN), self._until.get(owner, OPEN)
         return any(
             each == owner and (ended < since or began > until) for each, began, ended in self._named
@@ -88,7 +86,12 @@ class _LockOwners:
 
 
 class _IndeterminateIncrements:
-    """Infers from later counter values which indeterminate increments took effect."""
+    """Infers from later counter values which indeterminate increments took effect.
+
+    Example: increments by 1, 2 and 4 got no reply, and the counter later jumps by 5 more than the
+    acknowledged increments explain. Only 1 + 4 gives 5, so these two took effect and the increment
+    by 2 did not.
+    """
 
     def __init__(self, amounts: Sequence[int], surplus: Iterable[int]) -> None:
         """Prepare the subset-sum analysis.
@@ -109,6 +112,8 @@ class _IndeterminateIncrements:
         others = list(self._amounts)
         others.remove(amount)
         sums = _subset_sums(others)
+        # An increment took effect if some jump cannot be explained without it, and did not if no
+        # jump can be explained with it.
         if any(not sums >> each & 1 for each in self._surplus):
             return True
         return None if any(sums << amount >> each & 1 for each in self._surplus) else False
@@ -173,7 +178,8 @@ class EffectInference:
             return None
         args = command_of(pair)
         name, last = _name_of(args), args[-1]
-        gone = sum((self._added - self._seen).values())  # popped by commands without a reply
+        # Elements that were added but never seen must have been popped by commands without a reply.
+        gone = sum((self._added - self._seen).values())
         if name == "INCRBY":
             return self._increments.took_effect(int(last))
         if name in ("RPUSH", "SADD"):

@@ -35,10 +35,10 @@ STATE_DIFFERS: Final = TYPES["state-differs-from-log"]
 
 @runtime_checkable
 class Atomic(Protocol):
-    """A workload whose operations have non-unique effects in addition to a unique one."""
+    """A workload whose operations have non-unique effects in addition to a unique effect."""
 
     def beside(self, op: Op) -> list[Effect]:
-        """Return the effects that must be in the same log entry as the first of `effects`."""
+        """Return the effects that must share a log entry with the operation's first effect."""
         ...
 
 
@@ -134,7 +134,7 @@ class LogAudit:
     def _check_outcomes(
         self, findings: Findings, recorded: Recorded, ledger: Ledger, logged: Counter[Effect]
     ) -> list[dict[str, Any]]:
-        """Report the operations that disagree with the log, and return them as `examples`."""
+        """Report the operations that disagree with the log; return them as evidence examples."""
         committed = set(logged)
         examples = []
         effects = {write.op.index: write.effects for write in ledger.writes}
@@ -160,9 +160,9 @@ class LogAudit:
         return examples
 
     def _check_commit_times(self, findings: Findings, recorded: Recorded, ledger: Ledger) -> None:
-        """Report replies that were sent before a write that they reflect could be durable.
+        """Report replies that reflect a write and were sent before that write could be durable.
 
-        This detects the bug without a failure that loses the write.
+        This detects a premature reply even in a run in which no failure loses the write.
         """
         syncs = SlowFsyncIntervals(recorded)
         if not syncs.faults:
@@ -191,7 +191,7 @@ class LogAudit:
     def _check_atomicity(
         self, findings: Findings, ledger: Ledger, entries: Sequence[Sequence[Effect]]
     ) -> list[dict[str, Any]]:
-        """Report the operations whose effects span log entries, and return them as `examples`."""
+        """Report operations whose effects span log entries; return them as evidence examples."""
         examples = []
         entry_of = {effect: n for n, effects in enumerate(entries) for effect in effects}
         members = [set(effects) for effects in entries]
@@ -211,7 +211,11 @@ class LogAudit:
 
     @staticmethod
     def _digest_mismatches(digests: Digests, damaged: Container[str]) -> list[str]:
-        """Describe the copies that differ from the log. `damaged` snapshots are expected to."""
+        """Describe the nodes, snapshots and log replicas that differ from a replay of the log.
+
+        Args:
+            damaged: The snapshot files that a fault corrupted, which are expected to differ.
+        """
         wrong = {
             node: f"has digest {digest[:8]}, but a replay of the log has {digests.replay[:8]}"
             for node, digest in digests.nodes.items()
@@ -266,7 +270,7 @@ def _report(
 
 
 def _describe(pair: Pair) -> str:
-    """Describe an operation: `wrote 3`."""
+    """Describe an operation for a report, such as `wrote 3`."""
     value = freeze(in_group(*pair.value) if _is_keyed(pair.value) else pair.value)
     return action_text(Entry(pair.invoke.f, value, pair.type == "ok", pair.invoke.index, OPEN))
 

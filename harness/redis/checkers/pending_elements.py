@@ -31,10 +31,11 @@ REFUSED = TYPES["ack-refused"]
 
 
 class HeldElements:
-    """Checks the elements held at the end of a run against the pops and acknowledgements.
+    """Checks that popped but unacknowledged elements are still held at the end of a run.
 
-    The operation `kept` returns [[holder, elements], ...] for a key, and `ack` completes with
-    [element, whether it was pending].
+    An element is *held* while it is in a processing list or among a consumer's pending entries. The
+    operation `kept` returns [[holder, elements], ...] for a key, and `ack` completes with [element,
+    whether it was pending].
 
     An indeterminate pop may have taken one element that was pushed before the pop ended. The
     element is then held if that kind of pop holds elements. Elements that another consumer claimed
@@ -42,7 +43,12 @@ class HeldElements:
     """
 
     def __init__(self, holder: Callable[[str], str | None]) -> None:
-        """`holder` maps a kind of pop to the holder of its element, or to None."""
+        """Create the checker.
+
+        Args:
+            holder: Maps a kind of pop to the processing list or consumer that holds the popped
+                element, or to None if that kind of pop just removes the element.
+        """
         self._holder = holder
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -99,10 +105,10 @@ class HeldElements:
 def resolve_indeterminate_pops(
     recorded: Recorded, holder: Callable[[str], str | None]
 ) -> list[Pair]:
-    """Return the queue operations, with indeterminate pops resolved from the held elements.
+    """Return the queue operations, with indeterminate pops resolved from the final read.
 
-    Without this, one indeterminate pop could explain both a held element and another element that
-    disappeared.
+    The final read lists the elements in processing lists and pending entries. Without this step,
+    one indeterminate pop could explain both such an element and another element that disappeared.
     """
     by_key: dict[Hashable, list[Pair]] = {}
     for p in recorded.primary_pairs:
@@ -114,8 +120,9 @@ def resolve_indeterminate_pops(
 def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> list[Pair]:
     """Resolve the indeterminate pops of one queue.
 
-    Elements are held in the order in which they were popped. If any of a holder's pops can have
-    taken them, the earliest invoked pops can, one each. The remaining pops took nothing.
+    Elements are held in the order in which they were popped. If any choice of a holder's pops can
+    have taken its elements, then the earliest invoked pops can, one element each. The remaining
+    pops took nothing.
     """
     queue_ops = [p for p in pairs if p.invoke.f in ("push", "pop", "read")]
     read = next((p for p in reversed(pairs) if p.invoke.f == "kept" and p.type == "ok"), None)
@@ -151,15 +158,16 @@ def _claimed_elements(pairs: Iterable[Pair]) -> set[Any]:
 
 
 def _format_holder(holder: str) -> str:
-    """Format a holder as the subject of a clause."""
+    """Format a processing list or consumer as the subject of a clause."""
     return holder if " " in holder else f"consumer {holder}"
 
 
 class _QueueHistory:
-    """The operations of one queue.
+    """Checks the pops and acknowledgements of one queue against the elements held at the end.
 
-    `read` is its last successful `kept`. `pop_ends` has the history index by which each
-    indeterminate pop had ended, where that is known.
+    Args:
+        read: The last successful read of the held elements (the operation `kept`).
+        pop_ends: The history index by which each indeterminate pop had ended, where that is known.
     """
 
     def __init__(
@@ -175,15 +183,17 @@ class _QueueHistory:
         self.kept = [(element, owner) for owner, elements in read.value[1] for element in elements]
         self._pushes = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "push"}
         self._taken: dict[Any, list[tuple[Pair, str | None]]] = {}
-        # The end indices of the indeterminate pops, by the holder of their elements.
+        # The end indices of the indeterminate pops, by the list or consumer that holds what they
+        # pop.
         self._open: dict[str | None, list[int]] = {}
         self._left: set[Any] | None = None  # the result of the last read of the queue
-        self._left_from = 0  # the invocation index of that read
+        self._left_from = 0  # the invocation index of the last read of the queue
         acks: dict[Any, Pair] = {}
         for p in pairs:
             if p.invoke.f == "pop" and p.type != "fail":
                 owner = holder(p.invoke.how or "")
                 if p.type == "info":
+                    # A redirected pop may have continued on another node, so its end is unknown.
                     until = (
                         OPEN if p.done and p.done.redirected else pop_ends.get(p.invoke.index, OPEN)
                     )
@@ -214,7 +224,7 @@ class _QueueHistory:
         holders = dict(self.kept)
         for element, pops in self._taken.items():
             if len(pops) > 1 or element in self._claimed:
-                continue  # other checks cover these
+                continue  # duplicate pops and claimed elements are covered by other checkers
             ((pop, owner),) = pops
             rows = [(pop, f"pop {element}")]
             ack = self.acknowledged.get(element)
@@ -233,7 +243,7 @@ class _QueueHistory:
                 )
 
     def _check_unpopped_elements(self) -> None:
-        """Report held or vanished elements that outnumber the indeterminate pops."""
+        """Report elements that left the queue if there are too few indeterminate pops for them."""
         by_holder: dict[str, list[Any]] = {}
         for element, owner in self.kept:
             if element not in self._taken and element not in self._claimed:

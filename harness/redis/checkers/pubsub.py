@@ -4,6 +4,10 @@ A node delivers a message to all its subscribers at one instant. So each message
 instant: after it was published, inside the subscriptions that received it, and outside those that
 did not. This needs no bound on replica lag. Messages that were published together with a list
 element must be delivered in the order of that list.
+
+Example: on one node, subscriber A is subscribed from 2 s to 3 s and receives a message. Subscriber
+B is subscribed to the same channel from 1 s to 4 s and does not. Every instant at which A can have
+received the message is inside B's subscription, so B missed the message.
 """
 
 from __future__ import annotations
@@ -30,7 +34,8 @@ OUTLIVED_SLOT: Final = TYPES["subscription-outlived-slot"]
 MISSED: Final = TYPES["message-missed"]
 REDELIVERED: Final = TYPES["message-redelivered"]
 
-CHANNELS: Final = "ab"  # each key has these channels; a message goes to one
+# each key has one channel per letter; each message goes to one of the channels
+CHANNELS: Final = "ab"
 ALL_CHANNELS: Final = "*"  # the pattern for all channels of a key
 PUBLISHES: Final = {"SUBSCRIBE": "PUBLISH", "PSUBSCRIBE": "PUBLISH", "SSUBSCRIBE": "SPUBLISH"}
 WITH_ELEMENT: Final = ("publish-exec", "publish-script")
@@ -38,7 +43,7 @@ ABORTED_PUBLISH: Final = "publish-in-vain"
 
 
 def channel_of(number: int) -> str:
-    """Return the channel of its key that a message is published to."""
+    """Return which of its key's channels the message `number` is published to."""
     return CHANNELS[number % len(CHANNELS)]
 
 
@@ -139,9 +144,10 @@ class MessageDelivery:
     A subscriber must receive only published messages, at most once, in their publisher's order, and
     only while it is subscribed. No message of an aborted transaction may be delivered.
 
-    With `logged`, the target delivers messages from its shard's log. Subscribers must then miss no
-    message, receive all in log order, and receive only messages that are durable. Without it, these
-    three properties are only measured.
+    Args:
+        logged: The target delivers messages from its shard's log. Subscribers must then miss no
+            message, receive all messages in log order, and receive only durable messages. Otherwise
+            these three properties are only measured.
     """
 
     def __init__(self, *, logged: bool) -> None:
@@ -273,8 +279,9 @@ class _ShardMap:
         )
 
     def ordering_domain(self, message: _Message, node: str, *, logged: bool) -> Any:
-        """Return a key such that `node` must deliver messages with equal keys in publication order;
-        None if no order is guaranteed.
+        """Return a group key: `node` must deliver the messages of a group in publication order.
+
+        Returns None if no order is guaranteed for the message.
         """
         if logged:
             return self.shard_of(node) if self.reaches(message, node) else None
@@ -290,7 +297,7 @@ def _check_against_log_order(
     order: Mapping[int, int],
     shards: _ShardMap,
 ) -> None:
-    """Check each subscription against the final lists, which are in log order."""
+    """Check the messages of each subscription against the final lists, which are in log order."""
     together = [m for m in messages.values() if m.pair.invoke.f in WITH_ELEMENT]
     for subscription in subscriptions:
         matching = {
@@ -308,6 +315,8 @@ def _check_against_log_order(
             if order[number] < last:
                 subscription.report(findings, REORDERED, matching[number], later=None)
             last = max(last, order[number])
+        # A subscription is one interval, so it must include every message between the first and the
+        # last that it received.
         first = min((order[number] for number in known), default=0)
         for number, message in matching.items():
             if first < order.get(number, -1) < last and number not in received:
@@ -327,7 +336,12 @@ class _DeliveryTimes:
             self._at.setdefault((each.node, each.pair.invoke.value[0]), []).append(each)
 
     def check(self, messages: Mapping[int, _Message], order: Mapping[int, int]) -> None:
-        """Check all deliveries. `order` has the list positions of messages that have one."""
+        """Check all deliveries.
+
+        Args:
+            order: The position in the final list of each message that was published with a list
+                element.
+        """
         by_key: dict[Any, list[_Message]] = {}
         for message in messages.values():
             if message.pair.type != "fail" and message.pair.invoke.f != ABORTED_PUBLISH:
@@ -347,7 +361,8 @@ class _DeliveryTimes:
     ) -> None:
         """Greedily assign each message of a sequence its earliest possible delivery time."""
         earliest = 0
-        late: tuple[_Message, _Subscription] | None = None  # the miss that delayed the delivery
+        # The message and subscription that last postponed the delivery time, for the report.
+        late: tuple[_Message, _Subscription] | None = None
         for message in sequence:
             matching = [each for each in subscriptions if each.matches(message)]
             receivers = [each for each in matching if message.number in each.what.heard]
@@ -359,6 +374,7 @@ class _DeliveryTimes:
             moment = max(earliest, begin)
             if moment == begin:
                 late = None
+            # Postpone the delivery past every subscription that did not receive the message.
             for each in sorted(matching, key=lambda each: each.since):
                 if each not in receivers and each.since < moment < each.until:
                     moment, late = each.until, (message, each)
