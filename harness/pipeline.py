@@ -30,7 +30,7 @@ from harness.running.runner import Runner
 from harness.spec import APPLICATION, Spec
 from harness.workloads.base import Workload
 
-# What checkers raise for the history of another workload.
+# The exceptions that checkers raise when a history was recorded by a different workload.
 WORKLOAD_MISMATCH_ERRORS = (ValueError, TypeError, LookupError, AttributeError)
 MAX_REPLAYS = 3  # per run; removing a model defect can reveal further counterexamples
 
@@ -89,6 +89,7 @@ def _check_and_report(
         say("writing the report")
         report(judged)
     except BaseException:
+        # Remove an application's private values even if the check fails or is interrupted.
         with contextlib.suppress(HarnessError, *WORKLOAD_MISMATCH_ERRORS):
             redact_long_values(folder)
         raise
@@ -97,8 +98,14 @@ def _check_and_report(
 
 
 def _confirm_by_replay(judged: CheckedRun, say: Notify, replays: int) -> CheckedRun:
-    """Replay an invalid application run's counterexamples on a fault-free server, store the replies
-    in the history, and check it again. The replay needs the long values."""
+    """Replay the counterexamples of an invalid application run, and check the run again.
+
+    The commands are sent to a fault-free server, and its replies are appended to the history. This
+    must happen before `redact_long_values`, because the replay needs the original values.
+
+    Args:
+        replays: The maximum number of further replays.
+    """
     workload, recorded, folder = judged.workload, judged.recorded, judged.run
     if (
         not replays
@@ -114,7 +121,8 @@ def _confirm_by_replay(judged: CheckedRun, say: Notify, replays: int) -> Checked
     _append_event(folder, recorded, replayed)
     if workload.refuted(recorded) != refuted:
         return _confirm_by_replay(judge(folder, say), say, replays - 1)
-    # The workload has cached the result of its search, which is still correct.
+    # The replay refuted no further counterexample, so the search result that the workload has
+    # cached is still correct.
     results = judge_recorded(
         recorded, applicable_record(judged.record, recorded), workload, (), say
     )
@@ -150,7 +158,7 @@ def execute(
 
     Args:
         plan: Replaces the spec's fault plan.
-        say: Receives the progress line.
+        say: Receives the progress messages.
         trace: Whether to write each event of a simulation to trace.log.
         listeners: Receive each event of the run; see `harness.running.events`.
         phases: Replace the default phases; see `harness.running.phases`.
@@ -164,7 +172,7 @@ def execute(
         env.run(runner.execute())
     except EnvironmentFailed:
         if isinstance(env, CanReplay) and folder.history.exists():
-            _write_hashes(folder, env)  # such a run can be replayed, too
+            _write_hashes(folder, env)  # a run that ended with an error can be replayed, too
         raise
     if isinstance(env, CanReplay):
         _write_hashes(folder, env)
@@ -192,7 +200,7 @@ def _check_stored_run(folder: Run, say: Notify) -> CheckedRun:
 
 
 def _load_history(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recorded, list[str]]:
-    """Return what was recorded, with warnings. Raises `HistoryError`."""
+    """Read a run's history, and return it with the reader's warnings. Raises `HistoryError`."""
     if isinstance(workload, RecordingWorkload):
         history, warnings = read_history(folder.history, workload.decoder())
     else:
@@ -208,8 +216,10 @@ def load_checked_run(folder: Run) -> CheckedRun:
 
 
 def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
-    """Check a stored run again; its folder may be read-only. Raises `UsageError` if the history is
-    unreadable or does not match the workload.
+    """Check a stored run again, even if its folder is read-only.
+
+    Raises:
+        UsageError: The history is unreadable or does not match the workload.
     """
     try:
         judged = _check_stored_run(folder, say)

@@ -1,9 +1,9 @@
 """Coverage marks for code that only some runs reach, such as rejecting a write after lease expiry.
 
-A call such as `sometimes("a write was refused after the lease ended")` is a mark. Without listeners
-it only reads a global variable, and it never affects a run. A hunt records the marks of each run: a
-mark that no run reaches shows untested code. In a simulation, marks also act as failpoints that
-trigger faults.
+A call such as `sometimes("a write was refused after the lease ended")` is a mark. Without
+listeners, the call only reads a global variable and does not affect the run. A hunt records the
+marks that each run reaches, so a mark that no run reaches shows untested code. In a simulation,
+marks also act as failpoints that trigger faults.
 """
 
 from __future__ import annotations

@@ -21,14 +21,15 @@ from typing import Any, Final, NamedTuple
 import click
 import msgspec
 
-COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # of each verdict
+COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # by verdict
 
 # Control characters (C0, DEL, C1), line separators, bidirectional controls, surrogates and
 # noncharacters. Zero-width joiners stay, because emoji and Persian need them.
 _UNPRINTABLE: Final = re.compile(
     "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
 )
-# GitHub obeys `::name::` at the start of a line, and like Azure and TeamCity `##[name]` within it.
+# GitHub Actions interprets `::name::` at the start of a log line as a command. GitHub, Azure
+# Pipelines and TeamCity also interpret `##[`, `##vso[` and `##teamcity[` anywhere in a line.
 _CI_COMMAND: Final = re.compile(
     r"^((?:\s|\x1b\[[\d;]*m)*):(?=:[a-z])|#(?=#(?:vso|teamcity)?\[)", re.I
 )
@@ -88,20 +89,21 @@ def _quote_shell_arg(word: str) -> str:
 
 
 def echo(*parts: str | Styled, err: bool = False) -> None:
-    """Print a line, given in parts."""
+    """Print one line from plain and styled parts, with unsafe characters escaped."""
     click.echo(format_safe_line(*parts), err=err)
 
 
 def echo_data(line: str) -> None:
-    """Print a line of JSON or EDN with unsafe characters as Unicode escapes. They occur only in
-    strings, so the parsed value is unchanged.
+    """Print a line of JSON or EDN, with unsafe characters as Unicode escapes.
+
+    Such characters occur only inside strings, so the parsed value is unchanged.
     """
     line = _UNPRINTABLE.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
     click.echo(re.sub(r"#(?=#(?:vso|teamcity)?\[)", r"\\u0023", line))
 
 
 def echo_json(document: Any) -> None:
-    """Print a document as a line of JSON. Its texts may be file names that are not in UTF-8, which
-    `msgspec.json` refuses."""
+    """Print a document as one line of JSON."""
     plain = msgspec.to_builtins(document)
+    # Use `json`, because `msgspec.json` rejects file names that are not valid UTF-8.
     echo_data(json.dumps(plain, ensure_ascii=False, separators=(",", ":")))

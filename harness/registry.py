@@ -1,10 +1,11 @@
-"""Classes by name: those registered by entry point, and any given as `module:Class`.
+"""Loads classes by their entry point name, or by a name of the form `module:Class`.
 
-Groups are `harness.targets`, `harness.environments`, `harness.faults`, `harness.workloads` and
-`harness.models`, and for protocol plug-ins `harness.bindings`, `harness.workers`,
-`harness.commands` and `harness.plugins`.
-The entry points of `harness.options` name declarations instead, see there; environments load
-further groups, see `environments.plugins`.
+The entry point groups are `harness.targets`, `harness.environments`, `harness.faults`,
+`harness.workloads` and `harness.models`. Protocol plug-ins also use `harness.bindings`,
+`harness.workers`, `harness.commands` and `harness.plugins`.
+
+The entry points in the group `harness.options` refer to option declarations instead of classes.
+Environments load further groups; see `environments.plugins`.
 """
 
 from __future__ import annotations
@@ -81,8 +82,11 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
 
 @functools.cache
 def load_built_in(group: str, name: str) -> Any:
-    """Return the class that this package registers under a name, or None. Unlike `load`, this never
-    imports a user's code. Raises `ImportError` if a plug-in lacks a library."""
+    """Return the class that this package registers under a name, or None.
+
+    Unlike `load`, this never imports a user's code. Raises `ImportError` if a library that the
+    plug-in needs is not installed.
+    """
     ours = (
         e
         for e in _all_entry_points().select(group=group, name=name)
@@ -104,10 +108,10 @@ def names(group: str) -> list[str]:
 
 @functools.cache
 def plugins() -> list[Any]:
-    """Return the modules of the group `harness.plugins` that can be imported.
+    """Return the modules of the entry point group `harness.plugins` that can be imported.
 
-    They hold what the core must know of a family of databases where it has no database object, as
-    when it reports a stored run:
+    The harness uses these modules when it needs facts about a family of databases but has no
+    `Database` object, for example to report a stored run. They provide:
 
         LIBRARIES: The client libraries whose versions a run records.
         log_time(line): The time of a line in the servers' log format; None for another format.
@@ -121,15 +125,17 @@ def plugins() -> list[Any]:
 
 
 def usable_names(group: str) -> list[str]:
-    """Return `names`, without the built-in classes that need a missing library or plug-in."""
+    """Return a group's names, except built-in classes that need a missing library or plug-in."""
     return [name for name in names(group) if not _lacks_library(_entry_points_by_name(group)[name])]
 
 
 def _lacks_library(entry_point: EntryPoint) -> bool:
+    """Return whether a built-in entry point needs a library or plug-in that is not available."""
     if entry_point.module.partition(".")[0] in _OWN_PACKAGES:
         try:
             entry_point.load()
-        except ImportError as e:  # `load` reports a missing module of our own
+        # a missing module of the harness itself is left for `load` to report
+        except ImportError as e:
             missing = e.name or ""
             return missing.partition(".")[0] not in _OWN_PACKAGES or _in_absent_plugin(missing)
     return False

@@ -12,7 +12,7 @@ import msgspec
 from harness.errors import UsageError
 from harness.inputs.addresses import PORT, parse_server_addresses
 from harness.inputs.credentials import merge_credentials
-from harness.inputs.placement import Place as Place  # was made here, as `environment_of`
+from harness.inputs.placement import Place as Place  # re-exported for compatibility
 from harness.inputs.placement import environment_of as environment_of
 from harness.inputs.placement import named_node_count, node_naming_option
 from harness.inputs.quantities import parse_duration_s, split_list
@@ -27,7 +27,7 @@ SENTINEL_PORT = 26379
 VALUE_SIZE_MAX = 10**7
 KEYS_MAX = 10**6
 MAX_CLIENT_PROCESSES = 64
-# Fields of a specification, and the options of the command line that set them.
+# Maps each field of `Spec` to the command-line option that sets it.
 FLAGS = {
     "concurrency": "concurrency",
     "client_processes": "client-processes",
@@ -115,11 +115,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             short runs so that a whole cycle fits.
         rest_s: The mean fault-free time before each cycle; None for the interval.
         storm: Start and heal faults independently instead of in cycles.
-        timeout_s: The timeout of an operation; None for a random one per client.
+        timeout_s: The timeout of an operation; None for a random timeout per client.
         clients: With `stubborn`, half the clients stay with a primary until it fails. With
-            `following`, all switch to the newest. None chooses by the target's guarantees.
+            `following`, all switch to the newest primary. None chooses by the target's guarantees.
         program: The command template that starts a node (--command); None for the target's own.
-        place: The options that environments declare through entry points.
+        place: The deployment options, which environments declare through entry points.
         env_options: The options that the environment's class declares (--env-option).
         fault_commands: User-defined faults by name, as `begin=…;heal=…;probe=…`.
         beyond_tolerance: Allow faults that exceed the target's fault tolerance.
@@ -131,8 +131,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         max_unavailable_s: The threshold of the check `availability`.
         max_recovery_s: The threshold of the check `recovers`.
         max_p99_s: The maximum 99th-percentile latency of each kind of operation.
-        require_ok: The successful operations that a conclusive run needs.
-        require_faults: The effective faults of each kind that a conclusive run needs.
+        require_ok: The number of successful operations that a conclusive run needs.
+        require_faults: The number of effective faults of each kind that a conclusive run needs.
         value_size: The bytes per stored value; 0 for plain numbers, None for mixed sizes.
         keys: The number of keys that are written once and read until the end; None for the
             workload's default.
@@ -202,6 +202,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         self._check()
 
     def _set(self, **fields: Any) -> None:
+        """Set fields of this frozen struct during `__post_init__`."""
         for name, value in fields.items():
             msgspec.structs.force_setattr(self, name, value)
 
@@ -217,9 +218,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             self._set(nodes=None, addresses=text)
 
     def _read_addresses(self, text: str) -> None:
-        """Normalize addresses to `host:port,…`, and take the user name and TLS setting from
-        URLs.
-        """
+        """Normalize addresses to `host:port,…`. Take the user name and TLS setting from URLs."""
         parsed = parse_server_addresses(text, port=default_server_port(self.target))
         if parsed.password is not None:
             raise UsageError(
@@ -308,6 +307,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 raise UsageError(message)
 
     def _check_nodes(self) -> None:
+        """Raise `UsageError` if --nodes contradicts an option that lists the nodes by name."""
         names = node_naming_option(self.place)
         if names is not None and self.nodes not in (None, self.node_count):
             raise UsageError(
@@ -316,6 +316,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             )
 
     def _duration_checks(self) -> list[tuple[bool, str]]:
+        """Return a (passed, error message) pair for each option that is a duration."""
         return [
             (0 < self.time_limit_s <= 1e6, "--time-limit must be between 0 and 1e6 seconds"),
             (
@@ -334,7 +335,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     @property
     def is_recorded(self) -> bool:
-        """Whether other programs send the commands, so that their traffic is the history."""
+        """Whether the history is recorded from the traffic of an application or a driver."""
         return self.workload == APPLICATION or self.driver is not None
 
     @property
@@ -366,7 +367,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         return self.nemesis if self.plan is None else "plan"
 
     def command(self) -> str:
-        """The command line that repeats this test (a password is never part of it)."""
+        """Return the command line that repeats this test. It never includes a password."""
         words = [
             "harness",
             "run",
@@ -382,6 +383,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             # This history was recorded from a background database.
             words = ["harness", "up", "--target", self.target]
         defaults = Spec()
+        # Omit the fields that were generated from the seed, since the seed reproduces them.
         randomized = self.world.drawn if self.world is not None else ()
         if self.addresses is not None:
             words += ["--nodes", str(self.addresses)]
@@ -441,7 +443,7 @@ def default_server_port(target: str) -> int:
 
 
 def system_name(target: str, program: str | None) -> str:
-    """Return the name of the program that a command starts; without one, that of the target."""
+    """Return the file name of the program in --command, or else the name of the target."""
     return PurePath(program.split()[0]).name if program and program.strip() else target
 
 
@@ -451,7 +453,7 @@ def workload_label(workload: str, driver: str | None) -> str:
 
 
 def directory_name(target: str, workload: str, faults: str) -> str:
-    """Return the name of a test, the same for each seed."""
+    """Return the directory name for a test's results. It does not depend on the seed."""
     return f"{target}-{workload}-{faults}".replace(":", ".").replace("/", "_")
 
 
@@ -475,7 +477,10 @@ def parse_counts(option: str, text: str) -> list[int]:
 
 
 def parse_options(texts: tuple[str, ...], flag: str = "--option") -> dict[str, str]:
-    """Return the options in `name=value` texts, given by a flag; raises `UsageError`."""
+    """Parse the `name=value` arguments of a flag into a dict. Raises `UsageError`.
+
+    If a name ends in `-ms` or `-milliseconds`, a value with a unit is converted to milliseconds.
+    """
     options: dict[str, str] = {}
     for text in texts:
         name, equals, value = text.partition("=")

@@ -1,9 +1,13 @@
 """Named streams of random numbers.
 
-Every part of a run draws from its own stream, derived from the run's seed and a name: `world` for
-the parameters of a simulated world, `faults` for the plan, `workers` for the choice of the next
-free worker, `client/3` for the operations of worker 3, and in a simulation `link/n1>n2`, `disk/n1`,
-`process/n1/2`. Removing one fault or one client does not change the draws of the others.
+Every component of a run uses its own stream, derived from the run's seed and a name. Removing one
+fault or one client therefore does not change the random choices of the others. The names are:
+
+- `world`: the simulator's configuration.
+- `faults`: the fault plan.
+- `workers`: the choice of the next free worker.
+- `client/3`: the operations of worker 3.
+- `link/n1>n2`, `disk/n1`, `process/n1/2`: the components of a simulation.
 """
 
 from __future__ import annotations
@@ -12,7 +16,8 @@ import random
 
 
 def stream(seed: int | str, name: str) -> random.Random:
-    """Return the random generator for a seed and a stream name. Its sequence is the same on every
-    machine and Python version.
+    """Return the random generator for a seed and a stream name.
+
+    Its sequence is the same on every machine and Python version.
     """
     return random.Random(f"{seed}/{name}")

@@ -24,6 +24,7 @@ def split_slots(count: int) -> list[tuple[int, int]]:
 def slot_of(key: str) -> int:
     """Return the hash slot of a key, from its hash tag `{...}` if it has one."""
     tag, closed, _ = key.partition("{")[2].partition("}")
+    # `crc_hqx` with an initial value of 0 is CRC16-XMODEM, the checksum of Redis Cluster.
     return crc_hqx((tag if tag and closed else key).encode("latin-1"), 0) % SLOTS
 
 
@@ -74,16 +75,16 @@ class Topology:
         return found[0] if found else None
 
     def of_node(self, node: str) -> Shard | None:
-        """Return the shard of a node."""
+        """Return the shard that contains a node, or None."""
         return next((shard for shard in self.shards if node in shard.nodes), None)
 
     def shard_named(self, name: str) -> Shard | None:
-        """Return the shard with a name."""
+        """Return the shard with the given name, or None."""
         return next((shard for shard in self.shards if shard.name == name), None)
 
     @property
     def primaries(self) -> list[str]:
-        """The primaries that are known."""
+        """The primary of each shard whose primary is known."""
         return [shard.primary for shard in self.shards if shard.primary is not None]
 
     def is_primary(self, node: str) -> bool:

@@ -22,8 +22,7 @@ _CODES_BY_SEVERITY = (PASSED, UNDECIDED, FAILED, *WITHOUT_VERDICT)
 
 
 def worst(verdicts: Iterable[Valid]) -> Valid:
-    """Return the worst of the verdicts; unknown if there are none, since then nothing was
-    checked."""
+    """Return the worst verdict, or unknown if there are none, since then nothing was checked."""
     codes = [CODES[valid] for valid in verdicts]
     code = worst_code(codes) if codes else UNDECIDED
     return next(valid for valid in CODES if CODES[valid] == code)

@@ -1,5 +1,5 @@
-"""Commands that execute many runs.
+"""Campaigns: the commands that execute many runs.
 
-`repeat`, `matrix`, `hunt` and `selftest` are sources of jobs. `engine` executes the jobs, in this
-process or on `workers`, and `journal` stores the progress for `--resume`.
+The modules `repeat`, `matrix`, `hunt` and `selftest` generate jobs. `engine` executes the jobs, in
+this process or in the worker processes of `workers`. `journal` stores the progress for `--resume`.
 """

@@ -29,10 +29,10 @@ class Job(Generic[Key]):
 
 @dataclass(frozen=True)
 class Executor:
-    """Where jobs run: `IN_PROCESS`, or on `harness.campaigns.workers`.
+    """Runs the jobs of a campaign, in this process or on `harness.campaigns.workers`.
 
     Attributes:
-        submit: Starts a call.
+        submit: Starts a call and returns its future.
         capacity: Returns how many jobs can run in parallel. Remote workers may join and leave.
         is_remote: Whether jobs may run on a machine that does not have the campaign's folder.
     """

@@ -22,6 +22,8 @@ from harness.results import write_json, write_whole
 
 
 class Versioned(Protocol):
+    """A stored state with a format version number."""
+
     format: int
 
 
@@ -64,7 +66,7 @@ class StateFile(Generic[S]):
         return latest.parent
 
     def read(self, folder: Path) -> S:
-        """Raises `UsageError`."""
+        """Read the state from a campaign's folder. Raises `UsageError`."""
         try:
             text = to_utf8((folder / self.name).read_bytes())
             state = msgspec.json.decode(text, type=self.content)
@@ -92,8 +94,11 @@ def append_entry(log: Path, entry: msgspec.Struct) -> None:
 
 
 def read_entries(log: Path, entry_type: type[T]) -> list[T]:
-    """Return the entries of a log. Torn and malformed lines are removed from the file, so that the
-    next entry starts on its own line."""
+    """Return the entries of a journal's log.
+
+    Torn and malformed lines are removed from the file, so that the next entry starts on its own
+    line.
+    """
     if not log.exists():
         return []
     original = log.read_bytes()

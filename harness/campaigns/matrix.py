@@ -37,7 +37,7 @@ Names = Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
 
 
 class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The values to combine.
+    """The targets, workloads, faults and seeds whose combinations `harness matrix` runs.
 
     Attributes:
         workloads: An empty name stands for the default workload.
@@ -172,13 +172,18 @@ def read_state(folder: Path) -> MatrixState:
 def run_matrix(
     state: MatrixState, folder: Path, executor: Executor, on_start: Callable[[int], None]
 ) -> Iterator[tuple[int, CellResult]]:
-    """Run the cells that have no verdict yet. Yield the index and the result of each cell after it
-    has been stored. `on_start` receives the index of a cell when its run starts."""
+    """Run the cells that have no verdict yet, and yield the index and the result of each.
+
+    A result is stored before it is yielded. `on_start` receives the index of a cell when its run
+    starts.
+    """
     cells, completed = state.cells, state.completed(folder)
     STATE.write(folder, state)
     errors: list[Entry] = []
-    (folder / FAILED).unlink(missing_ok=True)  # those cells are about to be repeated
-    # With a fixed capacity, a lost scheduler fails each cell, and the overview is still written.
+    # the cells that failed before are about to be repeated
+    (folder / FAILED).unlink(missing_ok=True)
+    # Read the capacity only once. If the remote scheduler is lost later, each remaining cell then
+    # fails with an error, and the matrix's overview is still written.
     capacity = executor.capacity()
     executor = replace(executor, capacity=lambda: capacity)
     if executor.is_remote:
@@ -197,6 +202,7 @@ def run_matrix(
 
 
 def _run_cell(cell: Cell, folder: Path) -> CellResult:
+    """Run `harness run` for a cell in a subprocess, and return how the run ended."""
     # The matrix writes the summary of a GitHub job itself.
     code, stdout, stderr = run_process(cell.argv(folder), {**os.environ, "GITHUB_STEP_SUMMARY": ""})
     try:

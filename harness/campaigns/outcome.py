@@ -20,12 +20,16 @@ from harness.spec import Spec
 from harness.verdicts import UNKNOWN, Valid
 from harness.violations import ViolationType, type_of
 
-PASSWORD = "HARNESS_PASSWORD"  # passes the password to workers, since a `Spec` never has it
+# Workers receive the password in this environment variable, since a `Spec` never contains it.
+PASSWORD = "HARNESS_PASSWORD"
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True):
-    """What the failures of one group have in common; see `ViolationRecord`. Hunts of release 0.3
-    recorded no `id`, so their groups are identified by `kind`."""
+    """The properties of a violation by which a hunt groups equivalent failures.
+
+    See `ViolationRecord` for the fields. Hunts of release 0.3 recorded no `id`, so their groups are
+    identified by `kind`.
+    """
 
     claim: str
     id: str = ""
@@ -33,7 +37,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True):
     cause: str = ""
 
     def includes(self, other: Signature) -> bool:
-        """Return whether a failure belongs to the group that this signature started."""
+        """Return whether a failure with the signature `other` belongs to this signature's group."""
         if not self.id and (self.claim, self.kind) == (other.claim, other.kind):
             return True
         return (self.claim, self.type.id, self.cause) == (other.claim, other.type.id, other.cause)

@@ -2,7 +2,7 @@
 
 Histories are compared line by line, and traces by their hashes. If the hashes differ and the
 original has no trace file, a second replay runs in another Python process and the two replays are
-compared: any nondeterminism makes them differ, too.
+compared. Nondeterminism in the simulation should make the two replays differ as well.
 """
 
 from __future__ import annotations
@@ -46,8 +46,12 @@ class Difference:
 
 @dataclass(frozen=True, kw_only=True)
 class Replay:
-    """The result of a replay. `first` and `second` are the hashes of the original and the
-    replay."""
+    """The result of comparing a simulated run with its replay.
+
+    Attributes:
+        first: The hashes of the original run.
+        second: The hashes of the replay.
+    """
 
     first: Hashes
     second: Hashes
@@ -108,6 +112,7 @@ def _repeat(record: RunRecord, into: Run) -> None:
 
 
 def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> Difference | None:
+    """Compare the replay's trace with the original's, or else with that of a second replay."""
     if run.trace.exists():
         return first_difference("trace", run.trace, replayed.trace)
     third = Run(folder / "third")
@@ -135,8 +140,10 @@ def _lines(path: Path) -> Iterator[str]:
 
 
 def _changed_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
-    """Yield the software versions that have changed. A seed reproduces a run only with the same
-    code."""
+    """Yield a note for each software version that differs between the original and the replay.
+
+    A seed reproduces a run only with the same code.
+    """
     new = replayed.read_record().versions
     for name, version in record.versions.items():
         if new.get(name) != version:

@@ -1,4 +1,4 @@
-"""`harness selftest`: measures the harness by fuzzing for the deliberate bugs of a target.
+"""`harness selftest`: tests the harness by fuzzing for the deliberate bugs of a target.
 
 Each job searches for one bug. It generates the same runs as `harness hunt` does, so no run is
 tailored to the bug.
@@ -31,7 +31,11 @@ NO_BUG = "none"  # the unmodified target
 
 
 class BugSearch(msgspec.Struct, frozen=True):
-    """The search for one bug. `budget_s` is CPU time."""
+    """The parameters of the search for one deliberate bug.
+
+    Attributes:
+        budget_s: The CPU time after which the search gives up.
+    """
 
     target: str
     bug: str
@@ -40,18 +44,18 @@ class BugSearch(msgspec.Struct, frozen=True):
 
 
 class SearchResult(msgspec.Struct, kw_only=True):
-    """A line of `selftest.jsonl`.
+    """The result of the search for one deliberate bug; a line of `selftest.jsonl`.
 
     Attributes:
         claims: The checks that failed in the last run.
-        command: Repeats the last run, if it failed.
+        command: The command line that repeats the last run, if it failed.
         runs: The number of runs.
         unknown: The number of runs with an unknown verdict.
         error: The most recent error that ended a run.
         hits: How often the bug was triggered, in all runs.
         cpu_s: The CPU time of the search.
-        accused: The last run failed for another reason: the bug was not triggered, or the run also
-            fails without it. This ends the search, too.
+        accused: Whether the last run failed for another reason: the bug was not triggered, or the
+            run also fails without it. Such a failure ends the search, too.
     """
 
     bug: str
@@ -83,10 +87,10 @@ def select_bugs(target: str, names: Sequence[str] = ()) -> list[str]:
 
 
 class Selftest:
-    """A self-test in its folder.
+    """A resumable campaign that searches for deliberate bugs and stores the results in a folder.
 
     Attributes:
-        results: The results so far, by bug. With `resume`, they include those in the journal.
+        results: The results so far, by bug. With `resume`, they include the journal's results.
     """
 
     def __init__(self, folder: Path, *, resume: bool) -> None:
@@ -107,8 +111,10 @@ class Selftest:
 
 
 def find_bug(search: BugSearch, folder: Path) -> SearchResult:
-    """Fuzz until a run fails or the budget is spent, and keep the failing run in `folder`. With
-    `NO_BUG`, a failure is a false positive or an unknown bug."""
+    """Fuzz until a run fails or the budget is spent, and keep the failing run in `folder`.
+
+    With `NO_BUG`, a failure is a false positive or an unknown bug.
+    """
     result = SearchResult(bug=search.bug, found=False)
     started = time.process_time()
     bug = None if search.bug == NO_BUG else search.bug
