@@ -29,8 +29,8 @@ MIN_EVENT_GAP_PX: Final = 16
 # Maximum label widths, tried in order until the drawing fits.
 LABEL_WIDTHS_PX: Final = (400, 260, 190, 130)
 WIDEST, NARROWEST = 1000, 330  # px available to a drawing on wide and on narrow pages
-MIN_WIDTH_PX: Final = 560  # of a horizontal drawing
-COLUMN_WIDTH_PX: Final = 14  # in the vertical drawing
+MIN_WIDTH_PX: Final = 560  # minimum width of a horizontal drawing
+COLUMN_WIDTH_PX: Final = 14  # width of one column of bars in the vertical drawing
 
 
 class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,6 +49,7 @@ class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
     link: str = ""
 
     def moment(self, time: int, position: int) -> str:
+        """Format a point on the time axis: its timestamp, or its history index if untimed."""
         return f"{time / 1e9:.{self.digits}f} s" if self.timed else f"event {position}"
 
 
@@ -63,6 +64,7 @@ def responsive(wide: Drawing | None, narrow: Markup) -> Markup:
     """Wrap two layouts of a drawing. The page shows the wide one if there is enough space."""
     if wide is None:
         return Markup('<div class="picture">{}</div>').format(narrow)
+    # The CSS class names the required width in hundreds of px, rounded up.
     least = -(-wide.needed // 100)
     return Markup('<div class="picture from-{}">{}{}</div>').format(least, wide.svg, narrow)
 
@@ -70,6 +72,7 @@ def responsive(wide: Drawing | None, narrow: Markup) -> Markup:
 def style_of(
     operations: Sequence[Operation], marks: Sequence[Mark] = (), *, timed: bool, link: str = ""
 ) -> DrawingStyle:
+    """Return the style for drawing these operations and marks."""
     times = [t for o in operations for t in (o.call, o.ret) if t is not None]
     return DrawingStyle(
         timed=timed,
@@ -80,7 +83,12 @@ def style_of(
 
 
 class Drawing(NamedTuple):
-    """An SVG drawing. `needed` is the minimum width of its container, in px."""
+    """An SVG drawing and its size.
+
+    Attributes:
+        needed: The minimum width of its container, in px.
+        high: Its height in px.
+    """
 
     needed: int
     high: int
@@ -88,7 +96,13 @@ class Drawing(NamedTuple):
 
 
 class _Moment(msgspec.Struct, frozen=True, order=True):
-    """A point on the time axis: a history index, with `after` > 0 for a mark that follows it."""
+    """A point on the time axis of a drawing: an invocation, a completion or a mark.
+
+    Attributes:
+        position: The history index of the event, or of the last event before a mark.
+        after: 0 for an event. Positive for a mark, so that the mark sorts after that event.
+        time: The timestamp in nanoseconds.
+    """
 
     position: int
     after: int
@@ -146,9 +160,10 @@ def _begin(o: Operation) -> _Moment:
 
 
 def _bars(lane: Sequence[Operation]) -> Iterator[tuple[Operation, _Moment, int]]:
-    """Yield each operation of a client, the moment at which its bar ends, and the gap before it.
+    """Yield each operation of a client, the moment at which its bar ends, and a margin in px.
 
-    The bar of an operation that never completed extends to the client's next operation.
+    The bar of an operation that never completed extends to the client's next operation, minus the
+    margin.
     """
     for o, after in zip(lane, [*map(_begin, lane[1:]), END], strict=True):
         if o.end is None:
@@ -200,7 +215,13 @@ def _x_positions(
 
 
 class _HorizontalLayout:
-    """Renders the horizontal drawing. `x` has each moment's position at a width of `needed` px."""
+    """Renders the drawing in which time runs from left to right.
+
+    Args:
+        lanes: The operations of each client.
+        x: The position of each moment in px, if the drawing is `needed` px wide.
+        left: The width of the client names, in px.
+    """
 
     def __init__(
         self,
@@ -296,7 +317,7 @@ def _client(process: str) -> str:
 
 
 def _label_lines(o: Operation) -> list[tuple[str, str]]:
-    """Return each line of a bar, with its class as an attribute."""
+    """Return each text line of an operation's bar, and the SVG attribute that styles it."""
     lines = [(line, "") for line in o.label_lines]
     lines += [(note, ' class="note"') for note in o.notes]
     return [(escape_unprintable(line), attributes) for line, attributes in lines]
@@ -375,7 +396,7 @@ def draw_vertical(
 
 
 def _columns(operations: Sequence[Operation]) -> tuple[dict[int, int], int]:
-    """Return the column of each operation, and how many there are."""
+    """Return the column of each operation (by history index), and the number of columns."""
     free: list[float] = []  # the history index until which each column is occupied
     column = {}
     for o in sorted(operations, key=lambda o: o.index):

@@ -42,7 +42,8 @@ def width(text: str) -> float:
 def shortened(text: str, max_px: float) -> str:
     """Shorten a text to `max_px` by eliding its middle.
 
-    The ends are the most informative parts: the action, and the last of the values.
+    The ends of a label are the most informative: it starts with the action and ends with the last
+    value.
     """
     if width(text) <= max_px:
         return text

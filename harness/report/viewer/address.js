@@ -1,7 +1,7 @@
 // Keeps the state of the page in the URL fragment, so that a view can be reloaded and shared.
 //
-// The fragment has the form `#faults&from=1.5&to=2&key=8`: optionally the id of an element, then the
-// parameters of all parts. A part ignores values that it cannot use.
+// The fragment has the form `#faults&from=1.5&to=2&key=8`: optionally the id of an element, then
+// the parameters of all views on the page. A view ignores values that it cannot use.
 
 let viewState = new URLSearchParams();
 /** @type {((state: URLSearchParams) => void)[]} */
@@ -17,6 +17,7 @@ function parsedFragment() {
   return { anchor, state };
 }
 
+/** Loads the view state from the URL fragment, and updates the views when the fragment changes. */
 function watchFragment() {
   viewState = parsedFragment().state;
   window.addEventListener("hashchange", () => {
@@ -31,7 +32,10 @@ function watchFragment() {
   });
 }
 
-/** @param {string} [anchor] the id of an element */
+/**
+ * Writes the view state to the URL fragment, without adding an entry to the browser's history.
+ * @param {string} [anchor] the id of an element
+ */
 function writeFragment(anchor = "") {
   const fragment = [encodeURIComponent(anchor), String(viewState)].filter(Boolean).join("&");
   history.replaceState(null, "", `#${fragment}`);
@@ -46,14 +50,14 @@ function remember(values) {
     ([name, value]) => value !== (viewState.get(name) ?? ""),
   );
   for (const [name, value] of changed) {
-    viewState.delete(name); // the latest change comes last, see `revealShared`
+    viewState.delete(name);  // re-append it: `revealShared` expects the latest change last
     if (value) viewState.append(name, value);
   }
   if (changed.length) writeFragment();
 }
 
 /**
- * Calls `read` with the parameters now, and again whenever the user navigates to other ones.
+ * Calls `read` with the fragment's parameters now, and again whenever navigation changes them.
  * @param {(state: URLSearchParams) => void} read
  */
 function followFragment(read) {
@@ -62,10 +66,10 @@ function followFragment(read) {
 }
 
 /**
- * Scrolls to what a shared link is about, once a part has been drawn: to the element that the link
- * names, or else to this part if the latest change was made there.
- * @param {HTMLElement} place
- * @param {string[]} names the parameters of the part
+ * Scrolls to the subject of a shared link, once a view has been drawn. That is the element that the
+ * link names, or else this view if one of its parameters was changed last.
+ * @param {HTMLElement} place the view's element
+ * @param {string[]} names the view's parameters
  */
 function revealShared(place, names) {
   const { anchor, state } = parsedFragment();
@@ -74,7 +78,7 @@ function revealShared(place, names) {
 }
 
 /**
- * Sets a control to the value of a parameter. A value that a list does not offer selects nothing.
+ * Sets a form control to a parameter's value. An unknown value clears a drop-down list.
  * @param {HTMLInputElement | HTMLSelectElement} field
  * @param {string | null} value
  */

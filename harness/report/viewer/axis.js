@@ -12,7 +12,8 @@ const TICKS_PX = 20; // space for the time labels
 const SERIES = [...OUTCOME_NAMES, "median", "99th percentile"];
 const HELP =
   "Drag or Ctrl+scroll to zoom. Keys: + − zoom, ← → pan, Home resets, ↑ ↓ select an operation.";
-const SETTLE_MS = 150; // until a zoom is stored in the URL: browsers limit the rate of such changes
+// Delay before a zoom is stored in the URL, because browsers rate-limit changes to the URL.
+const SETTLE_MS = 150;
 
 /** @typedef {{kind: keyof typeof ROW_HEIGHT_PX, name: string, top: number, lane?: data.Lane}} AxisRow */
 
@@ -35,6 +36,7 @@ views.set("axis", async (place, shown) => {
   await draw();
 });
 
+/** The interactive timeline: draws the visible time range, and handles zooming and selection. */
 class TimeAxis {
   /**
    * @param {data.Axis} axis
@@ -50,7 +52,7 @@ class TimeAxis {
     this.rows = this.rowsOf();
     /** @type {Set<string>} */
     this.off = new Set();
-    this.row = -1; // the selected operation
+    this.row = -1;  // the row of the selected operation, or -1
     this.at = Number.NaN; // the selected time
     this.emitting = false;
     this.frame = 0;
@@ -73,13 +75,13 @@ class TimeAxis {
     this.legend = SERIES.map((name) => this.switchOf(name));
     const bar = element("div", { class: "axis-bar" }, this.zooms(), this.range, ...this.legend);
     this.view = element("div", { class: "axis-view" }, bar, this.whole, this.said, this.plot);
-    this.storing = 0; // the timer of `store`
+    this.storing = 0;  // the timer that calls `store` after a zoom
     this.listen();
     followFragment((state) => this.restore(state));
   }
 
   /**
-   * Shows the time range and the series that the URL names. Times are in seconds there.
+   * Restores the time range and the hidden series from the URL, where times are in seconds.
    * @param {URLSearchParams} state
    */
   restore(state) {
@@ -94,6 +96,7 @@ class TimeAxis {
     clearTimeout(this.storing);
   }
 
+  /** Stores the time range and the hidden series in the URL. */
   store() {
     /** @param {number} time */
     const seconds = (time) => (this.to - this.from < this.end ? `${Math.round(time) / 1e6}` : "");
@@ -118,7 +121,7 @@ class TimeAxis {
 
   /**
    * Returns the rows of the lost writes and their acknowledgement times, in time order.
-   * @param {number[]} differences
+   * @param {number[]} differences the history indices of the lost writes, delta-encoded
    */
   lostWrites(differences) {
     const { all } = this.points;
@@ -131,7 +134,10 @@ class TimeAxis {
     return { rows: found, times: Float64Array.from(found, (row) => all.end[row]) };
   }
 
-  /** @returns {AxisRow[]} */
+  /**
+   * Lays out the two charts and the lanes from top to bottom.
+   * @returns {AxisRow[]}
+   */
   rowsOf() {
     /** @type {Omit<AxisRow, "top">[]} */
     const rows = [
@@ -148,6 +154,7 @@ class TimeAxis {
     });
   }
 
+  /** Returns the group of zoom buttons. */
   zooms() {
     /** @type {[string, string, () => void][]} */
     const steps = [
@@ -192,6 +199,7 @@ class TimeAxis {
   // --- the visible range
 
   /**
+   * Sets the visible time range, clamped to the run, and notifies the other views.
    * @param {number} from
    * @param {number} to
    */
@@ -206,8 +214,9 @@ class TimeAxis {
   }
 
   /**
+   * Multiplies the length of the visible range by `factor`.
    * @param {number} factor
-   * @param {number} [around] the time that stays where it is
+   * @param {number} [around] the time that keeps its position on the screen
    */
   zoom(factor, around) {
     const still = around ?? this.marked();
@@ -224,6 +233,7 @@ class TimeAxis {
     this.show(time - half, time + half);
   }
 
+  /** Schedules a redraw, at most one per animation frame. */
   refresh() {
     this.frame ||= requestAnimationFrame(() => this.draw());
   }
@@ -238,20 +248,20 @@ class TimeAxis {
     return { from: this.from, to: this.to, left, right: width - MARGIN_PX };
   }
 
-  /** Draws the visible range. The old drawing stays until counting, which yields, is done. */
+  /** Draws the visible range. The old drawing stays until the new histograms are computed. */
   async draw() {
     this.frame = 0;
     this.outdated = this.drawing;
     if (this.drawing) return;
     const slices = new TimeSlicer();
-    if (!this.plot.clientWidth) return; // collapsed; expanding it triggers a resize
+    if (!this.plot.clientWidth) return;  // the section is collapsed; expanding it triggers a redraw
     this.drawing = true;
     try {
       const [scale, first] = [this.scale(), !this.found];
       await this.countWhole(scale, slices);
       const found = await this.count(scale, slices);
       this.drawPoints(found, scale.left, this.rows[0].top);
-      // The first draw is slow, as no code is compiled yet.
+      // Yield during the first draw, which is slow because the JIT has not compiled the code yet.
       if (first && this.points.all.count > BATCH_SIZE) await yieldToBrowser();
       this.drawRows(scale, found);
       this.drawWhole(scale);
@@ -262,6 +272,7 @@ class TimeAxis {
   }
 
   /**
+   * Computes the histograms of the visible range, at the resolution of the screen.
    * @param {Scale} scale
    * @param {TimeSlicer} slices
    */
@@ -275,6 +286,7 @@ class TimeAxis {
   }
 
   /**
+   * Draws the SVG layer: axes, percentile lines, throughput, lanes and the selection.
    * @param {Scale} scale
    * @param {Histograms & Viewport & {ratio: number}} found
    */
@@ -326,6 +338,7 @@ class TimeAxis {
   }
 
   /**
+   * Paints the latency scatter plot on the canvas.
    * @param {Histograms & Viewport & {ratio: number}} found
    * @param {number} left
    * @param {number} top
@@ -343,7 +356,10 @@ class TimeAxis {
     if (context) paint(context, found, found, colours, ratio);
   }
 
-  /** @param {Scale} scale */
+  /**
+   * Returns the titles of the charts and the names of the lanes, as SVG text.
+   * @param {Scale} scale
+   */
   names({ left }) {
     return this.rows.map(({ kind, name, top }) => {
       const above = kind !== "lane";
@@ -356,6 +372,7 @@ class TimeAxis {
   }
 
   /**
+   * Returns the line at the selected time and the circle around the selected operation.
    * @param {Scale} scale
    * @param {number} bottom
    */
@@ -369,14 +386,17 @@ class TimeAxis {
       : [line];
   }
 
-  /** @param {number} row */
+  /**
+   * Returns the y coordinate of an operation's point in the latency plot.
+   * @param {number} row
+   */
   heightOf(row) {
     const { levels, low, high } = this.points;
     return this.rows[0].top + ((high - levels[row]) / (high - low)) * ROW_HEIGHT_PX.points;
   }
 
   /**
-   * Builds the overview strip of the whole run, unless it exists at this width.
+   * Builds the overview strip of the whole run, unless it was already built at this width.
    * @param {Scale} shown
    * @param {TimeSlicer} slices
    */
@@ -446,7 +466,10 @@ class TimeAxis {
     });
   }
 
-  /** @param {number} x */
+  /**
+   * Centres the view on the time at position `x` of the overview strip.
+   * @param {number} x
+   */
   centreWhole(x) {
     const { left, right } = this.scale();
     this.centre(((x - left) / (right - left)) * this.end);
@@ -473,7 +496,10 @@ class TimeAxis {
     this.centre(at);
   }
 
-  /** @param {WheelEvent} event */
+  /**
+   * Handles the mouse wheel: Ctrl+scroll zooms, and horizontal scrolling pans.
+   * @param {WheelEvent} event
+   */
   turn(event) {
     const aside = Math.abs(event.deltaX) > Math.abs(event.deltaY);
     if (!event.ctrlKey && !aside) return;
@@ -525,7 +551,10 @@ class TimeAxis {
     this.show(this.at - span / 2, this.at + span / 2);
   }
 
-  /** @param {PointerEvent} down */
+  /**
+   * Tracks a pointer press: a drag zooms to the dragged range, and a click selects.
+   * @param {PointerEvent} down
+   */
   drag(down) {
     if (down.button) return;
     const begin = down.offsetX;
@@ -572,6 +601,7 @@ class TimeAxis {
   // --- hit testing
 
   /**
+   * Returns the status text, the operation's row (or -1) and the time at a point of the plot.
    * @param {number} x
    * @param {number} y
    * @returns {{text: string, row: number, time: number}}
@@ -598,7 +628,10 @@ class TimeAxis {
     };
   }
 
-  /** @param {number} time */
+  /**
+   * Returns the status text for a time at which no operation is selected.
+   * @param {number} time
+   */
   stood(time) {
     return describeTime(this.lanes, time, (this.to - this.from) / 1000);
   }

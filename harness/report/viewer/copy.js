@@ -18,7 +18,7 @@ function addCopyButtons(within) {
 }
 
 /**
- * Copies the text of an element, and returns whether that worked. If not, the text stays selected.
+ * Copies an element's text to the clipboard. Returns false on failure, leaving the text selected.
  * @param {Element} text
  */
 async function copyText(text) {
