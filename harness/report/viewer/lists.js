@@ -18,7 +18,7 @@ views.set("list", (place, shown) => {
   unfoldLinked();
 });
 
-/** Opens the entry that the fragment names. */
+/** Expands and scrolls to the table entry that the URL fragment names. */
 function unfoldLinked() {
   const { anchor } = parsedFragment();
   const fold = anchor?.querySelector("details");
@@ -28,7 +28,8 @@ function unfoldLinked() {
 }
 
 /**
- * @param {EventTarget | null} fold that was opened or closed
+ * Builds an entry's details from their `noscript` text, when the entry is first expanded.
+ * @param {EventTarget | null} fold the `details` element that was toggled
  * @param {Shown} shown
  */
 function unpack(fold, shown) {
@@ -41,6 +42,7 @@ function unpack(fold, shown) {
   startViews(part, shown);
 }
 
+/** Adds sorting, searching and filtering to a table. */
 class List {
   /**
    * @param {HTMLTableElement} table
@@ -73,6 +75,7 @@ class List {
     });
   }
 
+  /** Returns the bar with the search field, the column filters and the number of matches. */
   controls() {
     const search = element("input", {
       type: "search",
@@ -150,13 +153,17 @@ class List {
     for (const { entry } of keyed) entry.place.parentElement?.append(entry.place);
   }
 
-  /** @param {URLSearchParams} address */
+  /**
+   * Applies the search, the filters and the sort order from the URL.
+   * @param {URLSearchParams} address
+   */
   read(address) {
     for (const [name, field] of this.chosen) setField(field, address.get(name));
     this.sort(address.get("sort") ?? "");
     this.filter();
   }
 
+  /** Stores the search, the filters and the sort order in the URL. */
   write() {
     const chosen = [...this.chosen].map(([name, field]) => [name, field.value]);
     remember({ ...Object.fromEntries(chosen), sort: this.sorted });

@@ -1,4 +1,4 @@
-// Polls the server to update the page of a run in progress, and the list of runs.
+// Polls `harness serve` to update the page of a run in progress, and the list of runs.
 
 /**
  * An update from the server; see `LiveUpdate` in harness/serve/live.py.
@@ -11,8 +11,9 @@
  * @property {string} happened
  */
 
+// polling interval
 const FOLLOW_MS = 1000;
-const MAX_REPLY_GAP_US = 500_000; // as MAX_REPLY_GAP_NS in harness/report/axis.py
+const MAX_REPLY_GAP_US = 500_000;  // must match MAX_REPLY_GAP_NS in harness/report/axis.py
 
 /** @param {number} ms */
 function pause(ms) {
@@ -25,6 +26,7 @@ views.set("live", async (place, shown) => {
     await pause(FOLLOW_MS);
     if (document.hidden) continue;
     const all = await shown.operations();
+    // Fetch again from the first operation in flight, because it may have completed since.
     const kept = firstOpen(all);
     const since = kept < all.count ? all.index[kept] : (all.index[kept - 1] ?? -1) + 1;
     /** @type {LiveUpdate} */
@@ -50,7 +52,7 @@ views.set("live", async (place, shown) => {
 });
 
 /**
- * Merges the known primary periods into the lanes of an update, which covers only new operations.
+ * Adds the earlier primary periods to the lanes of an update, which covers only new operations.
  * @param {data.Lane[]} before
  * @param {data.Lane[]} news
  */
@@ -85,7 +87,7 @@ function firstOpen(all) {
 }
 
 /**
- * Returns the first `kept` rows, and then those of `more`.
+ * Returns the first `kept` operations of `all`, followed by the operations of `more`.
  * @param {Operations} all
  * @param {number} kept
  * @param {Operations} more
@@ -166,7 +168,10 @@ views.set("runs", async (place) => {
   }
 });
 
-/** @param {HTMLElement} body */
+/**
+ * Copies the checkbox and expansion state from the displayed entry to its replacement.
+ * @param {HTMLElement} body the replacement
+ */
 function keepChoices(body) {
   const old = document.getElementById(body.id);
   if (!old) return;

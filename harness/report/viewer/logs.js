@@ -21,9 +21,9 @@ async function unpackedLogs(logs) {
 }
 
 /**
- * Returns what was logged around a moment, with links to the lines.
+ * Returns a table of the log lines around a point in time, with links to the log files.
  * @param {data.Logs} logs
- * @param {number} from µs since the clients began
+ * @param {number} from the time, in µs since the clients started
  */
 async function logsAround(logs, from) {
   logLines ??= unpackedLogs(logs);

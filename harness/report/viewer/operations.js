@@ -1,6 +1,6 @@
-// The operations of a page, unpacked from the columns that harness/report/operation_columns.py packs.
+// Unpacks and describes the operations that harness/report/operation_columns.py packs into columns.
 
-const BASE64_CHUNK = 1 << 20; // characters decoded at once; more would block the page
+const BASE64_CHUNK = 1 << 20;  // characters decoded at once; a larger chunk would block the page
 const SLICE_MS = 15; // long tasks yield to the browser after this time
 const decoder = new TextDecoder();
 const OUTCOME_NAMES = ["succeeded", "failed", "unknown"];
@@ -37,7 +37,7 @@ class LongText {
   }
 
   /**
-   * Returns a part; `from` and `to` count bytes.
+   * Decodes the text between the byte offsets `from` and `to`.
    * @param {number} from
    * @param {number} to
    */
@@ -69,6 +69,7 @@ class TimeSlicer {
 }
 
 /**
+ * Decodes base64 and inflates the result.
  * @param {string} packed
  * @returns {Promise<Uint8Array<ArrayBuffer>>}
  */
@@ -87,6 +88,7 @@ async function unpacked(packed) {
 }
 
 /**
+ * Views a column's bytes as `count` numbers. The element type follows from the column's size.
  * @param {Uint8Array<ArrayBuffer>} bytes
  * @param {number} count
  * @returns {Numbers}
@@ -99,6 +101,7 @@ function numbers(bytes, count) {
 }
 
 /**
+ * Decompresses all columns, and undoes the delta encoding of times and history indices.
  * @param {data.Operations} packed
  * @returns {Promise<Operations>}
  */
@@ -165,7 +168,8 @@ function lowerBound(sorted, least) {
 
 // Invisible and bidirectional control characters, as in harness/printing.py.
 const INVISIBLE = /[\p{Cc}\p{Cs}\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufffe\uffff]/gu;
-// Numbers that JavaScript would round or reformat. NUMBERS also matches strings, to skip them.
+// EXACT detects numbers that JavaScript would round or reformat, which are then parsed as strings.
+// NUMBERS matches every number, and also matches strings so that digits inside them are skipped.
 const EXACT = /\d{16}|\.0\b|\d[eE]/;
 const NUMBERS = /("(?:[^"\\]|\\.)*")|-?\d[\d.eE+-]*/g;
 const MAX_ITEMS = 4; // list items or transaction steps that are shown
@@ -185,8 +189,8 @@ function asShown(text) {
 }
 
 /**
- * Returns an operation's value: `text` as in the history, `words` as in the drawings, and `cut`,
- * its full size in bytes if it was truncated.
+ * Returns an operation's value in three forms: `text` is its JSON, `words` is its label as in the
+ * drawings, and `cut` is its full size in bytes if it was truncated, otherwise 0.
  * @param {Operations} all
  * @param {number} row
  * @returns {{text: string, words: string, cut: number}}
@@ -208,7 +212,7 @@ function describeValue(all, row) {
 }
 
 /**
- * Returns what an operation did, as `lines_of` of harness/report/drawings/bars.py does.
+ * Returns an operation's label. Mirrors `operation_label_lines` in harness/report/drawings/bars.py.
  * @param {string} f
  * @param {any} value
  * @param {boolean} answered
@@ -249,8 +253,9 @@ function operationLabel(f, value, answered) {
 }
 
 /**
- * @param {any[]} asked WATCH, its key, a command, and one in a transaction
- * @param {any} replies to both commands, if they arrived
+ * Returns the label of a WATCH transaction.
+ * @param {any[]} asked "WATCH", the key, the command before MULTI, and the queued command
+ * @param {any} replies the replies to both commands, if they arrived
  */
 function watchedLabel([, key, first, inside], replies) {
   const [before, after] = replies
@@ -286,7 +291,7 @@ function isCommand(value) {
 }
 
 /**
- * Returns a command as `command_text` of harness/checkers/linearizability/operation_text.py does.
+ * Formats a command. Mirrors `command_text` in harness/checkers/linearizability/operation_text.py.
  * @param {any[]} words
  * @returns {string}
  */
@@ -300,6 +305,7 @@ function typed(words) {
 }
 
 /**
+ * Formats a value for a label. A long list is summarized by its length and its last item.
  * @param {any} value
  * @returns {string}
  */

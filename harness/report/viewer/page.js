@@ -85,6 +85,7 @@ function startViews(within, shown) {
   scrollByKeyboard(within);
 }
 
+/** The entry point: parses the embedded document, adds the theme button and starts the views. */
 async function start() {
   const place = document.querySelector("template")?.content;
   const parts = /** @type {Text[]} */ ([...(place?.childNodes ?? [])]);

@@ -1,15 +1,15 @@
 // Bins and paints the latency scatter plot, fast enough for a million operations.
 
 const MIN_SAMPLES = 5; // successful operations needed for a median
-const SPARSE = 3000; // with fewer visible points, each is drawn larger
-const MAX_MERGED_BINS = 12; // bins that may be merged to compute a quantile
-const BATCH_SIZE = 50_000; // operations counted between chances to yield
+const SPARSE = 3000;  // if fewer points are visible, they are drawn larger
+const MAX_MERGED_BINS = 12;  // limits the bins that are merged to get enough samples for a quantile
+const BATCH_SIZE = 50_000;  // operations that are processed before the browser may get a turn
 const MARKER_PX = 3; // radius of the marker for a failed or unknown operation
 
 /**
- * The data that does not depend on the zoom. `levels` is log10 of each latency in µs, between `low`
- * and `high`. `latest` is the running maximum of the end times, which allows a binary search for
- * the visible operations.
+ * The scatter plot's data that does not depend on the zoom. `levels` is log10 of each latency in
+ * µs, between `low` and `high`. `latest` is the running maximum of the end times, which allows a
+ * binary search for the visible operations.
  * @typedef {object} Points
  * @property {Operations} all
  * @property {Float32Array} levels
@@ -28,9 +28,9 @@ const MARKER_PX = 3; // radius of the marker for a failed or unknown operation
  * @property {number} bin
  */
 /**
- * Histograms of the visible range. `bins` counts completions by outcome, from `begin` on. `levels`
- * counts successes by bin and pixel row. Per pixel, `points` counts successes and `marks` has any
- * other outcome.
+ * Histograms of the visible range. `bins` counts completions by outcome and time bin, from the time
+ * `begin` on. `levels` counts successes by bin and pixel row. For each pixel, `points` counts the
+ * successes, and `marks` holds the outcome of a failed or indeterminate operation.
  * @typedef {object} Histograms
  * @property {number} begin
  * @property {Uint32Array[]} bins
@@ -64,6 +64,7 @@ async function pointsOf(all) {
 }
 
 /**
+ * Computes the histograms of the operations that completed in the viewport's time range.
  * @param {Points} points
  * @param {Viewport} sight
  * @param {TimeSlicer} slices
@@ -89,7 +90,7 @@ async function countsOf(points, sight, slices) {
 }
 
 /**
- * Adds the operations of some rows to the counts.
+ * Adds the operations in the rows from `first` to `last` to the histograms.
  * @param {Histograms} found
  * @param {Points} points
  * @param {Viewport} sight
@@ -119,9 +120,9 @@ function countInto(found, { all, levels, low, high }, sight, first, last) {
 }
 
 /**
- * Returns a latency quantile as [time, y] points: `share` of the successful operations were slower,
- * and y is -1 if there were none. Bins are merged until that share is at least one operation. The
- * line is empty if that takes too many bins.
+ * Returns the line of a latency quantile as [time, y] points. At each point, `share` of the
+ * successful operations were slower; y is -1 if none succeeded. Bins are merged until that share is
+ * at least one operation. The line is empty if that takes too many bins.
  * @param {Histograms} found
  * @param {Viewport} sight
  * @param {number} share
@@ -156,7 +157,7 @@ function quantile({ begin, bins, levels }, { high, bin }, share) {
  * @param {CanvasRenderingContext2D} context
  * @param {Histograms} found
  * @param {Viewport} sight
- * @param {string[]} colours by outcome, as `rgb(1, 2, 3)`; empty: not shown
+ * @param {string[]} colours by outcome, as `rgb(1, 2, 3)`; an empty string hides the outcome
  * @param {number} ratio device pixels per CSS pixel
  */
 function paint(context, found, { wide, high }, colours, ratio) {
@@ -189,11 +190,12 @@ function paint(context, found, { wide, high }, colours, ratio) {
 }
 
 /**
+ * Paints a triangle or a diamond, centred on the pixel with index `at`.
  * @param {Uint32Array} pixels
  * @param {number} at
- * @param {number} wide
- * @param {number} reach
- * @param {boolean} triangle or a diamond
+ * @param {number} wide the width of the image in pixels
+ * @param {number} reach the radius of the marker in pixels
+ * @param {boolean} triangle true for a triangle, false for a diamond
  * @param {number} ink
  */
 function stamp(pixels, at, wide, reach, triangle, ink) {
