@@ -21,19 +21,20 @@ UNKNOWN: Final = "no reply"  # stands for a missing reply; no scenario uses this
 class Action(NamedTuple):
     """An atomic step of one connection. Times are in µs since the scenario began.
 
-    It takes effect at one instant between `sent` and `answered`. Without a reply, it takes effect
-    at any later time, or never.
+    The action takes effect at one instant between `sent` and `answered`. Without a reply, it takes
+    effect at any later time, or never.
 
     Attributes:
-        kind: `do` executed `commands`, and `exec` executed them in a transaction. `nil` is an EXEC
-            that was aborted because a watched key changed. `watch` watches the keys in `commands`,
-            and `unwatch` clears them. After `doubt`, the connection's watched keys are unknown.
+        kind: One of: `do` (executed `commands`), `exec` (executed `commands` in a transaction),
+            `nil` (an EXEC that was aborted because a watched key changed), `watch` (watches the
+            keys in `commands`), `unwatch` (clears the watched keys), or `doubt` (an error left it
+            unknown which keys the connection watches).
         step: The index of the step in the scenario.
         sent: When the command was sent.
         answered: When the reply arrived, if it did.
         commands: The executed commands.
-        replies: Their replies.
-        is_late: It ran on a replica, which may lag.
+        replies: The reply to each command.
+        is_late: The action ran on a replica, which may lag.
         is_script: The commands ran in a script.
         left: When the client closed the connection, if it did.
     """
@@ -50,12 +51,12 @@ class Action(NamedTuple):
 
     @property
     def flushes(self) -> bool:
-        """Whether it deletes all keys of a shard."""
+        """Whether the action contains FLUSHALL or FLUSHDB."""
         return self.kind in ("do", "exec") and any(w[0] in FLUSHES for w in self.commands)
 
 
 class ImpossibleReply(Exception):
-    """A reply that no state of the keys explains.
+    """Raised for a reply that is wrong whatever the state of the keys.
 
     Attributes:
         step: The index of the step.
@@ -80,7 +81,7 @@ def actions_of(
 
 
 def _script_replies(reply: Any) -> Any:
-    """Return the replies of a script, without the integers that Lua has rounded to a double."""
+    """Return a script's replies, masking integers so large that Lua may have rounded them."""
     if not isinstance(reply, dict):
         return reply
     return {"of": [UNKNOWN if type(r) is int and abs(r) >= 2**53 else r for r in reply["of"]]}
@@ -144,7 +145,7 @@ class _Connection:
             self._add(action._replace(kind="exec"), queued, reply)
 
     def _add(self, action: Action, commands: Sequence[Words], reply: Any) -> None:
-        """Add an action, without those of its commands that the server rejected."""
+        """Add an action that consists of the commands that the server did not reject."""
         if action.answered is not None and not isinstance(reply, dict):
             raise ImpossibleReply(action.step, "an array")
         replies = [UNKNOWN] * len(commands) if action.answered is None else reply["of"]

@@ -13,13 +13,13 @@ from harness.redis.checkers.scenario_actions import FLUSHES, UNKNOWN, Action
 
 
 class Flush(NamedTuple):
-    """A FLUSHALL or FLUSHDB of some scenario.
+    """A FLUSHALL or FLUSHDB that a scenario sent.
 
     Attributes:
         by: The invocation index of the scenario's operation.
-        sent: The earliest time at which it was sent, in ns.
+        sent: The earliest time at which the flush was sent, in ns.
         answered: The latest time at which its reply arrived; None without a reply.
-        node: The node that it was sent to, if known.
+        node: The node that the flush was sent to, if known.
     """
 
     by: int
@@ -29,7 +29,7 @@ class Flush(NamedTuple):
 
 
 class Flushes:
-    """All flushes of a run.
+    """All FLUSHALL and FLUSHDB commands of a run.
 
     A scenario's start is known only to lie between its invocation and its completion minus its
     duration. Each bound is chosen to permit the most behaviours, which avoids false positives.
@@ -40,10 +40,10 @@ class Flushes:
         self._terms = terms_of_primaries(recorded) if self._all else []
 
     def overlapping(self, pair: Pair, transcript: Transcript) -> list[Action]:
-        """Return other scenarios' flushes that may have hit this one's keys, in its time base.
+        """Return the flushes of other scenarios that may have deleted the keys of `pair`.
 
-        A flush without a reply may take effect at any later time, but only while its node is the
-        primary.
+        Their times are converted to µs since the start of the scenario `pair`. A flush without a
+        reply may take effect at any later time, but only while its node is the primary.
         """
         assert pair.done is not None
         earliest, end = pair.invoke.time, pair.done.time
@@ -68,6 +68,7 @@ def _flushes(pair: Pair) -> Iterator[Flush]:
             yield Flush(pair.invoke.index, pair.invoke.time)
             continue
         transcript = transcript_of(pair.value)
+        # A flush that is queued in a transaction runs at EXEC, so use the times of that step.
         exchange = transcript.heard[
             next(n for n in range(at, len(steps)) if not _is_queued(steps, n))
         ]

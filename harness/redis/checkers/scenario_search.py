@@ -47,7 +47,7 @@ class ScenarioConditions(NamedTuple):
         began_ms: The servers' clock at the scenario's start.
         durable: Maps the time at which a write was sent to the earliest time that it is durable.
         is_calm: No fault can have aborted a transaction or kept a blocked client from its element.
-        several: There are several shards, so a FLUSHALL may have gone to another one.
+        several: There are several shards, so a FLUSHALL may have gone to a different shard.
         spare_ms: By how much the model's expiry intervals exceed the actual clock error.
         lag_us: The maximum delay until every node learns of a write or a slot migration; None if
             not known.
@@ -62,7 +62,7 @@ class ScenarioConditions(NamedTuple):
 
 
 class WatchState(NamedTuple):
-    """The keys that a connection watches, and whether one of them was modified."""
+    """The keys that a connection watches, and whether any of them was modified."""
 
     keys: frozenset[bytes] = frozenset()
     state: int = CLEAN
@@ -134,6 +134,7 @@ class Search:
         reached: dict[SearchState, int] = {}  # the earliest time that each state was reached
         while stack:
             state, moment = stack.pop()
+            # Reaching a state earlier allows every continuation that reaching it later does.
             if reached.get(state, FOREVER) <= moment:
                 continue
             reached[state] = moment
@@ -149,6 +150,8 @@ class Search:
                 for line, a in next_actions
                 if line < self._own and a.answered is not None
             ]
+            # The remaining actions have no reply or belong to other scenarios, so they need not
+            # run.
             if not reply_times:
                 return True
             # The action with the earliest reply is tried first, so it is pushed last.
@@ -167,9 +170,11 @@ class Search:
         """Yield the states that may follow an action, each with its earliest possible time."""
         done = (*state.done[:line], state.done[line] + 1, *state.done[line + 1 :])
         state = state._replace(done=done)
+        # An action without a reply may never have taken effect.
         if action.answered is None and line < self._own:
             yield state, moment
         moment = moment if action.is_late else max(moment, action.sent)
+        # The flush may have gone to another shard.
         if action.kind == "do" and action.flushes and self._conditions.several:
             yield state, moment
         for before, at in self._states_after_expiry(state, moment, line, action):
@@ -216,14 +221,14 @@ class Search:
     def _states_after_expiry(
         self, state: SearchState, moment: int, line: int, action: Action
     ) -> list[tuple[SearchState, int]]:
-        """Return the states in which some subset of an action's keys has expired before it.
+        """Return the states in which some subset of an action's keys expired before the action.
 
         An expiry is a write like any other, except that WATCH treats a key as expired without
         deleting or exposing it.
 
-        An overdue key that is not watched may also remain, because a command need not read every
-        key that it names: BLMOVE with an absent source ignores its destination. `_execute` rejects
-        such a state if a command does read the key.
+        A key that is past its expiry time and not watched may also remain, because a command need
+        not read every key that it names: BLMOVE with an absent source ignores its destination.
+        `_execute_action` rejects such a state if a command does read the key.
         """
         found = [(state, moment)]
         keys = self._keys_used(state, line, action)
@@ -262,7 +267,7 @@ class Search:
     def _reads_any_key(
         self, state: SearchState, action: Action, args: Any, items: set[Any]
     ) -> bool:
-        """Return whether a command reads the key of one of these items."""
+        """Return whether the command `args` reads the key of any of the model entries `items`."""
         keys = {item.key for item in items.intersection(state.data)} - state.tainted
         if not keys:
             return False
@@ -274,6 +279,7 @@ class Search:
     def _execute(
         self, state: SearchState, moment: int, action: Action
     ) -> Iterator[tuple[SearchState, int]]:
+        """Yield the states after an action's commands, each with its earliest possible time."""
         states = [state]
         overdue = {item for item in state.data if self._is_overdue(item, action)}
         for args, reply in zip(action.commands, action.replies, strict=True):
@@ -296,7 +302,7 @@ class Search:
             yield after, max(moment, self._conditions.durable(action.sent)) if wrote else moment
 
     def _waited_us(self, action: Action, waits_us: float) -> int:
-        """Return for how long after it was sent a timed-out command certainly found nothing."""
+        """Return the minimum time for which a blocking command that timed out found no element."""
         if self._conditions.is_calm and not action.is_late:
             return round(waits_us * MIN_TIMEOUT_SHARE)
         lag_us = self._conditions.lag_us
@@ -351,7 +357,7 @@ class Search:
     def _state_after_unknown_effect(
         self, state: SearchState, action: Action, args: Any
     ) -> SearchState | None:
-        """Return the state after a command whose effect is unknown; None if it is known."""
+        """Return the state after a command whose effect is unknown, or None for other commands."""
         # The model names no keys for a command with a wrong number of arguments.
         named = self._model.keys_of(args) or [w for w in args[1:] if isinstance(w, str)]
         keys = {key.encode() for key in named}
@@ -362,9 +368,7 @@ class Search:
         return _with_data(state, state.data, keys, MAYBE)._replace(tainted=state.tainted | keys)
 
     def _is_unexplained(self, action: Action, args: Any, reply: Any) -> bool:
-        """Return whether the model says that the command can never return a reply of this type, and
-        record the step if so.
-        """
+        """Return whether the model never returns this type of reply, and if so record the step."""
         if (args, reply) not in self._is_possible:
             self._is_possible[args, reply] = self._model.is_possible_reply_kind(args, reply)
         if not self._is_possible[args, reply]:
@@ -390,7 +394,7 @@ def _with_watch_state(state: SearchState, line: int, watch_state: WatchState) ->
 
 
 def _with_data(state: SearchState, data: Any, keys: set[bytes], mark: int = TOUCHED) -> SearchState:
-    """Return a state with new data, in which the watchers of `keys` are marked."""
+    """Return a state with new data, in which watchers of `keys` have at least the state `mark`."""
     guards = tuple(
         watch_state._replace(state=mark)
         if watch_state.state < mark and watch_state.keys & keys
@@ -408,7 +412,7 @@ def _timeout_us(args: Any) -> float | None:
 
 
 def _single_key_variants(args: Any, reply: Any) -> list[Any]:
-    """Return the single-key commands that a blocking command may have amounted to.
+    """Return the single-key commands that a multi-key blocking pop may be equivalent to.
 
     A command blocked on several keys is served from the key that was written first, not from the
     first key that it names.

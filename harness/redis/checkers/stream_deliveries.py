@@ -44,13 +44,21 @@ class _OwnerChange(NamedTuple):
 class PendingEntries:
     """Checks the reported owners and delivery counts of pending stream entries.
 
-    `pop`, `claim` and `ack` change an entry; `claim` completes with [entry, consumer, whether it
-    was pending]. `look` returns [entry, consumer or None, deliveries]. For `kept`, see
-    `HeldElements`.
+    The operations are:
+
+    - `pop`, `claim` and `ack` change the owner of an entry. `claim` completes with [entry,
+      consumer, whether it was pending].
+    - `look` queries one entry, and returns [entry, consumer or None, delivery count].
+    - `kept` is the final read of all pending entries; see `HeldElements`.
     """
 
     def __init__(self, holder: Callable[[str], str | None]) -> None:
-        """`holder` maps a kind of pop to the consumer that its entry is pending for, or None."""
+        """Create the checker.
+
+        Args:
+            holder: Maps a kind of pop to the consumer for which the entry is then pending, or to
+                None.
+        """
         self._holder = holder
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -60,6 +68,7 @@ class PendingEntries:
         for (_, entry), pairs in entries.items():
             changes = self._owner_changes(pairs)
             claimed += any(change.pair.invoke.f == "claim" for change in changes)
+            # If changes overlap or are indeterminate, their order is unknown: skip the entry.
             sequential = all(a.pair.type == "ok" and a.pair.done is not None
                           and a.pair.done.index < b.pair.invoke.index
                           for a, b in pairwise(changes))  # fmt: skip
@@ -122,7 +131,7 @@ class PendingEntries:
 
 
 def _check_reply(entry: Any, pair: Pair, changes: list[_OwnerChange], findings: Findings) -> None:
-    """Report a reply about an entry that its changes do not explain."""
+    """Report a reply about a stream entry if the entry's changes of owner do not explain it."""
     if pair.type != "ok" or pair.done is None or pair.invoke.f in ("pop", "ack"):
         return
     if pair.invoke.f == "claim":

@@ -43,9 +43,9 @@ LATE = TYPES["key-expired-late"]
 BACK = TYPES["key-reappeared"]
 WRONG = TYPES["key-never-set"]
 MOVED = TYPES["ttl-changed"]
-MS = 1_000_000  # in nanoseconds
+MS = 1_000_000
 LONG_MS = 10_000  # longer TTLs are shown in seconds or minutes
-MIN_EXPIRED_KEYS = 5  # keys that must be seen to expire for a verdict
+MIN_EXPIRED_KEYS = 5  # a verdict needs this many keys that were seen to expire
 
 
 class ExpiryTimes:
@@ -161,7 +161,7 @@ class ExpiryTimes:
     ) -> None:
         """Report two remaining TTLs that imply different expiry times.
 
-        Each may agree with the `set`, which spans an interval, but a key has only one expiry time.
+        Both may agree with the `set`, which spans an interval, but a key has only one expiry time.
         """
         late = max(queries, key=lambda p: _implied_expiry(p)[0])
         early = min(queries, key=lambda p: _implied_expiry(p)[1])
@@ -211,7 +211,9 @@ class ExpiryTimes:
     ) -> int:
         """Report reads that show an early or late expiry. Return 1 if the key was seen to expire.
 
-        `timed` holds the reads, each with the expiry interval that applies to it.
+        Args:
+            reads_with_expiry: The reads of the key, each with the expiry interval that applies to
+                that read.
         """
         reads = [read for read, _ in timed]
         existed = _first_presence(written, reads)
@@ -222,9 +224,12 @@ class ExpiryTimes:
                 if _is_after_expiry(read, deadline):
                     _report(findings, LATE, written, read, existed, deadline=deadline.latest)
                 continue
+            # The key may not have been set yet, so its absence proves nothing.
             if existed is None or read.invoke.index < _end_index(existed):
                 continue
             if read.done.time < deadline.earliest:
+                # If a later read finds the key again, this read was stale and the key had not
+                # expired.
                 is_stale = any(
                     _observed_value(p) is not None and p.invoke.index > _end_index(read)
                     for p in reads
@@ -245,7 +250,7 @@ class ExpiryTimes:
 def _expiry_interval_for(
     read: Pair, written: Pair, clocks: ClockErrors, shown: Pair | None
 ) -> Deadline:
-    """Return the expiry interval for a read, ignoring clock faults that began after it."""
+    """Return the interval in which a key expires, ignoring clock faults after `read`."""
     return deadline_of(written, written.invoke.value[1], clocks, shown, until=_end_time(read))
 
 
@@ -302,7 +307,7 @@ class LinearizableExpiry:
 
 
 def _version_note(recorded: Recorded, findings: Findings) -> str:
-    """Return a note on relative TTLs if they explain late expiries on Redis before 7.0."""
+    """Return a note if the violations fit the relative TTLs that Redis replicated before 7.0."""
     version = recorded.record.target.version if recorded.record is not None else ""
     primaries = {p.done.node for p in recorded.primary_pairs if p.done is not None and p.done.node}
     explains = findings.counts.keys() <= {LATE, BACK, MOVED} and len(primaries) > 1
@@ -325,6 +330,7 @@ def _implied_expiry(query: Pair) -> tuple[int, int]:
     """Return the earliest and the latest expiry time that a remaining TTL implies."""
     assert query.done is not None
     left_ms = query.done.value[1]
+    # The TTL is reported in whole milliseconds, so allow for one more.
     return query.invoke.time + left_ms * MS, query.done.time + (left_ms + 1) * MS
 
 

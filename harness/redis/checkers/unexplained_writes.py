@@ -1,12 +1,13 @@
-"""Removes from a history what a write with an unknown effect may have influenced.
+"""Removes from a history the operations that a write with an unknown effect may have influenced.
 
 If a server executes a command that its model refuses, the model does not know what the command did
 to its keys. Later replies about these keys may contradict the model on a server that is perfectly
 linearizable. So the keys are *tainted* from the invocation of that command on, and so is every key
-that is later written by a command that uses a tainted key, as the destination of COPY is.
+that is later written by a command that uses a tainted key, such as the destination of COPY.
 
-An operation is still checked if it completed before any of its keys was tainted. A linearization
-of the whole history therefore yields one of the rest, and a violation in the rest is a real one.
+An operation is still checked if it completed before any of its keys was tainted. A linearization of
+the whole history therefore yields a linearization of the remaining operations, so a violation among
+them is a real violation.
 """
 
 from __future__ import annotations
@@ -27,9 +28,15 @@ def without_tainted(
 ) -> list[Pair]:
     """Return the operations that can be checked although the effects of `sources` are unknown.
 
-    An operation that was in flight when its keys became tainted is kept without its completion.
+    An operation that was in flight when its keys became tainted is returned without its completion.
+
+    Args:
+        sources: The writes with unknown effects, which taint their keys.
+        keys_of: Returns the keys that an operation may use.
+        writes: Returns whether an operation may write, and so spread the taint to all its keys.
     """
     tainted_at = {}  # by key: the history index from which its state is unknown
+    # Latest first, so that the earliest source of each key is stored last.
     for source in sorted(sources, key=lambda p: -p.invoke.index):
         tainted_at.update(dict.fromkeys(keys_of(source), source.invoke.index))
     keyed = [(p, list(keys_of(p))) for p in pairs if p.type != "fail"]

@@ -24,7 +24,11 @@ class JustifiedAborts:
     """
 
     def __init__(self, error: str) -> None:
-        """`error` is the recorded error of a transaction that WATCH aborted."""
+        """Create the checker.
+
+        Args:
+            error: The recorded error of a transaction that WATCH aborted.
+        """
         self._error = error
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -76,6 +80,7 @@ def _fault_and_failover_times(recorded: Recorded) -> Iterator[int]:
 
 
 def _keys(p: Pair, *, reads: bool) -> Sequence[tuple[Hashable, Hashable]]:
+    """Return (group, key) for the keys that a transaction reads or, without `reads`, writes."""
     group, steps = p.invoke.value
     return [(group, k) for action, k, _ in steps or () if (action == "r") is reads]
 

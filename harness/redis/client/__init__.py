@@ -1,6 +1,6 @@
 """The Redis client: connections, reply validation, error classification and topology discovery.
 
-`worker` combines them into the worker that performs the operations of a run.
+The module `worker` combines these parts to perform the operations of a run.
 """
 
 from harness.client import ConnectFailed, WrongReply

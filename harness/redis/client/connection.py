@@ -34,7 +34,7 @@ from harness.redis.client.tls import tls_arguments
 from harness.topology import Topology
 
 _pack: Callable[[tuple[Any, ...]], bytes] | None = None
-with contextlib.suppress(ImportError):  # redis-py works without it too
+with contextlib.suppress(ImportError):  # hiredis is an optional dependency of redis-py
     import hiredis
 
     _pack = hiredis.pack_command
@@ -59,7 +59,7 @@ class ConnectionProvider(Protocol):
         ...
 
     async def forget(self, node: str) -> None:
-        """Close the idle connections to a node."""
+        """Close the pool's idle connections to a node."""
         ...
 
 
@@ -98,8 +98,10 @@ class RedisConnection:
             certified_as: The host name to verify in the certificate, if `address` is a proxy's.
         """
         self.address = address
-        self.lender: ConnectionProvider | None = None  # the pool of the worker that opened it
-        self.asking = False  # whether each command follows an ASK redirection
+        # the pool of the worker that opened this connection
+        self.lender: ConnectionProvider | None = None
+        # whether to send ASKING before each command, to follow an ASK redirection
+        self.asking = False
         self._in_multi = False  # whether the server is queueing commands, between MULTI and EXEC
         self._of_primary = of_primary
         self._readonly = readonly
@@ -186,7 +188,7 @@ class RedisConnection:
 
     @property
     def is_open(self) -> bool:
-        """Whether it is connected, as far as this end knows."""
+        """Whether the connection is open, as far as the client knows."""
         writer = self._connection._writer
         if writer is not None and writer.is_closing():
             self._connection._close()  # avoids redis-py's warning about an unclosed connection
@@ -204,7 +206,8 @@ class RedisConnection:
 
         Raises only for errors that leave replies unread: a lost connection, or LOADING, which
         redis-py treats the same way. The caller must then close the connection. If the server
-        closes it after an error that decides the outcome, that error replaces the missing replies.
+        closes the connection after an error that decides the outcome, that error replaces the
+        missing replies.
         """
         if self.asking:
             return await self._calls_with_asking(commands)
@@ -236,7 +239,7 @@ class RedisConnection:
         await connection.send_packed_command(packed, check_health=False)
 
     async def _calls_with_asking(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
-        """Send each command or transaction after ASKING, which applies only to the next one."""
+        """Send ASKING before each command or transaction, because ASKING applies only once."""
         sent: list[Sequence[Any]] = []
         # The indices of the caller's commands in `sent`, which also contains ASKING commands.
         positions = []
@@ -295,12 +298,12 @@ async def with_role(connection: RedisConnection, *command: Any) -> tuple[Any, st
 async def with_roles(
     connection: RedisConnection, *commands: Sequence[Any]
 ) -> tuple[list[Any], str | None]:
-    """Return the replies to commands, with errors as exceptions, and the node's role after them.
+    """Return the replies to commands, with errors as exceptions, and the node's role afterwards.
 
     The role is None if ROLE is not permitted. Everything is sent in one write, so the server
     executes the commands consecutively. On a fenced connection the role is `replica` only if the
-    node was not the primary just before the commands either, because it may be demoted after it has
-    executed them.
+    node was not the primary just before the commands either, because a primary may be demoted after
+    it has executed them.
     """
     if not connection.fenced:
         *results, after = await connection.calls(*commands, ("ROLE",))
@@ -332,7 +335,7 @@ async def unwatched_transaction(
     pause_s: float = 0.0,
     wrong: int | None = None,
 ) -> tuple[list[Any], str | None]:
-    """Like `transaction`, for a connection without WATCH, where a nil reply is a violation."""
+    """Run `transaction` on a connection without WATCH. A nil reply raises `WrongReply`."""
     result, role = await transaction(connection, *commands, pause_s=pause_s, wrong=wrong)
     if result is None:
         raise WrongReply("EXEC", None, "an array: no key was watched")
