@@ -1,8 +1,8 @@
-"""Recognizes crashes by the log and the exit code of one start of a process.
+"""Detects crashes from the log and the exit code of a process, one start at a time.
 
 A crash is a failed assertion, a fatal signal, or a refusal to load the process' own data. Some log
-lines prove a crash even if the started process lives on, as when a forked child crashes or a
-wrapper restarts its server. Others count only if the process then exited with an error.
+lines prove a crash even if the started process keeps running, as when a forked child crashes or a
+wrapper restarts its server. Other lines count only if the process then exited with an error.
 """
 
 from __future__ import annotations
@@ -16,19 +16,24 @@ from harness.history.events import Crashed, CrashKind
 
 MAX_QUOTE_CHARS: Final = 200
 MAX_LINE_CHARS: Final = 2000  # a crash report may dump whole values
-MAX_CRASHES: Final = 5  # distinct causes for one start
-LAST_LINES: Final = 3  # that may explain the exit of a server whose messages are not known
-# Linux' numbers, and that of SIGBUS on this machine.
+# Maximum number of distinct crash causes reported for one start of a process.
+MAX_CRASHES: Final = 5
+# For a server with unknown log messages, only this many final lines can explain its exit.
+LAST_LINES: Final = 3
+# Signals that indicate a crash, by their Linux numbers. SIGBUS is also listed under its number on
+# this machine, because that number differs between platforms.
 FATAL_SIGNALS: Final = {
     4: "SIGILL", 6: "SIGABRT", 7: "SIGBUS", 8: "SIGFPE", 11: "SIGSEGV", signal.SIGBUS: "SIGBUS",
 }  # fmt: skip
+# Signals that stop a process from outside, and therefore do not indicate a crash.
 _TERMINATING: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM)
 _SHELL_NAMES: Final = {
     "Illegal instruction": 4, "Aborted": 6, "Bus error": 7, "Floating point exception": 8,
     "Segmentation fault": 11,
 }  # fmt: skip
 
-# The prefix of Redis and Valkey (pid, role, time, level), or of the simulator (time, process).
+# The log line prefix of Redis and Valkey (pid, role, time, level), or of the simulator (time,
+# process).
 _PREFIX: Final = re.compile(r"^(?:\d+:(?P<role>[A-Z]) [^#*]{10,40}? [-.*#] |\d+\.\d{9} \S+#\d+ )")
 _ASSERTION: Final = re.compile(
     r"^==> (?P<redis>\S+:\d+ '.*' is not true)"
@@ -47,11 +52,11 @@ _CHILD_SIGNAL: Final = re.compile(
     r"(?:^Background .*|process \(PID \d+\) was) terminated by signal (\d+)"
     rf"|^(?:\S+: line \d+: +\d+ )?({'|'.join(_SHELL_NAMES)})(?:$| +\(core dumped\)|  )"
 )
-# Programs can survive these, so they count only before an exit.
+# A program can log a panic message and survive, so these patterns count only before an exit.
 _PANIC: Final = re.compile(
     r"^panic: |^fatal error: |^thread '.*'.* panicked at |\bPANIC\b|\bjava\.lang\.AssertionError\b"
     r"|^SUMMARY: \w+Sanitizer: "
-    # Whole words only: the name of a setting may contain them.
+    # Match whole words only: a setting's name may contain "assert" and "failure".
     r"|(?i:(?<![\w-])assert(?:ion)?(?![\w=-]).*(?<![\w-])fail(?:ed|ure)(?![\w=-]))"
 )
 _REFUSAL: Final = re.compile(
@@ -68,7 +73,7 @@ _ANY_REFUSAL: Final = re.compile(
 )
 _REPORT_END: Final = "BUG REPORT END"
 _READY: Final = "ready to accept connections"
-# The machine or the user's settings explain these refusals, so the data may be intact.
+# Startup failures caused by the machine or the user's settings; the data may be intact.
 _NOT_THE_DATA: Final = re.compile(
     r"(?i)address already in use|no space left|too many open files|permission denied"
     r"|cannot allocate memory|input/output error|can't handle RDB format version"
@@ -76,7 +81,8 @@ _NOT_THE_DATA: Final = re.compile(
 )
 # A server that aborts because the machine lacks memory, or its port is taken, has no bug.
 _RESOURCES: Final = re.compile(r"(?i)out of memory|std::bad_alloc|address (?:already )?in use")
-_RESOURCE_LINES: Final = 5  # before the line of a crash, or at the end of the log
+# How many log lines to search for a resource shortage, before a crash or at the end of the log.
+_RESOURCE_LINES: Final = 5
 _VARIABLE: Final = re.compile(
     r"(?P<keep>\b[\w-]+\.(?:c|cc|cpp|h|hpp|go|rs|py|java|zig):\d+|(?<=[Ll]ine)[: ]+\d+)"
     r"|0x[0-9a-fA-F]+|\b(?=[a-f]*\d)[0-9a-f]{8,}\b|\d+"
@@ -91,13 +97,15 @@ def signal_of(code: int) -> int | None:
 
 
 def fatal_signal(code: int | None) -> str | None:
-    """Return the name of the signal of an exit code, if it is one that indicates a crash."""
+    """Return the name of the signal behind an exit code, if that signal indicates a crash."""
     return None if code is None else FATAL_SIGNALS.get(signal_of(code) or 0)
 
 
 def normalize_log_line(line: str) -> str:
-    """Return a log line without what differs between equal crashes: times, directories, pids,
-    addresses and other numbers. Positions in source files stay."""
+    """Remove the parts of a log line that vary between occurrences of the same crash.
+
+    These are times, directories, pids, addresses and other numbers. Source file positions are kept.
+    """
     line = _DIRECTORY.sub("", _TIMESTAMP.sub("", line))
     line = _VARIABLE.sub(lambda found: found["keep"] or "N", line)
     return " ".join(line.split())[:MAX_QUOTE_CHARS]
@@ -112,14 +120,14 @@ def find_crashes(
     restarted: bool = False,
     damage: Sequence[str] = (),
 ) -> list[Crashed]:
-    """Return the crashes of one start of a process; the one that ended the process is last.
+    """Return the crashes since a process was started. The fatal crash, if any, is last.
 
     Args:
-        log: The lines of that start.
-        code: Its exit code, if it has exited and the code is known.
-        exited: It exited unexpectedly.
-        restarted: It is not the first start, so the data that it loads is its own.
-        damage: Texts by which the target reports damaged data.
+        log: The lines that the process logged since that start.
+        code: The exit code, if the process has exited and the code is known.
+        exited: The process exited unexpectedly.
+        restarted: This is not the first start, so the process loads data that it wrote itself.
+        damage: The log messages with which the target reports corrupt data.
     """
     heads = [_PREFIX.match(line) for line in log]
     lines = [
@@ -127,6 +135,8 @@ def find_crashes(
         for line, head in zip(log, heads, strict=True)
     ]
     reports = list(_logged_crashes(lines)) or list(_child_signals(lines))
+    # Redis marks the lines of a forked child with the role C. A child's crash does not end the
+    # server.
     own = [r for r in reports if (head := heads[r[0]]) is None or head["role"] != "C"]
     name = fatal_signal(code)
     failed = exited and (code is None or signal_of(code) not in _TERMINATING)
@@ -134,7 +144,8 @@ def find_crashes(
     if last is not None and not _explains_exit(last, lines, name):
         last = None
     aborted = name == "SIGABRT" or (failed and code != 0 and name is None)
-    if aborted and (last is None or last[2] == "SIGABRT"):  # a panic is the better cause
+    # A logged panic is a more specific cause than the SIGABRT that follows it.
+    if aborted and (last is None or last[2] == "SIGABRT"):
         panic = _find_panic(lines[: None if last is None else last[0]], heads)
         reports = [r for r in reports if panic is None or r is not last]
         last = panic or last
@@ -154,12 +165,15 @@ def find_crashes(
     ]  # fmt: skip
 
 
-_Report = tuple[int, CrashKind, str]  # the index of its line, its kind, and its cause
+_Report = tuple[int, CrashKind, str]  # (index of the log line, kind of crash, cause)
 
 
 def _explains_exit(report: _Report, lines: Sequence[str], exit_signal: str | None) -> bool:
-    """Return whether a logged crash is the one that ended the process. The signals may differ if
-    the server wrote the report itself: a crash handler can fault too."""
+    """Return whether a logged crash is the crash that ended the process.
+
+    If the server wrote the crash report itself, the logged signal may differ from the exit signal,
+    because the crash handler can fault too.
+    """
     at, kind, cause = report
     if any(_READY in line.lower() for line in lines[at:]):  # a wrapper restarted the server
         return False
@@ -185,11 +199,13 @@ def _logged_crashes(lines: Sequence[str]) -> Iterator[_Report]:
 
 
 def _assertion_cause(found: re.Match[str], before: Sequence[str]) -> str:
+    """Return text that identifies a failed assertion. `before` holds the preceding log lines."""
     if found["python"]:
         frame = next(filter(None, map(_PYTHON_FRAME.search, reversed(before))), None)
         place = f" at {frame[1].rpartition('/')[2]}:{frame[2]}" if frame else ""
         return f"AssertionError{place}"
-    if found["panic"]:  # its message may name keys
+    # Use only the source position, because a panic message may contain key names.
+    if found["panic"]:
         return f"panic at {found['panic'].rpartition('/')[2]}"
     text = found[found.lastgroup or 0]
     # Numbers in the source text of a condition are constant; glog also prints the values.
@@ -197,8 +213,10 @@ def _assertion_cause(found: re.Match[str], before: Sequence[str]) -> str:
 
 
 def _faulting_function(found: re.Match[str], report: Sequence[str]) -> str:
-    """Return ` in f`, the function in which the CPU raised a signal. A signal that a process has
-    sent (si_code <= 0) arrives at a random place."""
+    """Return ` in <function>` for the function in which the CPU raised a signal, or "".
+
+    A signal sent by a process (si_code <= 0) interrupts an arbitrary function, so none is named.
+    """
     if found[2] is not None and int(found[2]) <= 0:
         return ""
     after = next((report[i + 1] for i, line in enumerate(report[:-1]) if line == "EIP:"), "")
@@ -207,6 +225,7 @@ def _faulting_function(found: re.Match[str], report: Sequence[str]) -> str:
 
 
 def _child_signals(lines: Sequence[str]) -> Iterator[_Report]:
+    """Yield the fatal signals that a parent process or a shell logged about a child."""
     for at, line in enumerate(lines):
         if found := _CHILD_SIGNAL.search(line):
             number = int(found[1]) if found[1] else _SHELL_NAMES[found[2]]
@@ -215,8 +234,14 @@ def _child_signals(lines: Sequence[str]) -> Iterator[_Report]:
 
 
 def _find_panic(lines: Sequence[str], heads: Sequence[re.Match[str] | None]) -> _Report | None:
-    """Return the panic with which a log ends. A stack trace may follow it, but not the timestamped
-    lines or the ready message of a server that went on. `heads`: the prefixes of the lines."""
+    """Return the panic at the end of a log, or None.
+
+    A stack trace may follow the panic. A ready message or more than a few timestamped lines show
+    that the server kept running.
+
+    Args:
+        prefixes: The match of `_LOG_PREFIX` for each line.
+    """
     stamped = 0
     for at in reversed(range(len(lines))):
         if _PANIC.search(lines[at]):
@@ -230,7 +255,7 @@ def _find_panic(lines: Sequence[str], heads: Sequence[re.Match[str] | None]) -> 
 
 
 def _find_load_failure(lines: Sequence[str], damage: Sequence[str]) -> _Report | None:
-    """Return the refusal to load data with which a start ended before the server was ready."""
+    """Return the logged failure to load data that stopped a server before it was ready, or None."""
     if any(_READY in line.lower() or _NOT_THE_DATA.search(line) for line in lines):
         return None
     written = [at for at, line in enumerate(lines) if line]
@@ -250,8 +275,12 @@ def _find_load_failure(lines: Sequence[str], damage: Sequence[str]) -> _Report |
 
 
 def _lacks_resources(lines: Sequence[str], at: int, cause: str) -> bool:
+    """Return whether a lack of memory or a port in use explains the crash logged at line `at`."""
+    # A resource shortage explains only a deliberate abort, never a CPU fault such as SIGSEGV.
     deliberate = not cause.startswith(("SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE"))
     around = list(lines[max(0, at - _RESOURCE_LINES) : at + 1])
-    if not any(map(_ASSERTION.match, lines[at : at + 1])):  # the process may have gone on
+    # Unless the line is a failed assertion, the process may have continued to log, so search the
+    # end of the log too.
+    if not any(map(_ASSERTION.match, lines[at : at + 1])):
         around += lines[max(at, len(lines) - _RESOURCE_LINES) :]
     return deliberate and any(map(_RESOURCES.search, around))

@@ -11,14 +11,15 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-KEYS: Final = ("{d}a", "{d}b", "{d}c")  # of one slot, and used by no other dialogue
-OTHER_SLOT_KEY: Final = "{e}a"  # of another slot; nobody writes it
+# These keys share a hash slot. Each scenario maps them to key names that no other scenario uses.
+KEYS: Final = ("{d}a", "{d}b", "{d}c")
+OTHER_SLOT_KEY: Final = "{e}a"  # a key in a different hash slot, which is never written
 # Connection names. "r" connects to a replica of the shard and sends READONLY; "x" connects to any
 # node but the primary, without READONLY. Other names connect to the current primary on first use.
 REPLICA, STRANGER = "r", "x"
 PAUSE, MOVE = "pause", "move"  # pseudo connections: sleep, or wait for a new primary
-HANG_UP: Final = "hang up"  # no command: the client closes the connection
-AWAIT_REPLY: Final = -1  # as `Step.then_ms`
+HANG_UP: Final = "hang up"  # pseudo command: the client closes the connection
+AWAIT_REPLY: Final = -1  # value of `Step.then_ms`: wait for the reply before the next step
 REFUSED: Final = "REFUSED"  # replaces the code of any error that means "not executed"
 
 Words = Sequence[Any]
@@ -30,9 +31,11 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         line: The name of the connection.
         commands: One command, or the commands of a script.
-        then_ms: The delay before the next step. 0 pipelines both; `AWAIT_REPLY` waits for the
-            reply.
-        script: Whether the script declares its keys, declares another key, or also has a loop.
+        then_ms: The delay before the next step. 0 pipelines the two steps; `AWAIT_REPLY` waits for
+            the reply.
+        script: Empty for a plain command. Otherwise the commands run in a Lua script that declares
+            its keys (`declared`), declares an unrelated key instead (`undeclared`), or declares its
+            keys and contains a loop (`loop`).
     """
 
     line: str
@@ -58,14 +61,15 @@ class Transcript(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The results of a multi-connection scenario.
 
     Attributes:
-        heard: The result of each step; None if it was not sent.
+        heard: The result of each step; None if the step was not sent.
         nodes: The node of each connection.
         began_ms: The start time on the servers' clock.
         took: The duration in µs.
         several: The cluster had several shards.
-        demoted: A node finally reported being a replica, and need not refuse clients in that role.
-        outlived: The first step that got a reply on a connection that had reported the cluster
-            down.
+        demoted: A node replied to ROLE that it is a replica. In that role it need not refuse
+            clients.
+        outlived: The first step that got a reply on a connection that had already reported the
+            cluster as down.
     """
 
     heard: Sequence[StepResult | None]
@@ -78,10 +82,10 @@ class Transcript(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def steps_of(value: Any) -> list[Step]:
-    """Return the steps of an invocation."""
+    """Return the steps of a scenario, from the value of its invocation."""
     return msgspec.convert(value[1], list[Step])
 
 
 def transcript_of(value: Any) -> Transcript:
-    """Return the transcript of a completion."""
+    """Return the transcript of a scenario, from the value of its completion."""
     return msgspec.convert(value[1], Transcript)

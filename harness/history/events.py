@@ -27,8 +27,16 @@ START, STOP = "start-", "stop-"
 
 
 class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
-    """A fault was injected, as described by `did`, or skipped, for the reason in `skipped`.
-    `number`: identifies the fault, to match its end. `waited`: ns for an election."""
+    """A fault was injected or skipped.
+
+    Attributes:
+        fault: The kind of fault.
+        number: Identifies this injection; the matching `FaultEnded` has the same number.
+        arguments: The planned parameters of the fault.
+        did: The details of the injection, such as the affected node.
+        skipped: The reason why the fault was skipped; None if it was not skipped.
+        waited: How long the injection waited for a primary to be elected, in ns.
+    """
 
     fault: str
     number: int = 0
@@ -39,8 +47,13 @@ class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FaultEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """A fault was healed. `effective`: whether an effect was measured; `effect`: the measurements.
-    `number`: that of its `FaultBegan`."""
+    """A fault was healed.
+
+    Attributes:
+        number: The number of the matching `FaultBegan`.
+        effective: Whether the fault had a measurable effect.
+        effect: The measurements, such as the bytes that a partition held back.
+    """
 
     fault: str
     number: int = 0
@@ -88,8 +101,13 @@ class Ended(msgspec.Struct, frozen=True):
 
 
 class ProcessEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """A process exited unexpectedly. `what`: a description. `code`: its exit code, if known. `at`:
-    the time of the exit in ns, which earlier releases did not record."""
+    """A process exited unexpectedly.
+
+    Attributes:
+        what: A description of the exit.
+        code: The exit code, if known.
+        at: The time of the exit, in ns; None in runs of earlier releases.
+    """
 
     NAME: ClassVar[str] = "exit"
     process: str
@@ -146,12 +164,12 @@ class InvariantBroken(msgspec.Struct, frozen=True, kw_only=True):
     what: str
 
 
-# An entry of a log: its number, and the commands that it applies, each a list of words.
+# A transaction log entry: its number and its commands, each a list of name and arguments.
 LogEntry = tuple[int, list[list[str]]]
 
 
 class LogRead(msgspec.Struct, frozen=True, kw_only=True):
-    """A part of the target's log, read after the run."""
+    """A batch of entries from the target's transaction log, read after the run."""
 
     NAME: ClassVar[str] = "log"
     entries: list[LogEntry]
@@ -209,7 +227,12 @@ class Digests(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Difference(msgspec.Struct, frozen=True, kw_only=True):
-    """A key that two nodes hold differently. `at_primary`, `at_node`: what they hold, as text."""
+    """A key whose value differs between a primary and another node.
+
+    Attributes:
+        at_primary: The value on `primary`, as text.
+        at_node: The value on `node`, as text.
+    """
 
     key: str
     primary: str
@@ -348,8 +371,11 @@ class ReplicasCompared(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Primaries(msgspec.Struct, frozen=True, kw_only=True):
-    """The primaries that clients were routed to during the run, as (since when in ns, shard, node),
-    one entry for each change."""
+    """The primaries that clients were routed to during the run.
+
+    Attributes:
+        changes: One (time in ns, shard, new primary) for each change.
+    """
 
     NAME: ClassVar[str] = "primaries"
     changes: list[tuple[int, str, str | None]] = []
@@ -410,8 +436,12 @@ class Doubt(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Evicted(msgspec.Struct, frozen=True, kw_only=True):
-    """A node removed `keys` keys during the run because its memory was full, as its setting
-    `maxmemory-policy` tells it to."""
+    """A node evicted keys during the run because its memory was full.
+
+    Attributes:
+        keys: The number of evicted keys.
+        policy: The node's `maxmemory-policy`.
+    """
 
     NAME: ClassVar[str] = "evicted"
     node: str
@@ -420,7 +450,7 @@ class Evicted(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BugHit(msgspec.Struct, frozen=True, kw_only=True):
-    """How often the deliberate bug of the run had an effect in the target's code, at least."""
+    """A lower bound on how often the run triggered the deliberate bug enabled by `--bug`."""
 
     NAME: ClassVar[str] = "bug"
     bug: str
@@ -494,8 +524,15 @@ T = TypeVar("T")
 
 
 class Event(msgspec.Struct, Generic[T_co], frozen=True, kw_only=True):
-    """An event with its place in the history. `index`, `time` (ns): of the invocation, plus what a
-    fault `waited`. `ended`: the time of the completion, if any. `error`: why it failed, if so."""
+    """An event with its position in the history.
+
+    Attributes:
+        index: The index of the invocation.
+        time: The time of the invocation, in ns, plus the time that a fault waited for an election.
+        ended: The time of the completion, in ns; None if there is no completion.
+        what: The event's type and data.
+        error: Why the event failed; None if it did not fail.
+    """
 
     index: int
     time: int
@@ -517,7 +554,10 @@ class Events(list[Event[Any]]):
         return [event for event in self if isinstance(event.what, kind)]
 
     def faults(self) -> list[tuple[Event[FaultBegan], Event[FaultEnded] | None]]:
-        """Return every fault that began, failed or was skipped, with its end, if there is one."""
+        """Return (start, end) of each fault, including failed and skipped faults.
+
+        The end is None unless the fault was injected and later healed without an error.
+        """
         ends = {(e.what.fault, e.what.number): e for e in self.of(FaultEnded) if e.error is None}
         pairs = (
             (began, ends.get((began.what.fault, began.what.number)) if began.happened else None)
@@ -529,8 +569,10 @@ class Events(list[Event[Any]]):
 def _with_trigger_time(
     began: Event[FaultBegan], end: Event[FaultEnded] | None
 ) -> Event[FaultBegan]:
-    """Return the beginning of a fault. A fault that waits for a trigger begins when the trigger
-    comes, which it reports in its effect, as `struck`."""
+    """Return a fault's start event, moved to the time of its trigger if it waited for one.
+
+    Such a fault reports the trigger when it is healed, in the field `struck` of its effect.
+    """
     struck = end.what.effect.get("struck") if end else None
     if not isinstance(struck, dict) or "after_ms" not in struck:
         return began
@@ -575,7 +617,7 @@ def operations(what: EventPayload, error: str | None, index: int, time: int) -> 
 
 
 class _Fault(msgspec.Struct):
-    """All fields in the values of a fault's operations, each of which may be missing."""
+    """The fields that a fault's invocations and completions may store. All are optional."""
 
     number: int = 0
     arguments: dict[str, Any] = {}
@@ -587,7 +629,7 @@ class _Fault(msgspec.Struct):
 
 
 def fault_of(op: Op) -> tuple[type[FaultBegan] | type[FaultEnded], str] | None:
-    """Return the kind of event and the fault that an operation is about; None if not a fault."""
+    """Return (event type, fault name) of an operation that starts or stops a fault, or None."""
     if op.f.startswith(START):
         return FaultBegan, op.f.removeprefix(START)
     if op.f.startswith(STOP):
@@ -596,7 +638,7 @@ def fault_of(op: Op) -> tuple[type[FaultBegan] | type[FaultEnded], str] | None:
 
 
 def was_skipped(op: Op) -> bool:
-    """Return whether a completion is that of a skipped fault."""
+    """Return whether a completion reports that its fault was skipped."""
     return isinstance(op.value, dict) and "skipped" in op.value
 
 
@@ -625,8 +667,10 @@ def read(pairs: Iterable[Pair]) -> Events:
 
 
 def _decode_event(p: Pair) -> EventPayload | None:
-    """Return the event of a pair; None for one that this module does not know, and for a note that
-    was not written whole."""
+    """Decode the event in a pair of nemesis operations.
+
+    Returns None if the event's name is unknown, or if its data was not completely recorded.
+    """
     fault, value = fault_of(p.invoke), p.completed_value
     fields = value if isinstance(value, dict) else {}
     if fault is not None:
@@ -654,7 +698,7 @@ def _decode_event(p: Pair) -> EventPayload | None:
 
 
 def _to_struct(p: Pair, value: Any, kind: type[T]) -> T:
-    """Return a value as a struct, without fields if it is not a dict. Raises `HistoryError`."""
+    """Convert a value to a struct; a non-dict counts as empty. Raises `HistoryError`."""
     try:
         return msgspec.convert(value if isinstance(value, dict) else {}, kind)
     except msgspec.ValidationError as e:

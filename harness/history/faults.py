@@ -1,8 +1,8 @@
-"""The faults in a history: what their names mean, and which pauses did not stop their node.
+"""Looks up the properties of a history's faults, and detects pauses that had no effect.
 
-The meaning of a name comes from the fault's definition. Only the definitions in this package are
-consulted. Reading a stored run therefore never imports a user's code, and gives the same result
-wherever the same release is installed.
+The properties come from the fault's definition. Only the built-in definitions are consulted.
+Reading a stored run therefore never imports a user's code, and gives the same result wherever the
+same release is installed.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from harness.history.operations import Pair
 from harness.registry import load_built_in
 
 Tag = Literal[
-    "lasting",  # acts until it is healed, not only when it is injected
-    "deferred",  # waits for a trigger; `did` names a node only if the trigger came
+    "lasting",  # the fault stays active until it is healed
+    "deferred",  # waits for a trigger; `FaultBegan.did` names a node only if the trigger fired
     "kills",  # kills processes, which may explain a loss of data
-    "restarts",  # kills and restarts exactly the nodes that `did` names, and does nothing else
-    "down",  # those nodes stay down until it is healed
-    "paused",  # the node that `did` names cannot reply until it is healed
+    "restarts",  # only kills and restarts the nodes that `FaultBegan.did` names
+    "down",  # the affected nodes stay down until the fault is healed
+    "paused",  # the node that `FaultBegan.did` names cannot reply until the fault is healed
     "clock",  # changes a clock
-    "holds-writes",  # a server delays write commands while it is active
+    "holds-writes",  # a server delays write commands while the fault is active
     "hands-over",  # servers transfer a shard or slots, and may delay write commands meanwhile
 ]
 
@@ -45,12 +45,20 @@ def has_tag(fault: str, tag: Tag) -> bool:
     return found is not None and tag in found.tags
 
 
-REPLIED: Final = "replied"  # in the effect of a fault: the nodes that replied while paused
+# Key in `FaultEnded.effect` that lists the nodes that replied although they were paused.
+REPLIED: Final = "replied"
 
 
 def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Events:
-    """Return the events, in which a pause has no effect if its node replied during the pause to a
-    request that was sent after the pause began. `get_pairs` is called only if there are pauses."""
+    """Return the events, with each pause that did not stop its node marked as ineffective.
+
+    A pause did not stop its node if the node replied during the pause to a request that was sent
+    after the pause began. A reply to an earlier request proves nothing: it may already have been in
+    flight.
+
+    Args:
+        get_pairs: Returns the client operations. It is called only if there are pauses.
+    """
     refuted = {}
     for began, ended in events.faults():
         if began.ended is None or ended is None or not has_tag(began.what.fault, "paused"):
@@ -66,10 +74,12 @@ def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Ev
 
 
 def _replied(pair: Pair, node: str | None, after: int, before: int) -> bool:
+    """Return whether `node` served an operation entirely between two times, in ns."""
     done = pair.done
     if done is None or done.type != "ok" or done.node is None or done.node != node:
         return False
-    # A dialogue also connects to other nodes; an application may switch replies off (CLIENT REPLY).
+    # Two kinds of operation do not prove that the node replied: a multi-connection scenario also
+    # uses other nodes, and an application may have switched replies off with CLIENT REPLY.
     if done.f == "dialogue" or done.how == "unheard":
         return False
     return after < pair.invoke.time and done.time < before

@@ -47,7 +47,11 @@ class HistoryWriter:
             raise HistoryError(f"cannot create {path}: {e.strerror}") from e
 
     def append(self, op: Op, longest: int = LINE_BYTES_MAX) -> None:
-        """Append an operation. It is written by the next `flush`, or past 64 KiB at once."""
+        """Buffer an operation until the next `flush`, or until the buffer exceeds 64 KiB.
+
+        Args:
+            longest: The maximum length of the line in bytes, including the newline.
+        """
         line = encode(op)
         if len(line) >= longest:
             raise HistoryError(
@@ -108,6 +112,7 @@ def read_history(
                 try:
                     history.append(decode(line))
                 except (msgspec.MsgspecError, UnicodeDecodeError) as e:
+                    # A killed run may leave a torn last line. Any other malformed line is an error.
                     if not line.endswith(b"\n"):
                         warnings.append(
                             f"{path}:{number}: the last line is incomplete and was ignored"

@@ -26,7 +26,7 @@ from harness.spec import Spec
 
 Data = dict[str, Any]
 
-# Names of the first release, with those that they have now.
+# Maps the workload and target names of the first release to the current names.
 WORKLOADS: Final[Mapping[str, str]] = {
     "transactions": "rw-register",
     "harness.workloads.transactions:TransactionsWorkload": "rw-register",
@@ -36,6 +36,7 @@ TARGETS: Final[Mapping[str, str]] = {
     "targets.vanilla:Valkey": "valkey",
     "targets.redis_model:RedisModel": "redis-model",
     "targets.memorydb_py:MemoryDB": "memorydb",
+    # The guarantees of each target, by format number, for runs whose test.json does not store them.
 }
 # What the targets of each format promised, which test.json did not say yet.
 PROMISES: Final[Mapping[int, Mapping[str, tuple[str, ...]]]] = {
@@ -48,7 +49,7 @@ PROMISES: Final[Mapping[int, Mapping[str, tuple[str, ...]]]] = {
         **dict.fromkeys(("redis", "valkey", "redis-model", "cluster", "sentinel"), ()),
     },
 }
-# What the kinds of fault of these formats may harm, which test.json did not say either.
+# What each kind of fault may damage, for runs whose test.json does not store this.
 HARMS: Final[Mapping[str, Sequence[str]]] = {
     **dict.fromkeys(
         ("cut-and-kill", "kill", "pause-and-kill", "restart", "split-and-kill", "upgrade"),
@@ -63,7 +64,7 @@ HARMS: Final[Mapping[str, Sequence[str]]] = {
 }
 # The minimum successful operations in format 1, for workloads that have since gained operations.
 MINIMUM: Final[Mapping[str, Mapping[str, int]]] = {"rw-register": {"read": 10, "txn": 20}}
-# Names of keys, as patterns, with what stands for them now: queues, lists, groups of registers.
+# Maps patterns of old key names to the current names, for queues, lists and register groups.
 KEYS: Final[Mapping[re.Pattern[str], str]] = {
     re.compile(r"^h:([ql]\d+)$"): r"h:{\1}",
     re.compile(r"^h:t\{"): "h:w{",
@@ -80,8 +81,15 @@ def reject_newer_format(path: Path, found: object, known: int, otherwise: str = 
 
 
 def upgrade_run_record(data: Data, path: Path, history: Callable[[], History]) -> Data:
-    """Return the content of a test.json in today's format. `path`: of the file, for messages.
-    `history`: reads the run's. Raises `UsageError`, also for a later format."""
+    """Convert the content of a test.json to the current format.
+
+    Args:
+        path: The file's path, for error messages.
+        history: A function that reads the run's history.
+
+    Raises:
+        UsageError: The data does not describe a run, or its format is too new.
+    """
     found = data.get("format", 1)
     if type(found) is not int or found < 1:
         raise UsageError(f"{path} does not describe a run: {found!r} is not a format number")
@@ -92,9 +100,11 @@ def upgrade_run_record(data: Data, path: Path, history: Callable[[], History]) -
         promises = PROMISES.get(found, {}).get(data["spec"]["target"])
         minimum = MINIMUM.get(data["spec"]["workload"]) if found == 1 else None
         kinds = [kind for kind in data.get("faults", ()) if ":" not in kind]
-        harms = {kind: HARMS.get(kind, ()) for kind in kinds}  # of a user's own: what it says now
+        # User-defined faults (`module:Class`) are left out, so their current definition applies.
+        harms = {kind: HARMS.get(kind, ()) for kind in kinds}
         asked = {"promises": promises, "harms": harms, "minimum": minimum}
-        asked |= {name: data[name] for name in asked if name in data}  # as ecc1e04 wrote them
+        # Commit ecc1e04 stored these fields at the top level of test.json.
+        asked |= {name: data[name] for name in asked if name in data}
         return {"asked": asked, **data}
     except (LookupError, TypeError, ValueError, AttributeError) as e:
         raise UsageError(f"{path} does not describe a run: {e!r} (format {found})") from e
@@ -133,7 +143,7 @@ _STEPS: Final[Mapping[int, Callable[[Data, Callable[[], History]], Data]]] = {1:
 
 
 def _plan_from_history(history: History, limit_s: float) -> Iterator[Data]:
-    """Yield the faults of a history as those of a plan."""
+    """Yield a plan entry for each fault that was injected before the time limit."""
     for began, ended in events.read(history.nemesis_pairs()).faults():
         at_s = began.time / 1e9
         if began.happened and began.ended is not None and at_s < limit_s:
@@ -169,7 +179,11 @@ def _replay_arguments(fault: str, did: Data) -> Data:
 
 
 def _grudge(did: Data) -> dict[str, list[str]]:
-    """Return who dropped whose packets, among hosts: a host was cut off with all its processes."""
+    """Return the grudge of a format 1 partition: for each host, the hosts whose packets it drops.
+
+    Individual processes are omitted, because a host was partitioned with all its processes. The
+    kinds `log`, `acks` and `az` keep their recorded grudge.
+    """
     if did["kind"] in ("log", "acks", "az"):
         return dict(did["grudge"])
     hosts = re.compile(r"[nc]\d+")
@@ -184,10 +198,12 @@ def _grudge(did: Data) -> dict[str, list[str]]:
 
 
 def upgrade_events(history: History) -> None:
-    """Bring the events of a history to today's format, in place. Those of format 1 are known by
-    the value of `start-FAULT`, the names of the faults of its cycle; what other tools recorded
-    stays as it is."""
-    count, numbers = 0, dict[str, int]()  # the last fault of each kind
+    """Convert the events of a history to the current format, in place.
+
+    A format 1 fault is recognized by the value of its `start-FAULT` invocation, which lists the
+    names of the faults in the same cycle. Events that other tools recorded are left unchanged.
+    """
+    count, numbers = 0, dict[str, int]()  # the number assigned to the latest fault of each kind
     for op in history:
         if op.process != NEMESIS:
             continue
@@ -224,8 +240,11 @@ def _upgrade_log(op: Op) -> None:
 
 
 def _upgrade_log_commands(effects: list[list[str]]) -> Iterator[list[str]]:
-    """Yield the effects of an entry as today's workloads leave them. An append to a list also
-    stores its last value now, so that it counts as there where the append is."""
+    """Yield the commands of a format 1 log entry as the current workloads would write them.
+
+    Those workloads store a list's last value in a separate key with each append, so a SET of that
+    key is added after each RPUSH.
+    """
     for command, *words in effects:
         for form, name in KEYS.items():
             words[:1] = [form.sub(name, word) for word in words[:1]]

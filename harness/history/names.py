@@ -1,4 +1,4 @@
-"""The names of clients and keys, so that headlines, pictures and tables agree on them."""
+"""Formats client and key names consistently for headlines, diagrams and tables."""
 
 from __future__ import annotations
 
@@ -6,14 +6,19 @@ from harness.history.operations import Op
 
 
 def client_name(process: object) -> str:
-    """Return `client 3`. A history calls a client a process, as Jepsen does; in a report that word
-    would also mean the process of a server."""
+    """Return the display name of a client, such as `client 3`.
+
+    A history calls a client a process, as Jepsen does. Reports avoid that word, because it could
+    also mean a server process.
+    """
     return f"client {process}"
 
 
 def key_names(op: Op) -> list[str]:
-    """Return the keys of an operation as the history records them, which is how sentences name
-    them: `8`, or `2/x` for the key x of a transaction on group 2."""
+    """Return the display names of the keys that an operation uses.
+
+    Examples: `8`, or `2/x` for the key x of a transaction on key group 2.
+    """
     if not isinstance(op.value, list) or len(op.value) != 2 or isinstance(op.value[0], list | dict):
         return []
     key, steps = op.value

@@ -47,12 +47,12 @@ class Op(msgspec.Struct, omit_defaults=True, gc=False):
 
     @property
     def is_unclassified(self) -> bool:
-        """Whether it ended in an unclassified error, see `unclassified`."""
+        """Whether the operation ended in an error that the harness does not recognize."""
         return self.error is not None and self.error.startswith(_UNCLASSIFIED)
 
     @property
     def is_wrong_reply(self) -> bool:
-        """Whether it got a reply of a wrong kind, see `wrong_reply`."""
+        """Whether the operation got a reply that no correct server sends; see `wrong_reply`."""
         return self.error is not None and self.error.startswith(_WRONG_REPLY)
 
     def completed(self, type: OpType, **changes: Any) -> Op:
@@ -61,7 +61,7 @@ class Op(msgspec.Struct, omit_defaults=True, gc=False):
 
 
 _UNCLASSIFIED = "unclassified: "
-CRASHED = "the client crashed"  # by an error in the code of a workload
+CRASHED = "the client crashed"  # error text for an exception in a workload's code
 
 
 _WRONG_REPLY = "wrong reply: "
@@ -78,14 +78,15 @@ def unclassified(error: str) -> str:
 
 
 class Pair(msgspec.Struct, gc=False):
-    """An invocation and its completion; `done` is None where the run ended before that."""
+    """An invocation and its completion. `done` is None if the run ended first."""
 
     invoke: Op
     done: Op | None = None
 
     @property
     def type(self) -> OpType:
-        """`ok`, `fail` or `info`, which includes operations that never completed."""
+        """The completion type: `ok`, `fail` or `info`. An operation that never completed is
+        `info`."""
         return self.done.type if self.done is not None else "info"
 
     @property
@@ -102,7 +103,7 @@ class Pair(msgspec.Struct, gc=False):
 
     @property
     def completed_value(self) -> Any:
-        """The value of the completion, of any type; None without one."""
+        """The value of the completion, whether ok, fail or info; None if there is no completion."""
         return self.done.value if self.done is not None else None
 
 

@@ -1,6 +1,6 @@
-"""The files of a run beside its history, as typed data: test.json, hashes.json, results.json.
+"""The schemas of a run's files other than the history: test.json, hashes.json, results.json.
 
-Only `harness.results.Run` writes and reads them.
+Only `harness.results.Run` writes and reads these files.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from harness.spec import Spec
 from harness.topology import Shard
 from harness.verdicts import CODES, UNKNOWN, Valid
 
-FORMAT: Final = 2  # of a run's folder; see `harness.history.migrations` for earlier ones
+# The format version of a run's folder. `harness.history.migrations` upgrades earlier versions.
+FORMAT: Final = 2
 
 
 class PlannedFault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -34,8 +35,13 @@ class PlannedFault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 class PlannedOperation(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True
 ):
-    """One operation of a plan: the client of that number, from 0 on, invokes it `at_s` seconds
-    after the clients start, or as soon as it is free. The others: as in the history, see `Op`."""
+    """One scheduled client operation. The fields not listed here are the same as in `Op`.
+
+    Attributes:
+        at_s: When the operation is invoked, in seconds after the clients start. A busy client
+            invokes it as soon as it is free.
+        client: The number of the client, starting at 0.
+    """
 
     at_s: float
     client: int
@@ -65,7 +71,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """The system under test, as described in the results. `clock_error_ms`: see `Features`."""
+    """The system under test, as described in the results.
+
+    Attributes:
+        clock_error_ms: The tolerated clock error; see `Features`.
+    """
 
     target: str
     version: str
@@ -75,7 +85,11 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """The environment of a run. `addresses`: of nodes that have one on a real network, by name."""
+    """The environment in which a run's nodes ran.
+
+    Attributes:
+        addresses: The address of each node that is on a real network, by node name.
+    """
 
     environment: str
     simulated: bool = False
@@ -117,8 +131,9 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     claims: list[str] = []
     invariants: bool = False
     under: dict[str, Promise] = {}
-    protocol: str = "redis"  # the only one in earlier releases
-    unchecked: list[str] = []  # the probes that the database lacks; see `Probes.unchecked`
+    protocol: str = "redis"  # earlier releases supported only the Redis protocol
+    # The optional probes that the database does not implement; see `Probes.unchecked`.
+    unchecked: list[str] = []
 
 
 class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,14 +195,19 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def whole_plan(self) -> Plan:
-        """The plan as one that is given to another run."""
+        """The run's faults and operations as a `Plan` that another run can execute."""
         operations = None if self.operations is None else tuple(self.operations)
         return Plan(faults=tuple(self.plan), no_room=tuple(self.no_room), operations=operations)
 
 
 class Hashes(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of hashes.json, equal in two simulated runs of the same seed. `events`: the
-    number of lines of the trace."""
+    """The content of hashes.json, which is identical for two simulated runs with the same seed.
+
+    Attributes:
+        history: The hash of the history.
+        trace: The hash of the simulator's trace.
+        events: The number of lines in the trace.
+    """
 
     history: str
     trace: str
@@ -195,10 +215,14 @@ class Hashes(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Verdict(msgspec.Struct, kw_only=True):
-    """The result of a checker: `valid`, the reason in a sentence, and `evidence` as JSON data.
+    """The result of one check.
 
-    `judged`: False for measurements, which never make a run invalid. `headline`: a short sentence,
-    if the claim does not hold; None from earlier releases.
+    Attributes:
+        valid: True, False or unknown.
+        why: The reason, in one sentence.
+        evidence: Supporting data, as JSON.
+        judged: False for measurements, which never make a run invalid.
+        headline: A short summary if the check did not pass; None in earlier releases.
     """
 
     valid: Valid
@@ -241,10 +265,16 @@ class FaultCoverage(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class FailoverRecord(msgspec.Struct, kw_only=True):
-    """A failover: another node became the primary of a shard, `at_s` seconds after the clients
-    began. `at_risk`: writes that were acknowledged while the new primary was behind, shortly
-    before the failover, or by the old primary after it, and whose keys were read later; a loss of
-    them would have been seen."""
+    """A failover: another node became the primary of a shard.
+
+    Attributes:
+        old: The previous primary.
+        new: The new primary.
+        at_s: The time of the failover, in seconds after the clients started.
+        at_risk: The number of writes that the failover could have lost and whose keys were read
+            later, so that a loss would have been detected. They were acknowledged shortly before
+            the failover while the new primary lagged, or by the old primary afterwards.
+    """
 
     shard: str
     old: str
