@@ -17,10 +17,15 @@ from harness.history.record import RunRecord
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """One answered read of a list. `node`: the node that replied, in the reported `role`.
+    """A successful read of a list.
 
-    `call`, `ret`: positions in the history, whose order is that of real time even where timestamps
-    are equal. `called`, `time`: the times of invocation and completion in nanoseconds.
+    Attributes:
+        node: The node that replied.
+        call: The index of the invocation. Indices follow real time even if timestamps are equal.
+        ret: The index of the completion.
+        called: The time of the invocation, in ns.
+        time: The time of the completion, in ns.
+        role: The role that the node reported.
     """
 
     key: Hashable
@@ -35,8 +40,10 @@ class Read:
 
 
 class Recorded:
-    """A history with derived data, computed on first access. Access raises `HistoryError` where
-    completions do not match invocations."""
+    """A history with derived data, such as operation pairs and events, computed on first access.
+
+    Access raises `HistoryError` if the completions do not match the invocations.
+    """
 
     def __init__(
         self,
@@ -45,9 +52,14 @@ class Recorded:
         *,
         fenced: bool = False,
     ) -> None:
-        """`history`: or a function that reads it, called on first access. `record`: of the run, if
-        the history is one of a run. `fenced`: the target promises that replicas refuse operations
-        meant for the primary, so whatever they answered counts as an answer of the primary."""
+        """Wrap a history.
+
+        Args:
+            history: The history, or a function that reads it on first access.
+            record: The content of test.json, if the history belongs to a run.
+            fenced: The target guarantees that replicas refuse operations meant for the primary.
+                Every reply to such an operation therefore counts as a reply of the primary.
+        """
         self.fenced = fenced
         self._history = history
         self.record = record
@@ -76,7 +88,7 @@ class Recorded:
         self.history.extend((invoke, done))
         self.events.extend(read_events([Pair(invoke, done)]))
 
-    # --- moments
+    # --- points in time
 
     @cached_property
     def final_index(self) -> int | None:
@@ -97,16 +109,19 @@ class Recorded:
     def ended_at(self) -> int:
         return self.history[-1].time if self.history else 0
 
-    # --- selections
+    # --- subsets of the operations
 
     @cached_property
     def primary_pairs(self) -> list[Pair]:
-        """The operations to which claims on the primary apply, see `on_primary`."""
+        """The operations that checks of the primary examine; see `on_primary`."""
         return [p for p in self.pairs if self.on_primary(p)]
 
     def on_primary(self, pair: Pair) -> bool:
-        """Return whether an operation was sent to the primary and, unless the target is fenced, not
-        answered by a known replica."""
+        """Return whether an operation counts as served by the primary.
+
+        It must have been routed to the primary. Unless the target is fenced, the node that replied
+        must also not have reported the role `replica`.
+        """
         if pair.invoke.node is not None:
             return False
         return self.fenced or pair.done is None or pair.done.role != "replica"
@@ -128,7 +143,8 @@ class Recorded:
 
     @cached_property
     def final_values(self) -> dict[Hashable, Any] | None:
-        """The values of the last answered final reads at the primary, by key; None without any."""
+        """The value of each key in its last successful final read at the primary; None if no such
+        read exists."""
         start = self.final_index
         if start is None:
             return None
@@ -141,12 +157,13 @@ class Recorded:
 
     @cached_property
     def node_reads(self) -> list[Read]:
-        """Answered reads of lists that were sent to a certain node, in order of completion."""
+        """The successful list reads that were addressed to a specific node, in order of
+        completion."""
         return _list_reads(self.pairs, of_node=True)
 
     @cached_property
     def primary_reads(self) -> list[Read]:
-        """Answered reads of lists that were sent to the primary, in order of completion."""
+        """The successful list reads that were routed to the primary, in order of completion."""
         return _list_reads(self.pairs, of_node=False)
 
     def columns(
@@ -156,8 +173,13 @@ class Recorded:
         primary: bool = False,
         observe_differed: bool = False,
     ) -> Columns:
-        """Return the columns of the operations that did not fail, see `columns_of`, which may raise
-        ValueError. `primary`: only of operations on the primary."""
+        """Return the operations that did not fail, in columnar form. The result is cached.
+
+        See `columns_of` for the other arguments, and for when ValueError is raised.
+
+        Args:
+            primary: Include only the operations in `primary_pairs`.
+        """
         how = independent, primary, observe_differed
         if how not in self._columns:
             self._columns[how] = columns_of(

@@ -1,4 +1,24 @@
-"""Writes operations and events to the history file, and emits each line to the listeners."""
+"""Writes operations and events to the history file, and passes each operation to a listener.
+
+Normally an operation is appended as soon as it is recorded. When the clients run in other
+processes, their operations arrive only later, but the history must be in order of time.
+`Recorder.hold` therefore buffers the harness's own operations, and `Recorder.release` merges both
+sequences by time and renumbers them.
+
+For example, the nemesis kills a node while a client in another process writes:
+
+    hold()
+    record   index 0  time 10  nemesis   invoke  start-kill     (buffered)
+    record   index 1  time 40  nemesis   info    start-kill     (buffered)
+    release([client 3 invokes a write at time 20, which is ok at time 30])
+
+The file then contains:
+
+    index 0  time 10  nemesis   invoke  start-kill
+    index 1  time 20  client 3  invoke  write
+    index 2  time 30  client 3  ok      write
+    index 3  time 40  nemesis   info    start-kill
+"""
 
 from __future__ import annotations
 
@@ -18,8 +38,10 @@ from harness.history.files import LINE_BYTES_MAX, HistoryWriter
 from harness.history.operations import NEMESIS, Op
 
 FLUSH_EVERY_S = 0.05
-MAX_APPLICATION_LINE_BYTES = 1 << 30  # of a line: Redis takes values of up to 512 MB
-MAX_LOGGED_ARG_CHARS = 60  # applies to log entries that are too long for a history line
+# Line limit for operations merged by `Recorder.release`. Redis accepts values of up to 512 MB.
+MAX_APPLICATION_LINE_BYTES = 1 << 30
+# In a transaction log entry that is too long for a history line, longer arguments are abbreviated.
+MAX_LOGGED_ARG_CHARS = 60
 
 
 class Recorder:
@@ -31,15 +53,21 @@ class Recorder:
         tick: Callable[[], None] = lambda: None,
         emit: Callable[[Op], None] = lambda op: None,
     ) -> None:
-        """`tick`: called at each flush. `emit`: called with each operation once it is written."""
+        """Create the history file.
+
+        Args:
+            tick: Called at each periodic flush.
+            emit: Called with each operation after it is appended to the history.
+        """
         self._tick = tick
         self._emit = emit
         self._writer = HistoryWriter(path)
         self._timer: asyncio.TimerHandle | None = None
         self._error: HistoryError | None = None
+        # operations buffered between `hold` and `release`
         self._held: list[Op] | None = None
         self._open: Op | None = None  # the nemesis operation in flight
-        self.index = 0  # of the next line
+        self.index = 0  # the index that the next operation gets
 
     def __call__(self, op: Op) -> None:
         """Record an operation; raises `HistoryError` if this or an earlier write failed."""
@@ -61,16 +89,16 @@ class Recorder:
             self._timer = asyncio.get_running_loop().call_later(FLUSH_EVERY_S, self._flush)
 
     def hold(self) -> None:
-        """Buffer operations until `release`, which merges in concurrent ones from another
-        source.
-        """
+        """Buffer all operations until `release` merges them with those of another source."""
         self._held = []
 
     def release(self, others: Iterable[Op]) -> None:
-        """Merge the buffer with `others`, which must be sorted by time, then renumber and write
-        them.
+        """Merge the buffered operations with `others` by time, then renumber and write them.
+
+        `others` must be sorted by time.
         """
         held, self._held = self._held or [], None
+        # The buffered operations had provisional indices; reuse that range.
         self.index -= len(held)
         for op in heapq.merge(held, others, key=lambda op: op.time):
             op.index = self.index
@@ -82,14 +110,21 @@ class Recorder:
             self(op)
 
     def interrupt(self, time: int) -> None:
-        """Complete what the nemesis was doing when the run was ended, so that events can follow."""
+        """Complete the nemesis operation that was in flight when the run was interrupted.
+
+        Later events are also operations of the nemesis, and a process may have only one operation
+        in flight.
+        """
         if self._open is not None:
             done = self._open.completed("info", error="the run ended meanwhile")
             done.index, done.time = self.index, time
             self(done)
 
     def note_log(self, log: Sequence[LogEntry], digests: Sequence[Digests], time: int) -> None:
-        """Record an audit of the transaction logs, as lines below `LINE_BYTES_MAX`."""
+        """Record the entries and digests of a transaction log audit.
+
+        The entries are split over several events, so that each line stays below `LINE_BYTES_MAX`.
+        """
         part: list[Any] = []
         size = 0
         for entry in log:
@@ -112,6 +147,8 @@ class Recorder:
         try:
             self._writer.flush()
         except HistoryError as e:
+            # A timer callback has no caller to raise to, so the next recorded operation raises the
+            # error.
             self._error = e
 
     def close(self) -> None:

@@ -1,7 +1,7 @@
-"""What a history stores about single calls of scripts and functions.
+"""The history format of individual calls of Redis scripts and functions.
 
-Such a call has `#<n>` after its SHA-1 or function name, as in `FCALL order#7 1 orders`. The entry
-`#7` of `TrafficSeen.scripts` then holds a `ScriptCall` as JSON.
+A recorded call has `#<n>` after its SHA-1 or function name, as in `FCALL order#7 1 orders`. The
+entry `#7` of `TrafficSeen.scripts` then holds a `ScriptCall` as JSON.
 """
 
 from __future__ import annotations
@@ -13,9 +13,11 @@ from typing import Any, Final
 import msgspec
 
 CALLING: Final = frozenset({"EVALSHA", "EVALSHA_RO", "FCALL", "FCALL_RO"})
-LIBRARIES_DATABASE: Final = -1  # libraries belong to no database, and survive FLUSHALL
-LIBRARIES_KEY: Final = b"(functions)"  # the pseudo key that holds them
-# Precedes the error of a call whose outcome is unknown for this reason.
+# Pseudo database number for function libraries, which belong to no database and survive FLUSHALL.
+LIBRARIES_DATABASE: Final = -1
+LIBRARIES_KEY: Final = b"(functions)"  # the pseudo key that holds the function libraries
+# Error prefix for a script call whose outcome is unknown: the server may have refused the call, or
+# the script may have run and returned the error itself.
 AMBIGUOUS_ERROR: Final = "an error that may be a refusal or the script's own"
 
 
@@ -38,7 +40,7 @@ def encoded_call(call: ScriptCall) -> str:
 
 
 def decoded_call(text: str) -> ScriptCall:
-    """Return a stored call. One that is damaged counts as not observed."""
+    """Decode a stored script call. Malformed JSON yields a call without a trace."""
     try:
         return msgspec.json.decode(text, type=ScriptCall)
     except msgspec.MsgspecError:
@@ -46,7 +48,7 @@ def decoded_call(text: str) -> ScriptCall:
 
 
 def call_number(command: Sequence[Any]) -> int | None:
-    """Return the number of a call; None for other commands, and for calls without a number."""
+    """Return the `n` of a script call marked `#<n>`; None for unmarked calls and other commands."""
     if command[0] not in CALLING or len(command) < 2 or type(command[1]) is not str:
         return None
     _, mark, number = command[1].rpartition("#")
@@ -63,7 +65,7 @@ def may_raise(code: bytes, sources: Iterable[bytes], arguments: Iterable[bytes])
 
 
 def strip_call_numbers(words: Sequence[Any]) -> Sequence[Any]:
-    """Return a command or transaction without the numbers of its calls."""
+    """Return a command or transaction without the `#<n>` marks of its script calls."""
     if words[0] == "EXEC" and len(words) == 3:
         return [*words[:2], [*map(strip_call_numbers, words[2])]]
     if call_number(words) is None:

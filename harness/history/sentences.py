@@ -11,7 +11,7 @@ from harness.history.wording import format_details
 
 
 class FaultSentence(NamedTuple):
-    """A sentence without its full stop.
+    """A sentence that describes a fault, without the full stop.
 
     Attributes:
         what: The main clause.
@@ -26,10 +26,14 @@ class FaultSentence(NamedTuple):
 
 
 def describe_fault_action(fault: str, details: Mapping[str, Any]) -> FaultSentence:
-    """Return what a fault did, such as `n2 was promoted`, `8.7 kB behind`. The definition of a
-    built-in fault supplies the sentence; for any other fault, the details are listed."""
+    """Describe the injection of a fault, such as `n2 was promoted, 8.7 kB behind`.
+
+    The definition of a built-in fault supplies the sentence. For any other fault, the details are
+    listed.
+    """
     if (known := definition(fault)) is not None:
-        # An old run, or a user's fault with the name of a built-in fault, has other details.
+        # The details may not fit the definition if the run is old, or if a user's fault has the
+        # name of a built-in fault.
         with contextlib.suppress(AttributeError, LookupError, TypeError, ValueError):
             told: FaultSentence = known.describe(details)
             return told
@@ -42,7 +46,7 @@ def describe_fault_action(fault: str, details: Mapping[str, Any]) -> FaultSenten
 
 
 def describe_fault_effect(details: Mapping[str, Any]) -> str:
-    """Return what was measured of a fault: `it blocked 283 kB of traffic`."""
+    """Describe the measured effect of a fault, such as `it blocked 283 kB of traffic`."""
     known = [
         _EFFECT_FORMATTERS[name](value)
         for name, value in details.items()
@@ -67,13 +71,16 @@ def join_with_and(names: Sequence[str], most: int | None = None) -> str:
 
 
 def format_count(count: int, noun: str, plural: str = "") -> str:
-    """Return `1 key`, `2,500 keys`. `plural`: the words for other counts than 1, if they are not
-    the noun with an s."""
+    """Format a count with its noun, such as `1 key` or `2,500 keys`.
+
+    Args:
+        plural: The plural form, if it is not the noun followed by an s.
+    """
     return f"{count:,} {noun if count == 1 else plural or f'{noun}s'}"
 
 
 def format_byte_size(count: float) -> str:
-    """Return a number of bytes: `8.7 kB`."""
+    """Format a number of bytes, such as `8.7 kB`."""
     if count < 1000:
         return format_count(round(count), "byte")
     for unit in ("kB", "MB"):
@@ -85,13 +92,14 @@ def format_byte_size(count: float) -> str:
 
 
 def format_duration_ms(ms: float) -> str:
-    """Return a time: `465 ms`, `7.9 s`, `33 min`."""
+    """Format a duration, such as `465 ms`, `7.9 s` or `33 min`."""
     if ms < 1000:
         return f"{ms:.0f} ms"
     return f"{ms / 1000:.1f} s" if ms < 120_000 else f"{ms / 60_000:.0f} min"
 
 
 def names_with_verb(names: Sequence[str]) -> str:
+    """Return the start of a sentence: `n1 was` or `n1 and n2 were`."""
     return f"{join_with_and(names)} {'were' if names[1:] else 'was'}"
 
 
@@ -104,7 +112,7 @@ def replicas_match(names: Sequence[str]) -> str:
     )
 
 
-# --- what was measured; a field has the same meaning in the effect of every fault
+# --- measured effects of faults; a field name has the same meaning for every fault
 
 
 def _describe_exit(code: int | None) -> str:
@@ -121,12 +129,13 @@ def _describe_clock_offset(ms: float) -> str:
     return f"its clock was {format_duration_ms(abs(ms))} {'ahead' if ms > 0 else 'behind'}"
 
 
+# Effect fields that are omitted, because the sentence about the injection already covers them.
 _ALREADY_DESCRIBED: Final = (
     "node",
     "nodes",
     "process",
     "by_link",
-)  # by the sentence on what the fault did
+)
 _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "bytes_held": lambda count: (
         f"it blocked {f'{format_byte_size(count)} of' if count else 'no'} traffic"

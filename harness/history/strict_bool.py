@@ -12,7 +12,7 @@ from typing import Any
 
 
 class Truth(enum.Enum):
-    """A bool that was read from a file."""
+    """A bool from a history file that, unlike Python's bool, does not equal 1 or 0."""
 
     NO = False
     YES = True

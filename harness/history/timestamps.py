@@ -7,7 +7,8 @@ from typing import Final
 
 from harness.history.operations import Op
 
-_MIN_REAL_TIME_NS: Final = 100_000  # below any real run, above made-up times such as 10, 20
+# Every real run lasts longer than this; made-up timestamps such as 10 and 20 stay below it.
+_MIN_REAL_TIME_NS: Final = 100_000
 
 
 def has_real_timestamps(operations: Iterable[Op]) -> bool:

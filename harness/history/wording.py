@@ -9,9 +9,10 @@ from harness.history.record import Scope
 
 
 def timestamp_decimals(times: Iterable[int]) -> int:
-    """Return how many decimals of a second distinguish some times, which are given in ns.
+    """Return how many decimals are needed to tell timestamps apart when printed in seconds.
 
-    The result is at least 3, and otherwise resolves no more than a thousandth of the times' range.
+    `times` are in ns. The result is at least 3. Beyond 3, it resolves no more than about a
+    thousandth of the range of the times.
     """
     distinct = set(times)
     span = max(distinct, default=0) - min(distinct, default=0)
@@ -43,8 +44,10 @@ def format_details(details: Mapping[str, Any]) -> str:
 
 
 def format_grudge(grudge: Mapping[str, Sequence[str]]) -> str:
-    """Return which links a partition cuts: `n1 | n2 n3` where both directions are cut, else
-    `n1 > n2 n3`."""
+    """Format the links that a partition blocks.
+
+    `n1 | n2 n3` means both directions. `n1 > n2 n3` means only the traffic from n1 to n2 and n3.
+    """
     groups: dict[str, list[str]] = {}
     for sink, sources in grudge.items():
         if sources:

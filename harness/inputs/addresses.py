@@ -21,14 +21,16 @@ from urllib.parse import parse_qsl, quote, unquote
 
 from harness.errors import UsageError
 
-if TYPE_CHECKING:  # asyncio takes longer to load than most files take to check
+if TYPE_CHECKING:  # importing asyncio takes longer than checking most history files
     from harness.host import Address
 
 PORT = 6379
+# The supported URL schemes, and whether each one uses TLS.
 SCHEMES = {"redis": False, "valkey": False, "rediss": True, "valkeys": True, "unix": False}
-# A password may have separators in it, which need no escape in a URL.
+# Matches one address in a list. A password in a URL may contain unescaped separators.
 _PIECE = re.compile(r"[a-z]+://[^/\s]*@[^\s,;]*|[^\s,;]+", re.IGNORECASE)
-# A path may have an @ in it, and a password a slash.
+# A socket path may contain an @, and a password may contain a slash. The login therefore extends to
+# the last @, except in a unix:// URL, where it cannot contain a slash.
 _LOGIN = r"(?:(?P<login>{})@)?(?P<rest>.*)"
 _URL = re.compile(rf"(?P<scheme>[a-z]+)://{_LOGIN.format('.*')}", re.IGNORECASE)
 _UNIX = re.compile(rf"(?P<scheme>unix)://{_LOGIN.format('[^/]*')}", re.IGNORECASE)
@@ -51,7 +53,7 @@ class ParsedAddresses:
 
 
 def is_socket(address: Address) -> bool:
-    """Return whether an address is the path of a Unix socket; its port is 0 then."""
+    """Return whether an address is the path of a Unix socket. Such an address has port 0."""
     return address[0].startswith("/")
 
 
@@ -135,7 +137,8 @@ def _parse_url(piece: str, port: int) -> ParsedAddresses | None:
             piece, "selects a database other than 0, but tests run only in database 0"
         )
     name, colon, password = (parts["login"] or "").partition(":")
-    # Ambiguous: redis-cli reads this as a password, and client libraries as a user name.
+    # A login without a colon is ambiguous: redis-cli reads it as a password, and client libraries
+    # as a user name.
     if name and not colon:
         raise _InvalidAddress(
             piece, "has an ambiguous login before the @; write NAME:PASSWORD@ or :PASSWORD@"
@@ -155,11 +158,11 @@ def _parse_socket_path(piece: str, path: str) -> Address:
 
 
 def _parse_host_port(piece: str, port: int) -> ParsedAddresses:
-    """Return the address in `host`, `host:port` or a path."""
+    """Parse `host`, `host:port` or the path of a Unix socket. `port` is the default port."""
     if "/" in piece:
         return ParsedAddresses(addresses=[_parse_socket_path(piece, piece)])
     host, colon, number = piece.rpartition(":")
-    # `::1` is an address, `::1:6379` one with a port.
+    # `::1` is an IPv6 address without a port, but `::1:6379` is read as `::1` with port 6379.
     if not colon or piece.endswith("]") or (is_ipv6(piece) and not is_ipv6(host)):
         host, number = piece, str(port)
     if not number.isdecimal() or not 0 < int(number) < 65536 or not _is_host(host):

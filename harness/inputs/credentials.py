@@ -33,7 +33,7 @@ class Credentials:
         """Create the client's TLS context. Raises OSError for missing or invalid certificate
         files.
         """
-        import ssl  # here, as loading OpenSSL slows down every command that needs no TLS
+        import ssl  # imported late, so that commands without TLS do not pay for loading OpenSSL
 
         context = ssl.create_default_context(cafile=self.tls_ca)
         context.check_hostname = not self.any_name

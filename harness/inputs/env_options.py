@@ -1,9 +1,9 @@
 """Lets an environment declare its own command-line options.
 
-The declarations are a sequence in a small module, registered in the entry point group
-`harness.options`. They are loaded to parse the command line, before the environment and its
-libraries, so that module should import only this one from `harness`. `harness.inputs.placement`
-collects them.
+The declarations are a sequence of `Option` in a small module, registered in the entry point group
+`harness.options`. That module is loaded to parse the command line, before the environment and its
+libraries, so it should import nothing from `harness` except this module. `harness.inputs.placement`
+collects the declarations.
 """
 
 from __future__ import annotations

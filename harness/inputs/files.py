@@ -14,7 +14,7 @@ from harness.errors import UsageError
 
 
 def decode_utf8(data: bytes) -> str:
-    """Decode a text. Raises ValueError, which says where it is not UTF-8 and what to do."""
+    """Decode UTF-8. Raises ValueError with the number of the invalid line and advice."""
     try:
         return data.decode()
     except UnicodeDecodeError as e:
@@ -38,7 +38,7 @@ def to_utf8(data: bytes) -> bytes:
 
 
 def read_toml(path: Path, option: str) -> dict[str, Any]:
-    """Read the TOML file that was given to an option. Raises `UsageError`."""
+    """Read a TOML file. Raises `UsageError`, which names the command-line `option`."""
     try:
         return tomllib.loads(decode_utf8(to_utf8(path.read_bytes())))
     except OSError as e:

@@ -31,7 +31,9 @@ def load_declared_options(group: str) -> Iterator[Option]:
     """Yield the options that a group's entry points declare. Invalid declarations are skipped with
     a warning, so that one broken package does not break every command.
     """
-    taken = {"given": "Place"}  # names and flags, with the entry point that declares each
+    # Maps each name and flag in use to its owner. `given` is reserved, because it is a method of
+    # `Place`.
+    taken = {"given": "Place"}
     for name in names(group):
         try:
             options: list[Option] = list(load(group, name))
@@ -61,7 +63,8 @@ _Declared: Any = msgspec.defstruct(
 
 
 class Place(_Declared):  # type: ignore[misc]  # its fields are those that are declared
-    """The options of environments, by name; those that are not given are None, False or empty."""
+    """The values of the environments' command-line options. Unset options are None, False or
+    empty."""
 
     def __post_init__(self) -> None:
         for option in DECLARED_OPTIONS:
@@ -70,7 +73,7 @@ class Place(_Declared):  # type: ignore[misc]  # its fields are those that are d
                 msgspec.structs.force_setattr(self, option.name, ",".join(split_list(value)))
 
     def given(self) -> dict[str, str | None]:
-        """Return the options that were given, as flags of the command line with their values."""
+        """Return the options that are set, as command-line flags with their values."""
         flags: dict[str, str | None] = {}
         for option in options_set_in(self):
             value = getattr(self, option.name)
@@ -82,17 +85,17 @@ class Place(_Declared):  # type: ignore[misc]  # its fields are those that are d
 
 
 def options_set_in(place: Place) -> list[Option]:
-    """Return the declarations of the options that were given."""
+    """Return the declarations of the options that are set in `place`."""
     return [option for option in DECLARED_OPTIONS if getattr(place, option.name)]
 
 
 def node_naming_option(place: Place) -> Option | None:
-    """Return the option that names the nodes, if one does."""
+    """Return the option in `place` whose value lists the nodes, or None."""
     return next((option for option in options_set_in(place) if option.node), None)
 
 
 def named_node_count(place: Place) -> int | None:
-    """Return how many nodes an option names; None if none does."""
+    """Return the number of nodes that an option in `place` lists; None if no option lists nodes."""
     option = node_naming_option(place)
     return None if option is None else len(getattr(place, option.name).split(","))
 
@@ -109,7 +112,13 @@ def example_deployment(environment: str) -> Place:
 
 
 def environment_of(asked: str | None, place: Place, addresses: str | None) -> str:
-    """Return the environment that options ask for."""
+    """Return the name of the environment that the command-line options select.
+
+    Args:
+        asked: The explicitly requested environment, if any.
+        place: The environment options, which may imply another environment; see `Option.means`.
+        addresses: The addresses of already running servers, if any.
+    """
     found = asked or ""
     for option in options_set_in(place):
         found = option.means.get(found, found)

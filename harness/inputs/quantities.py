@@ -71,6 +71,7 @@ def parse_whole_number(text: str | int, what: str) -> int:
 def parse_byte_size(text: str | int, what: str) -> int:
     """Return the bytes in a size such as `100`, `10kB` or `64KiB`. Raises `UsageError`."""
     found = _SIZE.fullmatch(str(text).strip().lower())
+    # Unparsable text becomes a fraction, so that the next check rejects it with the same message.
     many = Decimal(found[1]) * SIZES[found[2]] if found is not None else Decimal("0.5")
     if many != int(many):
         raise UsageError(f"{what} {text}: expected a size such as 100, 10kB or 1MB")
@@ -78,5 +79,5 @@ def parse_byte_size(text: str | int, what: str) -> int:
 
 
 def split_list(text: str) -> list[str]:
-    """Return the items of a list: commas, semicolons and blanks separate them."""
+    """Split a list at commas, semicolons and whitespace."""
     return [item for item in re.split(r"[\s,;]+", text) if item]

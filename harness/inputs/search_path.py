@@ -21,9 +21,9 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Final
 
-# This is source text, because it runs before the harness can be imported, and a single line,
-# because it is passed to remote shells. The folder that contains the harness keeps its position, so
-# dependencies installed there do too.
+# Python code that moves the user's folders to the end of `sys.path`. It is a string because it runs
+# before the harness can be imported, and a single line because it is passed to remote shells. The
+# folder that contains the harness keeps its position, so dependencies installed there do too.
 _USERS_LAST: Final = (
     "import os, sys; "
     "users = [os.path.abspath(d) for d in (':' + os.getenv('PYTHONPATH', '')).split(':')]; "
@@ -38,7 +38,7 @@ _ROOT: Final = Path(__file__).resolve().parents[2]
 
 
 def move_user_paths_last() -> None:
-    """Put the present folder and those of PYTHONPATH at the end of this process' search path."""
+    """Move the current folder and the folders in PYTHONPATH to the end of `sys.path`."""
     exec(_USERS_LAST, {})
 
 
@@ -83,8 +83,10 @@ def is_installed(file: str) -> bool:
 
 
 def namesake(module: str) -> str | None:
-    """Return advice if a file of the user's has the name of an installed module, so that only one
-    of them can be imported."""
+    """Return advice to rename a user's file that has the same name as an installed module.
+
+    Only one of the two can be imported. Returns None if there is no such conflict.
+    """
     top = module.partition(".")[0]
     found = []
     for folder in dict.fromkeys([*sys.path, os.getcwd(), str(_ROOT)]):

@@ -1,4 +1,4 @@
-"""A target's advice on its options: a sentence for people, and the same options as data."""
+"""A target's advice on which options to set, both as a sentence and as structured data."""
 
 from __future__ import annotations
 
@@ -10,8 +10,11 @@ _OPTION: Final = re.compile(r"--option ([\w-]+)=([\w.-]*\w)")
 
 
 class Suggestion(str):
-    """A sentence that suggests `options`, which replace `{options}` in it. It is a string because
-    the released interface of targets returns sentences."""
+    """A sentence that recommends target options, with those options attached as `options`.
+
+    The placeholder `{options}` in the sentence is replaced with `--option` flags. The class extends
+    `str` because the released interface of targets returns plain sentences.
+    """
 
     __slots__ = ("options",)
 

@@ -59,7 +59,8 @@ def _blame_user_class(error: BaseException) -> str | None:
 
 
 def describe_exception(error: BaseException) -> str:
-    """Return the kind and the text of an error, with advice if two modules have the same name."""
+    """Return an exception's type and message, with advice if a module name conflict may be the
+    cause."""
     text = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
     module = error.name if isinstance(error, ImportError) else None
     if isinstance(error, AttributeError) and isinstance(error.obj, ModuleType):

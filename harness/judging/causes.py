@@ -59,6 +59,7 @@ def likely_cause(
         (began, healed)
         for began, healed in recorded.events.faults()
         if began.happened and began.ended is not None and began.ended <= end
+        # A fault that waits for a trigger counts only if the trigger fired.
         if not has_tag(began.what.fault, "deferred") or "node" in began.what.did
         if healed is None or healed.what.effective
         if began.time >= begin
@@ -107,14 +108,15 @@ def _explaining_promotion(
             (since, new)
             for since, new in promotions.between(acked_by, begin, end)
             if new != acked_by
-            or since > begin + PROMOTION_DETECTION_DELAY_NS  # else it was the primary already
+            or since > begin + PROMOTION_DETECTION_DELAY_NS  # otherwise already the primary
             # The harness sees a promotion late, but a reply of the new primary proves it.
             if since <= span[1] or new == exposed_by
         ]
-        if len(new_terms) > 1:  # the history does not show which one caused it
+        if len(new_terms) > 1:  # the history does not show which term caused the violation
             times = f"{len(new_terms)} failovers or restarts"
             return Cause(f"after {times} of the primary", new_terms[0][0])
-        if new_terms and new_terms[0][1] == acked_by:  # a restart: the fault is more informative
+        # The same node restarted. The fault that restarted it is the more informative cause.
+        if new_terms and new_terms[0][1] == acked_by:
             return None
         found = new_terms[0] if new_terms else replaced(exposed_by)
     return None if found is None else Cause(f"after {found[1]} was promoted", found[0])

@@ -59,7 +59,7 @@ class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         return [name for name in names if fnmatchcase(name, self.claim)]
 
 
-FORMAT = 1  # version of the baseline file format, and the default for a file without one
+FORMAT = 1  # Version of the baseline file format; also assumed for a file that has no `format` key.
 
 
 class _Baseline(msgspec.Struct, forbid_unknown_fields=True):
