@@ -27,7 +27,7 @@ from harness.violations.wording import node_of, subject
 
 MAX_HEADLINE_CHARS: Final = 200
 INCONCLUSIVE: Final = "Inconclusive"
-MAX_FAULT_KINDS: Final = 3  # named in the headline of a valid run
+MAX_FAULT_KINDS: Final = 3  # the most fault kinds that the headline of a valid run names
 OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
 _CLAUSE_END: Final = re.compile(r"[;:,] ")
 
@@ -91,6 +91,7 @@ def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str
 
 
 def _run_headline(results: Results, first: str, claims: dict[str, Verdict]) -> str:
+    """Return a run's headline. `worst_headline` describes its most severe violation, if any."""
     if results.valid is False:
         allowed = f"{first}; the persistence settings may explain this"
         return allowed if results.by_settings and len(allowed) < MAX_HEADLINE_CHARS else first
@@ -105,7 +106,7 @@ def _run_headline(results: Results, first: str, claims: dict[str, Verdict]) -> s
 
 
 def _valid_run_headline(tested: Scope | None) -> str:
-    """Return `No violations in 14,587 operations under 8 network partitions`."""
+    """Return a headline such as `No violations in 14,587 operations under 8 network partitions`."""
     if tested is None:
         return "No violations found"
     clean = f"No violations in {format_count(sum(tested.operations.values()), 'operation')}"
@@ -165,8 +166,10 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
 def _from_sentence(violation: Violation, after: str) -> str:
     """Return the headline for a violation type that has no heading template.
 
-    Example: `On key 4, an element was read that was never added: …`. `after` is the clause from
-    `_cause_clause`.
+    Example: `On key 4, an element was read that was never added: …`.
+
+    Args:
+        cause: The clause from `_cause_clause`.
     """
     type = violation.type
     if not type.one:  # a user-defined check
@@ -194,6 +197,7 @@ def _first_that_fits(options: Sequence[str]) -> str:
         return fits
     stops = (found.start() for found in _CLAUSE_END.finditer(options[0]))
     clause = next((options[0][:end] for end in stops if len(fits) < end < MAX_HEADLINE_CHARS), "")
+    # Do not end the headline inside a bracketed list.
     if clause and clause.count("[") == clause.count("]"):
         return clause
     return fits or f"{options[0][: MAX_HEADLINE_CHARS - 2].rpartition(' ')[0]}…"

@@ -15,7 +15,7 @@ MAX_TYPES_PER_CHECK: Final = 2  # violation types summarized per check
 
 
 class _Count(NamedTuple):
-    """A sentence of the summary.
+    """One sentence of the impact summary.
 
     Attributes:
         sentence: The text.
@@ -60,6 +60,7 @@ def _failed_checks(results: Results) -> dict[str, Verdict]:
 
 
 def _violation_counts(results: Results) -> Iterator[_Count]:
+    """Yield sentences that count the violations of the failed checks, starting with data loss."""
     loss = results.claims.get("loss")
     lost = loss is not None and loss.valid is False
     if loss is not None and lost:
@@ -70,7 +71,8 @@ def _violation_counts(results: Results) -> Iterator[_Count]:
             "The client library violated a guarantee; no violation was found in the database"
         )
     for claim in sorted(failed.values(), key=_severity):
-        if not lost or "lost" not in claim.evidence:  # else it repeats the count of `loss`
+        # Skip a check that would only repeat the number of lost writes from the check `loss`.
+        if not lost or "lost" not in claim.evidence:
             yield from _counts_from_evidence(claim)
     waited = results.claims.get("waited")
     if waited is not None and waited.valid is True:
@@ -110,7 +112,7 @@ def _counts_from_evidence(claim: Verdict) -> Iterator[_Count]:
         lost = sum(term["writes"] for term in evidence["terms"])
         yield _Count(TYPES["application-write-lost"].counted(lost), counts_losses=True)
         return
-    if evidence.get("missing"):  # the check `counter`
+    if evidence.get("missing"):  # reported by the check `counter`
         shortfall, total = evidence["missing"], evidence["acknowledged"]
         yield _Count(
             f"Acknowledged increments total {total:,}, but the final counter values are at least "
@@ -119,7 +121,8 @@ def _counts_from_evidence(claim: Verdict) -> Iterator[_Count]:
     found = sorted(_counts_by_type(claim), key=lambda item: (RANKS.index(item[0].rank), -item[1]))
     for type, count in found[:MAX_TYPES_PER_CHECK]:
         yield _Count(type.counted(count), counts_losses=type.rank == "lost")
-    if isinstance(evidence.get("wrong"), list) and evidence["wrong"]:  # `routes` lists only some
+    # The check `routes` lists only a sample of the incorrect replies, hence "at least".
+    if isinstance(evidence.get("wrong"), list) and evidence["wrong"]:
         count = len(evidence["wrong"])
         yield _Count(f"At least {count} {'reply was' if count == 1 else 'replies were'} wrong")
     if evidence.get("invalid_keys") and evidence.get("keys", 0) > 1:

@@ -120,7 +120,8 @@ def judge(
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
     caveats = [*barely_tested(scope, record), *unaffected_clocks(recorded)]
     low_availability = low_availability_warning(checked["availability"], faults=bool(record.faults))
-    # A script blocks its few clients on purpose, so low availability does not weaken its result.
+    # A scripted workload blocks its few clients on purpose, so low availability does not weaken its
+    # result.
     caveats += (
         [] if low_availability is None or isinstance(workload, Scripted) else [low_availability]
     )

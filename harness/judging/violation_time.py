@@ -1,8 +1,12 @@
 """Locates a violation in time: between which two operations, and when its value was lost.
 
 Several failovers and restarts may lie between a write and the read that exposes its loss. The reads
-in between show which of them lost the write: the value existed until the last read that returned
-it, and was gone by the next read that did not.
+in between show which event lost the write: the value existed until the last read that returned it,
+and was gone by the next read that did not.
+
+For example, a client adds 7 to a set at 1 s, and the final read at 30 s lacks 7. A read invoked at
+11 s still returned 7, and the next read, which completed at 14 s, did not. The loss window is 11 s
+to 14 s, so a failover at 12 s explains the loss and a failover at 5 s does not.
 """
 
 from __future__ import annotations
@@ -103,7 +107,8 @@ def endpoints(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | N
     others = [pair for pair in pairs if pair is not exposing] or [exposing]
     if violation.witness is None:
         return others[0], exposing
-    # Of many operations, the last one before the last fault is the most informative.
+    # A counterexample from a search may have many operations. Prefer the last successful one on
+    # another node, then the last one before the most recent fault.
     before = [pair for pair in others if pair.invoke.index < violation.wrong] or others[:1]
     faults = [began.index for began, _ in recorded.events.faults() if began.happened]
     disturbed = max((index for index in faults if index < violation.wrong), default=violation.wrong)
@@ -172,6 +177,7 @@ def loss_window(
         present = presence(pair)
         if present:
             since, node, gone_by = pair.invoke.time, pair.done.node, until
+        # Only a read invoked after the write completed proves that the value was gone.
         elif present is False and gone_by == until and pair.invoke.time > written_at:
             gone_by = min(until, pair.done.time)
     return LossWindow(since, gone_by, node)
@@ -198,7 +204,9 @@ def value_presence(value: Any, first: Pair, *, removed: bool = False) -> Presenc
                     return (value in seen.value) != removed
                 if seen.value is None and value is not None:
                     return False
-                return True if seen.value == value else None  # it may have been replaced
+                # A different value proves no loss, because a later write may have replaced this
+                # one.
+                return True if seen.value == value else None
         return None
 
     return presence
@@ -236,5 +244,6 @@ def sum_presence(minimum: int | None) -> Presence:
 
 
 def _is_keyed(pair: Pair) -> bool:
+    """Return whether an operation's value has the form [key, value]."""
     value = pair.value
     return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)

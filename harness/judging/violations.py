@@ -1,8 +1,8 @@
 """Collects the violations of all checks of a run in one format, sorted by severity.
 
-A crash ranks first, because it often causes the others. Lost data follows, then a wrong reply, a
-wrong order, and something late. Within a rank, the violation with the fewest operations comes
-first, because it is the easiest to follow.
+A crash ranks first, because it often causes the other violations. Lost data follows, then incorrect
+replies, ordering anomalies, and timing violations. Within a rank, the violation with the fewest
+operations comes first, because it is the easiest to follow.
 """
 
 from __future__ import annotations
@@ -35,7 +35,9 @@ _LOST: Final = {
     "non-monotonic-read": "lost-write",
     "stale-removal": "lost-removal",
 }
-_AFTER_FAILOVER: Final = "a new or restarted primary lacks what was there before"  # a released kind
+# This text is stored as `ViolationRecord.kind`, and earlier releases used it, so it must not
+# change.
+_AFTER_FAILOVER: Final = "a new or restarted primary lacks what was there before"
 
 
 class DescribedOp(msgspec.Struct, frozen=True, kw_only=True):
@@ -123,7 +125,7 @@ def with_diagnoses(claim: Verdict, found: Sequence[Violation]) -> Verdict:
 
 def _sort_key(violation: Violation) -> tuple[int, bool, int, int]:
     """Sort by rank, then prefer specific, small and short counterexamples."""
-    # A sum alone does not show which increments it lacks.
+    # A counter's total alone does not show which increments were lost.
     vague = not violation.operations or (
         violation.id == "increments-lost" and violation.value is None
     )
@@ -193,7 +195,12 @@ def _longest_outage(evidence: Mapping[str, Any]) -> tuple[int | None, int | None
 
 
 def _from_finding(claim: str, finding: Finding, *, has_losses: bool) -> Violation:
-    """Convert a finding. With `has_losses`, a type that is not in the table ranks as data loss."""
+    """Convert a checker's finding to a violation.
+
+    Args:
+        has_losses: The check reported lost writes. A violation type that is not in `TYPES` then
+            ranks as data loss.
+    """
     type = type_of(finding.kind, finding.id)
     return Violation(
         claim=claim,
@@ -242,7 +249,7 @@ def _from_witness(claim: str, witness: Witness, sentence: str, recorded: Recorde
 
 
 def _refine_diagnosis(diagnosis: Diagnosis, recorded: Recorded) -> tuple[Diagnosis, str]:
-    """Refine a diagnosis with the run's events. Return it with the released text of its kind.
+    """Refine a diagnosis with the run's events. Return it with its `ViolationRecord.kind`.
 
     A checker sees only operations, so it cannot distinguish a stale read from a lost write. A value
     that no later read returned is lost if a final read lacks it, or if a primary that was promoted
@@ -270,7 +277,7 @@ def _is_after_failover(first: Pair, wrong: Pair, recorded: Recorded) -> bool:
     if before is None or after is None or not recorded.on_primary(wrong):
         return False
     if before == after and was_stopped(recorded, after, first.invoke.time, wrong.invoke.time):
-        return True  # it may have restarted before any client noticed that it was down
+        return True  # the node may have restarted before any client noticed that it was down
     terms = Promotions(recorded).between(before, first.invoke.time, wrong.invoke.time)
     return any(node == after for _, node in terms)
 

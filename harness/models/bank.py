@@ -18,8 +18,9 @@ class Bank:
     initial balances, unless they are set with `initial`. Account names are compared as strings,
     because JSON keys are strings: 0 is the same as "0".
 
-    A state is (True, all (account, balance)), or before any read (False, all (account, its change
-    so far, the least that this has been, its first balance, or None if no transfer told it)).
+    The state is (True, {(account, balance), ...}) once the balances are known. Before that, it is
+    (False, {(account, net change, lowest net change, initial balance), ...}), where the initial
+    balance is None until a transfer reveals it.
     """
 
     recurs = True
@@ -31,6 +32,9 @@ class Bank:
         return self._initial is not None, self._initial or frozenset()
 
     def step(self, state: tuple[bool, frozenset[Any]], f: str, value: Any, known: bool) -> Any:
+        # Until a read reveals the balances, track each account's net change and the lowest value of
+        # that change. The first read then gives the initial balances, and shows whether an account
+        # was overdrawn.
         was_read, accounts = state
         if f == "read":
             if not known or value is None:

@@ -25,14 +25,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_chec
 from harness.history.columns import Marker
 
 INCONSISTENT: Final = Marker("INCONSISTENT")  # the operation is not legal in the state
-ANY: Final = Marker("ANY")  # legal in every state
-KEEP: Final = Marker("KEEP")  # leaves the state as it is
-REMOVED: Final = Marker("GONE")  # the operation is removed as a whole
-BOUND: Final = Marker("BOUND")  # the value can't be removed alone
+ANY: Final = Marker("ANY")  # as a required state: the operation is legal in every state
+KEEP: Final = Marker("KEEP")  # as a resulting state: the operation leaves the state unchanged
+REMOVED: Final = Marker("GONE")  # result of `Projectable.without`: drop the whole operation
+BOUND: Final = Marker("BOUND")  # result of `Projectable.without`: the value cannot be dropped alone
 
 
 class AllBut(NamedTuple):
-    """Required state of an operation that is legal in every state but this one."""
+    """The required state of an operation that is legal in every state except `state`."""
 
     state: Any
 
@@ -54,7 +54,7 @@ class Model(Protocol):
             counterexample must keep the acknowledged ones to be convincing.
     """
 
-    if not TYPE_CHECKING:  # a type checker would demand it of every model
+    if not TYPE_CHECKING:  # otherwise a type checker would require `recurs` in every model
         recurs: bool = True
 
     def init(self) -> Hashable: ...
@@ -150,7 +150,7 @@ class ReportsAccessedKeys(Protocol):
 
 def only_reads(model: Model, f: str, value: Any, known: bool) -> bool:
     """Return whether the model declares an operation to be read-only."""
-    reads = getattr(model, "reads", None)  # `isinstance` of a protocol takes much longer
+    reads = getattr(model, "reads", None)  # much faster than `isinstance` with a protocol
     if reads is not None and reads(f, value):
         return True
     if known and value is None and f in getattr(model, "removals", ()):
@@ -244,9 +244,12 @@ class DecidesWithoutSearch(Protocol):
 
 
 def last_read(certain: Sequence[Operation]) -> Operation | None:
-    """Return the final read: one invoked after all the other completed operations had returned.
+    """Return the final read: a read invoked after all other completed operations had returned.
 
     Returns None if there is no such read.
+
+    Args:
+        certain: The operations whose outcome is known.
     """
     ended = sorted(certain, key=lambda e: e.ret)[-2:]
     if not ended or ended[-1].f != "read" or (len(ended) > 1 and ended[0].ret >= ended[1].call):
@@ -267,7 +270,9 @@ class MonotonicModel(Protocol):
 class FormatsStates(Protocol):
     """A model that formats its own states for counterexamples."""
 
-    def told(self, state: Any) -> str: ...
+    def told(self, state: Any) -> str:
+        """Return a state as text for a counterexample."""
+        ...
 
 
 @runtime_checkable
@@ -279,30 +284,39 @@ class Projectable(Protocol):
         ...
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
-        """Return the operation's value without the result, if it is a writing operation."""
+        """Return a writing operation's value without its result. Other values are unchanged."""
         ...
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
-        """Return the operation's value without the dropped values, or REMOVED, or BOUND."""
+        """Return an operation's value without the `dropped` values.
+
+        Returns REMOVED if the whole operation must be dropped, and BOUND if the values cannot be
+        dropped on their own.
+        """
         ...
 
 
 def require_number(value: Any, what: str) -> None:
-    """Raise ValueError unless a value is a number. `what`: its meaning, such as `length`."""
+    """Raise ValueError unless a value is a number. `what` names the value, such as `length`."""
     if not isinstance(value, int | float | Decimal):
         raise ValueError(f"the {what} {reprlib.repr(value)} is not a number")
 
 
 def require_list(value: Any, shape: str, *lengths: int) -> None:
-    """Raise ValueError unless a value is a list, with one of the `lengths` if any are passed.
-    `shape`: what is expected, such as `[field, value]`."""
+    """Raise ValueError unless a value is a list, which models receive as a tuple.
+
+    Args:
+        shape: The expected form, for the error message, such as `[field, value]`.
+        lengths: The allowed lengths; any length if none are passed.
+    """
     if not isinstance(value, tuple) or (lengths and len(value) not in lengths):
         raise ValueError(f"expected {shape}")
 
 
 class UnknownOperation(ValueError):
-    """A model has no operation of this name."""
+    """Raised when a history contains an operation name that the model does not support."""
 
 
 def unknown_operation(model: str, f: str, known: str) -> ValueError:
+    """Return the error for an unsupported operation `f`. `known` lists the supported names."""
     return UnknownOperation(f"model {model} supports {known}, not {f!r}")

@@ -1,4 +1,4 @@
-"""A counter whose additions return the sum."""
+"""The counter model: an addition returns the new total."""
 
 from __future__ import annotations
 
