@@ -1,11 +1,12 @@
 """Parallel executors: threads on this machine, or the workers of a Dask scheduler.
 
 A simulated run replaces the clocks and sockets of its whole process, and a run may crash that
-process. A job's thread therefore hands the run to a child process, with `isolated` or
+process. A job's thread therefore starts the run in a child process, with `isolated` or
 `run_process`, and waits. Each child has its own session, so the terminal's Ctrl-C reaches it
-exactly once, through this process. Files travel as archives: workers need no shared disk.
+exactly once, forwarded by this process. Files are transferred as archives, so workers need no
+shared disk.
 
-This module is also the program of the processes behind `isolated`.
+The child processes of `isolated` run this module as their main program.
 """
 
 from __future__ import annotations
@@ -37,11 +38,11 @@ from harness.inputs.user_errors import describe_exception
 T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
 SCHEDULER_LOST = "lost the connection to the Dask scheduler; continue with --resume"
-MAX_ATTEMPTS = 3  # of a call whose worker process dies
+MAX_ATTEMPTS = 3  # attempts of a call whose worker process dies
 _ADDRESS = re.compile(r"(tcp|tls)://.+:\d+")
 
 _idle: list[_Worker] = []
-_interrupts: set[Callable[[], None]] = set()  # one for each child process that has a job
+_interrupts: set[Callable[[], None]] = set()  # one per child process that has a job
 
 
 @contextlib.contextmanager
@@ -93,6 +94,7 @@ def _connect(address: str) -> Any:
 
 
 def _dask_executor(client: Any, at_once: int | None) -> Executor:
+    # Without `pure=False`, Dask would merge identical calls and reuse their result.
     executor = client.get_executor(pure=False)
 
     def submit(call: Callable[[], Any]) -> Future[Any]:
@@ -147,6 +149,7 @@ def collect_files(function: Callable[..., T], *args: Any) -> tuple[T, bytes]:
 
 @contextlib.contextmanager
 def _interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
+    """Register a callback that `workers` uses to interrupt a child process during the block."""
     _interrupts.add(interrupt)
     try:
         yield
@@ -166,8 +169,11 @@ def run_process(argv: Sequence[str], env: Mapping[str, str]) -> tuple[int, str, 
 
 
 def isolated(function: Callable[..., T], *args: Any) -> T:
-    """Call a function in a reusable worker process, and retry in another one if that process dies.
-    The function, its arguments and its result must be picklable. Raises as `_Worker.call` does."""
+    """Call a function in a reusable worker process, and retry if that process dies.
+
+    The function, its arguments and its result must be picklable. Raises the same exceptions as
+    `_Worker.call`.
+    """
     for _ in range(MAX_ATTEMPTS - 1):
         with contextlib.suppress(BrokenExecutor):
             return _call_worker(function, *args)
@@ -188,7 +194,7 @@ def _call_worker(function: Callable[..., T], *args: Any) -> T:
 
 
 class _Worker:
-    """A child process that executes one call at a time, in `_serve`."""
+    """A child process that runs `_serve_calls` and executes one call at a time."""
 
     def __init__(self) -> None:
         self._interrupted = False
@@ -201,8 +207,12 @@ class _Worker:
             )  # fmt: skip
 
     def call(self, function: Callable[..., T], *args: Any) -> T:
-        """Return the function's result or raise its exception. Raises `BrokenExecutor` if the
-        process dies, and `CancelledError` if it was interrupted."""
+        """Call a function in the child process, and return its result or raise its exception.
+
+        Raises:
+            BrokenExecutor: The process died.
+            CancelledError: The process was interrupted.
+        """
         try:
             self._pipe.send((function, args))
             succeeded, value = self._pipe.recv()
@@ -232,9 +242,13 @@ class _Worker:
 
 
 def _serve(descriptor: str) -> None:
-    """Execute the calls that arrive on a pipe. If the parent exits for any reason, the current call
-    is interrupted as by Ctrl-C, so that it stops the servers that it has started."""
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # the parent may have ignored it
+    """Execute the calls that arrive on a pipe; the main function of a worker process.
+
+    If the parent exits for any reason, the current call is interrupted as by Ctrl-C, so that it
+    stops the servers that it has started.
+    """
+    # The parent may have ignored SIGINT, and a child process inherits that setting.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     pipe: Connection[Any, Any] = Connection(int(descriptor))
     calls: SimpleQueue[bytes] = SimpleQueue()
     threading.Thread(target=_receive, args=(pipe, calls), daemon=True).start()

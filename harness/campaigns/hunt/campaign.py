@@ -1,8 +1,8 @@
 """The campaign of a hunt: generates runs, groups their failures, and minimizes one per group.
 
 `hunt.json` has the options and the totals, `runs.jsonl` has a line for each completed run, and each
-group has a folder (see `groups`). A run's files are stored before its line, and the totals are
-recomputed from the lines, so a hunt can be resumed after a kill at any moment.
+group has a folder (see `groups`). A run's files are stored before its line is appended, and the
+totals are recomputed from the lines, so a hunt can be resumed after a kill at any moment.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ VERDICTS = tuple(VERDICT_NAMES.values())
 
 
 class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The user's request.
+    """The options of `harness hunt`.
 
     Attributes:
-        spec: Has the seed of the hunt, and the values of the `fixed` fields.
+        spec: The seed of the hunt, and the values of the `fixed` fields.
         fixed: The fields of `spec` that are not randomized.
         runs: The maximum number of runs.
         for_s: The time budget: CPU time for simulated runs, otherwise wall-clock time.
@@ -64,13 +64,14 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HuntState(msgspec.Struct, kw_only=True):
-    """The content of `hunt.json`.
+    """The options and totals of a hunt; the content of `hunt.json`.
 
     Attributes:
+        asked: The options that the user passed.
         verdicts: The number of runs with each verdict.
         error: The most recent error that left a run without a verdict.
         spent_s: The part of the time budget that is used.
-        crashed: The number of runs outside the groups in which a process exited unexpectedly.
+        crashed: The number of runs without a violation in which a process exited unexpectedly.
     """
 
     format: int = FORMAT
@@ -124,6 +125,8 @@ class RunEntry(msgspec.Struct, frozen=True):
 
 
 class HuntListener(Protocol):
+    """Receives the progress of a hunt, for display."""
+
     def on_progress(self, state: HuntState, shrinking: int) -> None:
         """Report progress after each job. `shrinking` is the number of groups being minimized."""
 
@@ -132,8 +135,11 @@ class HuntListener(Protocol):
 
 
 class Hunt:
-    """A new or resumed hunt. The key of a job is the number of a run, or the signature of the group
-    to minimize. `generator` must be unused: a resumed hunt generates all its runs again."""
+    """A new or resumed fuzzing campaign.
+
+    A job's key is either the number of a run, or the signature of a failure group to minimize.
+    `generator` must be a new instance, because a resumed hunt generates all its specs again.
+    """
 
     def __init__(
         self, state: HuntState, folder: Path, generator: SpecGenerator, listener: HuntListener
@@ -168,6 +174,7 @@ class Hunt:
         return self._state
 
     def _jobs(self) -> Iterator[Job[int | Signature] | None]:
+        """Yield the next job, minimizations first, or None if no job can start yet."""
         number = 0
         while True:
             if self._shrink_queue:
@@ -208,7 +215,7 @@ class Hunt:
         files = None
         try:
             files = future.result()
-        except CancelledError:  # --resume tries again
+        except CancelledError:  # leave `shrunk` unset, so that --resume tries again
             return
         except Exception as e:  # the group keeps its first run
             self._state.error = (
@@ -228,7 +235,7 @@ class Hunt:
             if not self._state.runs:  # every other run would fail in the same way
                 raise
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
-        except Exception as e:  # one run must not end the hunt
+        except Exception as e:  # an error in one run must not end the hunt
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=describe_exception(e))
         spent_s = self._spent_s() + (outcome.cpu_s if self._options.simulated else 0)
         entry = RunEntry(number, round(spent_s, 2), outcome)
@@ -239,7 +246,7 @@ class Hunt:
             self._queue_shrink(group)
 
     def _record_run(self, entry: RunEntry, files: bytes = b"") -> Group | None:
-        """Add a run to the totals and store its files. Return its group if that is new."""
+        """Add a run to the totals and store its files. Return its failure group if it is new."""
         outcome, state = entry.outcome, self._state
         self._generator.record(entry.number, outcome.spec, outcome.reached)
         state.verdicts[VERDICT_NAMES[outcome.verdict]] += 1
@@ -267,8 +274,13 @@ def run_job(spec: Spec) -> tuple[Outcome, bytes]:
 
 
 def shrink_job(files: bytes, signature: Signature, progress: Path) -> bytes | None:
-    """Minimize a run, and return the files of the result if it still has the signature. The file
-    `progress` holds the progress line meanwhile."""
+    """Minimize an archived run. Return the result's archive, or None if the failure was lost.
+
+    Args:
+        files: The archive of the failing run.
+        signature: The violation that the minimized run must still show.
+        progress: A file that holds the latest progress message during the minimization.
+    """
 
     def write_progress(text: str) -> None:
         with contextlib.suppress(OSError):  # a remote worker does not have the hunt's folder

@@ -2,14 +2,14 @@
 
 The candidates are all workloads that the target supports, all registered faults, and all values
 that the target declares (`Hunting`). The generator does not know which combinations are possible:
-if the planner rejects a spec, it generates another one.
+if the planner rejects a spec, the generator tries another.
 
 The opening runs pair every workload with the target's strongest scenarios (`HuntScenario`), and
 each other scenario with the workloads that suit it. Later runs prefer choices that were rare so
 far, and most add a widening fault, which lengthens the windows in which other faults do harm.
 
-In a simulation, half of the later runs mutate a run from the corpus (see `guidance`). Real servers
-have no coverage marks, so there the seed alone decides.
+In a simulation, half of the later runs mutate a run from the corpus (see `coverage_guidance`). Runs
+on real servers are not guided by coverage marks, so they depend only on the seed.
 """
 
 from __future__ import annotations
@@ -45,20 +45,20 @@ OLD_KEYS = 50  # keys preloaded for the `register` workload
 # Many short runs find more than a few long ones, but real servers take seconds to start and to
 # elect a primary. So runs are short only in a simulation of a target that declares a `TimeScale`.
 DEFAULT_TIME_LIMIT_S = 12.0
-DEFAULT_CYCLE_S = 3.2  # a rest, and one fault or several overlapping ones
+DEFAULT_CYCLE_S = 3.2  # a fault-free period, then one fault or several overlapping faults
 UNPACED_FIELDS = ("plan", "application", "require_ok", "require_faults", "interval_s")
-# Fault cycles per paced run. Most bugs appear in the first suitable cycle; others need the state
-# that earlier cycles leave.
+# The possible numbers of fault cycles in a short run. Most bugs appear in the first suitable cycle;
+# others need the state that earlier cycles leave.
 CYCLES = (1.25, 1.25, 3.25)
 OPENING_CYCLES = 2.1
 STORM_CYCLES = 4.0  # a storm lasts as long as this many cycles of one fault
-ALL_INTERVALS = 10  # the length of a paced run with `--nemesis all`
+ALL_INTERVALS = 10  # the length of a short run with `--nemesis all`, in fault intervals
 
 # The chance that two operations hit a key within a few milliseconds grows with the square of the
 # rate. Some runs therefore have a high rate, and a single cycle.
 BUSY_RATE, BUSY_PERCENT = 1000.0, 15
-# Relative frequencies; the default is 1. `register` detects the shortest windows, and the other two
-# workloads cover two hundred commands.
+# The relative frequency of each choice; the default is 1. `register` detects the shortest windows
+# of inconsistency, and the other two workloads cover two hundred commands.
 WEIGHTS: Mapping[str, int] = {
     "workload=register": 3,
     "workload=commands": 2,
@@ -74,35 +74,45 @@ SETTINGS: Mapping[str, Sequence[Any]] = {
     "value_size": (0, 300, 10_000),
     "keys": (0, 2000),
 }
-# Alternative waits between faults: in a simulation, and on servers that take seconds to start.
+# Alternative waits between faults, for a simulation and for real servers, which start slowly.
 WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.2, 1.2), "rest_s": (0.0, 0.1)}
 REAL_WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.4, 2.4)}
 MAX_FAULTS, MAX_STORM_FAULTS = 2, 4  # per run, plus one widening fault
 
-# The probabilities that a run...
-GUIDED_PERCENT = 50  # is taken from the corpus,
-MUTATED_PERCENT = 50  # and then gets another setting or one more fault;
-TRIAL_PERCENT = 60  # uses one of the target's scenarios,
-SUITED_PERCENT = 50  # and then a workload that suits the scenario;
-ALL_PERCENT = 6  # uses `--nemesis all`;
-STORM_PERCENT = 40  # injects its random faults as a storm;
-WIDENED_PERCENT = 60  # adds a widening fault;
-SETTING_PERCENT = 7  # changes any one setting.
+# The probabilities of the generator's choices for one run.
+GUIDED_PERCENT = 50  # the run is based on an earlier run from the corpus
+MUTATED_PERCENT = 50  # a run from the corpus gets another setting or one more fault
+TRIAL_PERCENT = 60  # the run uses one of the target's scenarios
+SUITED_PERCENT = 50  # a scenario is run with one of its preferred workloads
+ALL_PERCENT = 6  # the run uses `--nemesis all`
+STORM_PERCENT = 40  # random faults are injected with --storm
+WIDENED_PERCENT = 60  # the run gets a fault that lengthens the other faults' windows
+SETTING_PERCENT = 7  # a setting gets an alternative value; decided per setting
 
-MAX_ATTEMPTS = 300  # to generate a spec that the planner accepts
-# Fixing any other field may invalidate the bounds of a scenario.
+MAX_ATTEMPTS = 300  # attempts to generate a spec that the planner accepts
+# The user may fix these spec fields without affecting the guarantees in `HuntScenario.bounds`.
 BOUND_PRESERVING = frozenset({"target", "environment", "bug"})
+# for `assemble` calls that only validate a spec
 NOWHERE = Path("/nonexistent")
-Fields = dict[str, Any]  # fields of a `Spec`, and `cycles`
+Fields = dict[str, Any]  # values for the fields of a `Spec`, plus `cycles`
 
 
 class SpecGenerator:
-    """Generates specs with consecutive seeds. The sequence depends only on the first seed, the
-    fixed fields and the coverage of earlier runs."""
+    """Generates the specs of a hunt, with consecutive seeds.
+
+    The sequence depends only on the first seed, the fixed fields and the coverage of earlier runs.
+    """
 
     def __init__(self, target: str, seed: int, fixed: Mapping[str, Any] = {}) -> None:
-        """`fixed` has the fields that all specs share; `options` fixes only the options that it
-        names. Raises `UsageError` if the target cannot run with them."""
+        """Find the workloads, faults and scenarios that the target supports.
+
+        Args:
+            fixed: The spec fields that all runs share. Its `options` entry fixes only the target
+                options that it names.
+
+        Raises:
+            UsageError: The target cannot run with the fixed fields.
+        """
         self._hunting = hunt_config_of(target, fixed.get("program"))
         self._fixed = {"target": target, "environment": SIMULATED, **fixed}
         self._rng = stream(seed, "draws")
@@ -139,6 +149,7 @@ class SpecGenerator:
             try:
                 spec = self._build_spec(self._next_fields(corpus))
                 self._counts.update(self._choices_in_spec(spec))
+                # raises UsageError if the spec is impossible
                 assemble(spec, NOWHERE)
             except UsageError as e:
                 error = e
@@ -151,8 +162,10 @@ class SpecGenerator:
     # --- available workloads, faults and scenarios
 
     def _find_workloads(self) -> list[str]:
-        """Return the workloads that the target has clients for, its preferred ones first. Raises
-        `UsageError` if there are none."""
+        """Return the workloads that the target has clients for, its preferred workloads first.
+
+        Raises `UsageError` if there are none.
+        """
         if "workload" in self._fixed:
             return [self._fixed["workload"]]
         target, excluded = self._fixed["target"], {APPLICATION, *self._hunting.lacks}
@@ -169,15 +182,19 @@ class SpecGenerator:
         """Call `_find_faults`, and drop the hunt's own options if the target rejects them."""
         with contextlib.suppress(UsageError):
             return self._find_faults()
-        self._pace = None  # its options may conflict with the user's
+        self._pace = None  # the time scale's options may conflict with the user's
         with contextlib.suppress(UsageError):
             return self._find_faults()
-        self._hunting = replace(self._hunting, options={}, domains={})  # running servers take none
+        # Servers that are already running accept no options.
+        self._hunting = replace(self._hunting, options={}, domains={})
         return self._find_faults()
 
     def _find_faults(self) -> Mapping[str, Sequence[Fields]]:
-        """Return the available faults, each with the changes to the default settings that make it
-        available. Raises `UsageError` if the target cannot run at all."""
+        """Return the available faults, each with the changes of settings that make it available.
+
+        An empty change means that the default settings suffice. Raises `UsageError` if the target
+        cannot run at all.
+        """
         trial_setups = [_scenario_setup(trial) for trial in self._hunting.trials]
         domains = self._hunting.domains.items()
         single = [{"nodes": nodes} for nodes in self._settings["nodes"]]
@@ -203,7 +220,10 @@ class SpecGenerator:
         return trials if self._pace else [replace(trial, paced={}) for trial in trials]
 
     def _opening_runs(self) -> list[Fields]:
-        """Return the fields of the opening runs. Scenarios with expected failures are left out."""
+        """Return the spec fields of a hunt's first runs, which pair scenarios with workloads.
+
+        Scenarios with expected failures are left out.
+        """
         trials, first = [trial for trial in self._trials if not trial.broken], self._hunting.first
         pairs = [(trial, workload) for trial in trials[:first] for workload in self._workloads]
         for turn in range(max((len(trial.workloads) for trial in trials), default=0)):
@@ -216,8 +236,10 @@ class SpecGenerator:
     # --- random specs
 
     def _build_spec(self, fields: Fields, *, planned: bool = True) -> Spec:
-        """Return the spec for some fields. Unless `planned`, a fixed nemesis is ignored. Raises
-        `UsageError`."""
+        """Build a spec from the defaults, the generated `fields` and the user's fixed fields.
+
+        If `planned` is False, a fixed nemesis is ignored. Raises `UsageError`.
+        """
         fixed = self._fixed if planned else {**self._fixed, "nemesis": NONE}
         paced = self._pace.options if self._pace else {}
         options = [
@@ -237,7 +259,8 @@ class SpecGenerator:
             merged = _default_timing(nemesis) | merged
         else:
             faults = [self._faults.get(name) for name in nemesis.split(",")]
-            if merged.get("storm"):  # no fault waits for the others
+            # in a storm the faults overlap, so their number does not affect the length
+            if merged.get("storm"):
                 faults, cycles = faults[:1], STORM_CYCLES
             interval_s = merged.setdefault("interval_s", self._pace.interval_s)
             merged.setdefault(
@@ -300,8 +323,11 @@ class SpecGenerator:
         return fields
 
     def _add_fault(self, chosen: list[str], fields: Fields, *, widens: bool = False) -> list[str]:
-        """Return `chosen` plus a compatible fault, if there is one, and add the settings that this
-        fault needs to `fields`. With `widens`, add a widening fault."""
+        """Return `chosen` plus a compatible fault, if there is one.
+
+        The settings that the new fault needs are added to `fields`. With `widens`, the new fault is
+        a widening fault, which lengthens the windows in which other faults do harm.
+        """
         others = [self._faults[name] for name in chosen if name in self._faults]
         fitting = [
             name
@@ -339,7 +365,7 @@ class SpecGenerator:
         return self._rng.choices(values, weights)[0]
 
     def _choices_in_spec(self, spec: Spec) -> list[str]:
-        """Return the choices in a spec, as keys of `_counts`."""
+        """Return the workload, faults and unusual settings of a spec, as `name=value` strings."""
         faults = [f"fault={name}" for name in spec.nemesis.split(",")]
         values = {name: getattr(spec, name) for name in self._settings} | spec.options
         domains = {**self._settings, **self._hunting.domains}
@@ -348,8 +374,11 @@ class SpecGenerator:
 
 
 def can_simulate(spec: Spec) -> bool:
-    """Return whether a hunt can run in the simulator. Targets do not declare that: a target that
-    needs real processes refuses the simulated environment when it is constructed."""
+    """Return whether a hunt can run in the simulator.
+
+    Targets do not declare this, so the function tries it: a target that needs real processes
+    rejects the simulated environment when it is constructed.
+    """
     if spec.is_recorded or spec.fault_commands:  # the user's programs need real servers
         return False
     if not hasattr(load("harness.targets", spec.target), "hunting"):
@@ -366,9 +395,7 @@ def can_simulate(spec: Spec) -> bool:
 
 
 def _time_scale_for(hunting: Hunting, fixed: Mapping[str, Any]) -> TimeScale | None:
-    """Return the target's shortened time scale, or None if the user's options require runs of the
-    default length.
-    """
+    """Return the target's time scale for short runs, or None if the user's options rule it out."""
     pace = hunting.pace
     if pace is None or fixed["environment"] != SIMULATED or any(map(fixed.get, UNPACED_FIELDS)):
         return None
@@ -379,14 +406,17 @@ def _default_timing(nemesis: str) -> dict[str, float]:
     """Return the time limit and the fault interval of a run on the default time scale."""
     if nemesis in (ALL, NONE):
         return {"time_limit_s": DEFAULT_TIME_LIMIT_S}
-    steps = nemesis.count(",") + 2  # each fault begins in its own step; one step heals them all
+    steps = nemesis.count(",") + 2  # each fault begins in its own step; a last step heals them all
     return {"time_limit_s": DEFAULT_TIME_LIMIT_S, "interval_s": round(DEFAULT_CYCLE_S / steps, 2)}
 
 
 def _time_limit_for_cycles(
     nemesis: str, faults: Sequence[Fault | None], interval_s: float, cycles: float
 ) -> float:
-    """Return the length of `cycles` cycles. In `faults`, None stands for an unregistered fault."""
+    """Return the duration of `cycles` fault cycles, in seconds.
+
+    In `faults`, None stands for a fault that is not registered.
+    """
     between = sum(
         1 / WIDENING_DIVISOR if fault and fault.traits.widens else 1 for fault in faults[:-1]
     )
@@ -394,8 +424,11 @@ def _time_limit_for_cycles(
 
 
 def _faults_conflict(one: Fault, other: Fault) -> bool:
-    """Return whether two faults must not be combined. Two partitions usually exceed what the target
-    tolerates, so one would be skipped and the run would prove nothing."""
+    """Return whether two faults must not be combined.
+
+    Two partitions usually exceed what the target tolerates, so one would be skipped and the run
+    would prove nothing.
+    """
     return incompatible(one, other) or (one.traits.partitions and other.traits.partitions)
 
 

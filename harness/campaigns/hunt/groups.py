@@ -31,18 +31,18 @@ CRASHED = "crashed"  # the folder for runs with a crash but no violation
 
 
 class Group(msgspec.Struct, kw_only=True):
-    """Failures with the same `Signature`.
+    """A group of failing runs with the same `Signature`.
 
     Attributes:
-        folder: Relative to the folder of the hunt.
-        headline: Of the minimized run if there is one, otherwise of the first run.
-        command: Repeats that run.
+        folder: The group's folder, relative to the folder of the hunt.
+        headline: The headline of the minimized run if there is one, otherwise of the first run.
+        command: The command line that repeats the run that `headline` describes.
         number: The number of the first run, from 0.
         spent_s: The part of the time budget that was used when the first run finished.
         times: The number of runs.
         shrunk: Whether minimization succeeded; None until it has been tried.
-        by_kind: Release 0.3 started the group, which therefore has the runs of one `kind`. Several
-            such groups may share an `id`.
+        by_kind: Whether release 0.3 started the group, which then holds the runs of one `kind`.
+            Several such groups may share an `id`.
     """
 
     claim: str
@@ -60,6 +60,7 @@ class Group(msgspec.Struct, kw_only=True):
 
     @property
     def what(self) -> str:
+        """The group's title: the failed check, the type of violation and its cause."""
         type = type_of(self.kind, self.id)
         wording = self.kind if self.by_kind else type.many
         parts = [self.claim, "" if type.id == self.claim else wording, self.cause]
@@ -67,7 +68,7 @@ class Group(msgspec.Struct, kw_only=True):
 
 
 class FailureGroups:
-    """The groups of a hunt in its folder."""
+    """The failure groups of a hunt, and their files in the hunt's folder."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -84,10 +85,13 @@ class FailureGroups:
         return len(self._groups)
 
     def add(self, number: int, outcome: Outcome, spent_s: float, files: bytes) -> Group | None:
-        """Count a failure, and return its group if that is new. `files` are the run's files, or
-        empty if they were stored before the hunt was resumed."""
+        """Add a failing run to its group. Return the group if it is new, otherwise None.
+
+        Args:
+            files: The archive of the run; empty if it was stored before the hunt was resumed.
+        """
         signature = outcome.signature
-        # Two groups of release 0.3 may have one id today: each keeps the runs of its own kind.
+        # Two groups from release 0.3 may map to the same id. Each keeps the runs of its own kind.
         matching = [
             each
             for each in self._groups
@@ -149,8 +153,11 @@ class FailureGroups:
         return Run(self._folder / group.folder / which)
 
     def _folder_name(self, signature: Signature) -> str:
-        """Return the name of the folder of a new group. A hunt that is resumed must derive the
-        names that it has used, so the groups of release 0.3 are still named by their kind."""
+        """Return an unused folder name for a new group.
+
+        A resumed hunt must derive the same names as before, so the groups of release 0.3 are still
+        named by their kind.
+        """
         name = slug(
             " ".join(
                 dict.fromkeys([signature.claim, signature.id or signature.kind, signature.cause])
@@ -164,7 +171,7 @@ class FailureGroups:
         self._update_from_run(group, which, self._unpack(files, self._run(group, which)))
 
     def _unpack(self, files: bytes, run: Run) -> CheckedRun:
-        shutil.rmtree(run.path, ignore_errors=True)  # left by a hunt that was killed here
+        shutil.rmtree(run.path, ignore_errors=True)  # a killed hunt may have left partial files
         unpack(files, run.path)
         _move_plan(run)
         judged = pipeline.load_checked_run(run)
@@ -197,7 +204,7 @@ def _move_plan(run: Run) -> None:
 
 
 def _regression_test(name: str, headline: str, markers: Sequence[str]) -> str:
-    """Return a file for pytest that repeats runs, given by their markers."""
+    """Return the source of a pytest file with one test that has the given `harness` markers."""
     summary = headline.replace("\\", "/").replace('"', "'")
     lines = [
         '"""A run that `harness hunt` has found.',
@@ -218,8 +225,11 @@ def _regression_test(name: str, headline: str, markers: Sequence[str]) -> str:
 
 
 def _pytest_marker(command: str, *, shrunk: bool = False) -> str:
-    """Return the pytest marker that repeats a command. Once the bug is fixed, a minimized run may
-    be too short to be valid, so it may also be unknown. Its plan is stored next to the test."""
+    """Return the source of the pytest marker that repeats a `harness run` command.
+
+    With `shrunk`, the marker reads the fault plan that is stored next to the test, and accepts an
+    unknown verdict: once the bug is fixed, a minimized run may be too short to be valid.
+    """
     values_by_option: dict[str, list[object]] = {}
     for arg in shlex.split(command)[2:]:
         if arg.startswith("--"):

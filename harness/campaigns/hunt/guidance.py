@@ -1,8 +1,11 @@
-"""Coverage guidance, based on the marks that runs have reached (`harness.points`).
+"""Guides a hunt by the coverage marks that its runs have reached (see `harness.coverage_marks`).
 
 Faults and settings that reached rare marks are tried again with a workload that has not reached
 those marks yet. This is the corpus of a coverage-guided fuzzer, with pairs of workload and mark in
 place of branches: a bug needs the faults that lead to its code, and a workload that detects it.
+
+For example, if a `set` run with partitions was the only run to reach a mark, the corpus favours the
+same partitions with `register` and the other workloads.
 
 Runs enter the corpus in the order of their numbers, and with a lag. A seed therefore generates the
 same runs on any number of workers, and the possible parallelism grows with the hunt. Adding each
@@ -34,13 +37,18 @@ class _Entry:
 
 
 class Corpus:
-    """The runs that are worth mutating. `workloads` are those that it may suggest."""
+    """The earlier runs of a hunt that are worth mutating.
+
+    Args:
+        workloads: The workloads that the corpus may suggest.
+    """
 
     def __init__(self, workloads: Sequence[str]) -> None:
         self._workloads = workloads
-        self._pending: dict[int, _Entry] = {}  # finished, but not added yet
+        self._pending: dict[int, _Entry] = {}  # finished runs that are not added yet
         self._next = 0  # the number of the run to add next
         self._hits: Counter[str] = Counter()
+        # pairs of workload and mark
         self._covered: set[tuple[str, str]] = set()
         self._entries: list[_Entry] = []
 
@@ -57,8 +65,10 @@ class Corpus:
         return True
 
     def suggest(self, number: int, rng: random.Random) -> dict[str, Any] | None:
-        """Return the fields of an earlier run with a promising workload, for run `number`; None if
-        the corpus is empty."""
+        """Suggest spec fields for run `number`, or return None if the corpus is empty.
+
+        The fields are those of an earlier run, with a workload that is likely to add coverage.
+        """
         self.catch_up(number)
         if not self._entries:
             return None
@@ -71,18 +81,22 @@ class Corpus:
     def _add(self, run: _Entry) -> None:
         self._hits.update(run.points)
         self._covered.update((run.spec.workload, point) for point in run.points)
-        if run.spec.max_unavailable_s or run.spec.max_p99_s:  # its bound needs the exact scenario
+        # An availability or latency bound holds only in its exact scenario, so do not mutate it.
+        if run.spec.max_unavailable_s or run.spec.max_p99_s:
             return
         self._entries.append(run)
         if len(self._entries) > MAX_ENTRIES:
             self._entries.remove(min(self._entries, key=lambda entry: max(self._weights(entry))))
 
     def _weights(self, entry: _Entry) -> list[float]:
-        """Return for each workload the new coverage that it may gain from this entry. Rare marks
-        weigh more."""
+        """Return, for each workload, the coverage that it may gain from this entry's settings.
+
+        Rare marks weigh more, and an entry weighs less each time it is mutated.
+        """
         return [
             sum(1 / self._hits[p] for p in entry.points if (workload, p) not in self._covered)
             / (1 + entry.mutations)
+            # keeps the total weight positive, as `rng.choices` requires
             + 1e-6
             for workload in self._workloads
         ]

@@ -1,4 +1,4 @@
-"""The page of a hunt, `index.html`: the runs it made and the groups of failures it found."""
+"""Writes a hunt's `index.html`, which lists its runs and its groups of failures."""
 
 from __future__ import annotations
 
@@ -103,7 +103,10 @@ def command(asked: HuntOptions) -> str:
 
 
 def _resume_budget(state: HuntState) -> str:
-    """Return a budget for `--resume`, which includes the time that was already spent."""
+    """Return a --for value that continues a hunt for about ten more minutes.
+
+    The budget of a resumed hunt includes the time that was already spent.
+    """
     return f"{round(state.spent_s / 60) + 10}min"
 
 

@@ -67,8 +67,11 @@ class ShrinkResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult:
-    """Write the smallest failing run that was found to `into`. Raises `UsageError` if the run was
-    not simulated, or if its failure does not reproduce."""
+    """Minimize a failing run, and write the smallest failing run that was found to `into`.
+
+    Raises:
+        UsageError: The run was not simulated, or its failure does not reproduce.
+    """
     judged = check_simulated(run)
     unexpected = unexpected_violations(judged)
     failures = unexpected or violations(judged.results, judged.recorded)
@@ -107,8 +110,10 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
 
 
 def _spec_without_faults(record: RunRecord) -> Spec:
-    """Return a run's spec without its faults, which a candidate lists separately. The nemesis `all`
-    stays, so that the seed generates the same simulator configuration."""
+    """Return a run's spec without its faults, which a candidate lists separately.
+
+    The nemesis `all` stays, so that the seed generates the same simulator configuration.
+    """
     nemesis = ALL if record.spec.nemesis == ALL else NONE
     return msgspec.structs.replace(record.spec, nemesis=nemesis, plan=None)
 
