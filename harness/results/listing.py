@@ -18,18 +18,19 @@ from harness.spec import system_name
 from harness.verdicts import UNKNOWN, VERDICT_NAMES, Valid
 
 MAX_DEPTH = 4  # folder levels that are searched for runs
-# Lists a matrix's runs that ended in an error; they may have no folder.
+# The file that lists the runs of a test matrix that ended in an error. Such runs may have no
+# folder.
 FAILED = "failed.json"
 Verdict = Literal["valid", "invalid", "unknown", "running", "error"]
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """The summary of a run. A figure that was not measured is None.
+    """The summary of one run, for listings. A statistic that was not measured is None.
 
     Attributes:
         path: The run's folder, relative to the folder that was searched. It may be empty if the
             verdict is `error`.
-        verdict: `running` if there is none yet, `error` if the run could not be carried out.
+        verdict: `running` if there is no verdict yet, `error` if the run could not be carried out.
         failed: The invalid checks that count towards the verdict.
         undecided: The unknown checks that count towards the verdict.
         p99_ms: The p99 latency of the slowest kind of operation.
@@ -77,6 +78,8 @@ class _Target(msgspec.Struct, frozen=True):
 
 
 class _Record(msgspec.Struct):
+    """The fields of test.json that a summary needs."""
+
     spec: _Spec
     started: str = ""
     target: _Target = _Target()
@@ -92,7 +95,7 @@ class _Loss(msgspec.Struct):
 
 
 class _Term(msgspec.Struct):
-    """An application's lost writes that one primary had acknowledged."""
+    """The number of a recorded application's lost writes that one primary had acknowledged."""
 
     writes: int
 
@@ -116,11 +119,13 @@ class _Claim(msgspec.Struct):
         """Decode the evidence. This is lazy, since a summary needs only a few checks."""
         try:
             return msgspec.json.decode(self.evidence, type=_Evidence)
-        except msgspec.MsgspecError:  # written by another version
+        except msgspec.MsgspecError:  # the evidence was written by another version of harness
             return _Evidence()
 
 
 class _Results(msgspec.Struct):
+    """The fields of results.json that a summary needs."""
+
     valid: Valid
     why: str
     claims: dict[str, _Claim]
@@ -133,7 +138,8 @@ def entries(folder: Path) -> list[Entry]:
     summaries = [each for path in runs_below(folder) if (each := entry(path, folder)) is not None]
     with contextlib.suppress(OSError, msgspec.MsgspecError):
         failed = msgspec.json.decode((folder / FAILED).read_bytes(), type=list[Entry])
-        known = {(each.test, each.seed) for each in failed}  # they may have a folder, too
+        # A failed run may also have a folder without a verdict. Do not list it twice.
+        known = {(each.test, each.seed) for each in failed}
         summaries = [
             e for e in summaries if e.verdict != "running" or (e.test, e.seed) not in known
         ]

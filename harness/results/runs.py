@@ -34,7 +34,11 @@ T = TypeVar("T")
 
 
 class Run:
-    """The folder of one run. `links` are the `latest` symlinks that should point to it."""
+    """The folder of one run, with methods that read and write its files.
+
+    Args:
+        links: The `latest` symlinks that `link_latest` points at the folder.
+    """
 
     def __init__(self, path: Path, links: Sequence[Path] = ()) -> None:
         self.path = path
@@ -61,6 +65,8 @@ class Run:
             if link.exists() and not link.is_symlink():
                 continue
             with contextlib.suppress(OSError):
+                # Create the link under a temporary name and rename it, so that `latest` is replaced
+                # atomically.
                 partial = link.with_name(f".{link.name}.{os.getpid()}")
                 partial.symlink_to(os.path.relpath(self.path, link.parent))
                 partial.replace(link)
@@ -69,7 +75,7 @@ class Run:
         write_json(self.test, record)
 
     def read_record(self) -> RunRecord:
-        """Read test.json, upgrading older formats. Raises `UsageError`, like the other readers."""
+        """Read test.json, upgrading older formats. Raises `UsageError` on failure."""
         data = self._read(self.test, dict[str, Any], "does not describe a run")
         try:
             return msgspec.convert(upgrade_run_record(data, self.test, self._recorded), RunRecord)
@@ -128,7 +134,7 @@ def write_whole(path: Path, text: str | bytes) -> None:
     data = text.encode() if isinstance(text, str) else text
     try:
         if is_replaceable(path):
-            destination = path.resolve()  # preserve a symlink
+            destination = path.resolve()  # replace the target of a symlink, not the symlink itself
             partial = destination.with_name(f"{destination.name}.partial")
             partial.write_bytes(data)
             partial.replace(destination)

@@ -88,7 +88,8 @@ def assemble(
     )
     if spec.is_recorded:
         _admit_applications(env, spec, folder)
-    if isinstance(env, CanStart):  # its servers use no TLS, even if the application does
+    # Servers that the harness starts do not use TLS, even if the application connects with TLS.
+    if isinstance(env, CanStart):
         resolved = replace(resolved, credentials=replace(resolved.credentials, tls=False))
     if isinstance(env, HasMonitors) and env.monitors:
         resolved = resolved.with_sentinels()
@@ -251,8 +252,10 @@ def _reject_login_options(spec: Spec) -> None:
 
 
 def _admit_applications(env: Environment, spec: Spec, folder: Path) -> None:
-    """Let external programs connect, and record their traffic. This must precede the planning of
-    faults. Raises `UsageError`.
+    """Let external client programs connect, and record their traffic.
+
+    Call this before the faults are planned. Raises `UsageError` if the environment does not support
+    external programs.
     """
     if not isinstance(env, ServesApplications):
         raise UsageError(
@@ -279,5 +282,5 @@ def _replica_count(target: Database, keys: Sequence[str]) -> int:
 
 
 def key_prefix(env: Environment, folder: Path) -> str:
-    """Return the prefix of every key, unique to this run where servers may have other keys."""
+    """Return the prefix of every key. On existing servers it is unique to this run."""
     return "h:" if isinstance(env, CanStart) else f"harness:{folder.name}:"

@@ -1,4 +1,4 @@
-"""The phases after the last write: probes of the nodes, the audit, and the search for crashes."""
+"""The last phases of a run: compare the nodes, audit the transaction log, and find crashes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from harness.running.invariants import broken_invariants
 
 
 async def probe_nodes(run: RunContext) -> None:
-    """Run the probes that compare the nodes, and record what was monitored during the run."""
+    """Compare the nodes' data, and record the role changes that were observed during the run."""
     run.begin("ask-nodes", "comparing the data on all nodes")
     await run.probes.check_routes([node for _, _, node in run.primaries.changes])
     await run.probes.compare_replicas()
@@ -23,14 +23,14 @@ async def probe_nodes(run: RunContext) -> None:
 
 
 async def audit(run: RunContext) -> None:
-    """Record the database's transaction log and the error of its clocks, if it has the probes."""
+    """Record the database's transaction log and clock error, if the target can report them."""
     run.begin("audit")
     await run.probes.audit()
 
 
 async def look_for_crashes(run: RunContext) -> None:
     """Record unexpected exits, crashes, crash patterns in the logs, and the end of the run."""
-    logs = await _read_logs(run)  # reading them may reveal more exits
+    logs = await _read_logs(run)  # read the logs first, because doing so may reveal more exits
     features, bug = run.target.features, run.spec.bug
     if bug is not None and (hits := run.probes.bug_hits(logs)) is not None:
         run.note(BugHit(bug=bug, hits=hits))

@@ -1,6 +1,6 @@
 // Draws the rows of the timeline as SVG.
 
-const CHAR_PX = 6.6; // approximate
+const CHAR_PX = 6.6;  // approximate width of one character
 const NARROW_BAR_PX = 5; // narrower bars may be merged
 
 /**
@@ -36,7 +36,7 @@ function pixelOf({ from, to, left, right }, time) {
 }
 
 /**
- * Returns 1, 2 or 5 times a power of ten, not below `least`.
+ * Returns the smallest number of the form 1, 2 or 5 times a power of ten that is at least `least`.
  * @param {number} least
  */
 function roundStep(least) {
@@ -45,6 +45,7 @@ function roundStep(least) {
 }
 
 /**
+ * Returns the vertical grid lines and the labels of the time axis.
  * @param {Scale} scale
  * @param {number} bottom
  */
@@ -70,6 +71,7 @@ function drawnTimes(scale, bottom) {
 }
 
 /**
+ * Returns a horizontal grid line at `y`, with `text` as its label.
  * @param {Scale} scale
  * @param {number} y
  * @param {string} text
@@ -82,7 +84,7 @@ function drawnLevel({ left, right }, y, text) {
 }
 
 /**
- * Returns grid lines at round latencies. `low` and `high` are log10 of µs.
+ * Returns labelled grid lines at round latencies. `levels` is the plotted range, as log10 of µs.
  * @param {Scale} scale
  * @param {Band} band
  * @param {{low: number, high: number}} levels
@@ -100,7 +102,7 @@ function drawnLatencies(scale, { top, high }, levels) {
 }
 
 /**
- * Returns a line through heights at times, with gaps where a height is negative.
+ * Returns an SVG path through [time, y] points, with a gap wherever y is negative.
  * @param {Scale} scale
  * @param {[number, number][]} points
  * @param {string} name
@@ -186,8 +188,8 @@ function barsOf(scale, periods) {
 }
 
 /**
- * Reserves room for a label that starts at `x`, unless it would overlap another label of its lane.
- * @param {[number, number][]} taken the pixels of the lane's labels, from left to right edge
+ * Reserves space for a label that starts at `x`. Returns false if it would overlap another label.
+ * @param {[number, number][]} taken the left and right edge of each label in the lane, in px
  * @param {number} x
  * @param {string} label
  */
@@ -199,6 +201,7 @@ function reserveLabel(taken, x, label) {
 }
 
 /**
+ * Draws a lane's periods as bars, each with the longest label that fits inside or next to it.
  * @param {Scale} scale
  * @param {Band} band
  * @param {data.Lane} lane
@@ -210,7 +213,7 @@ function drawnLane(scale, { top, high }, lane, taken) {
   const found = [
     svgElement("line", { class: "axis-lane", x1: left, x2: right, y1: middle, y2: middle }),
   ];
-  const texts = []; // after all bars, so that no bar covers a label
+  const texts = [];  // labels are added after all bars, so that no bar covers a label
   const bars = barsOf(scale, lane.periods);
   for (const [i, { x, width, kind, labels }] of bars.entries()) {
     found.push(
@@ -267,7 +270,7 @@ function drawnLag(scale, { top, high }, { unit, times, behind }, periods, most, 
     to <= scale.right &&
     !periods.some((its) => pixelOf(scale, its.begin) < to && pixelOf(scale, its.end) > from) &&
     reserveLabel(taken, from, text);
-  // Lag grows up to its peak, so the room after the peak is tried first.
+  // Lag grows up to its peak, so the label is placed after the peak if it fits there.
   const x = free(stop, stop + long) ? stop + 4 : free(begin - long, begin) ? begin - long + 4 : 0;
   const place = { class: "axis-name", x, y: top + high / 2 + 4 };
   return [

@@ -5,9 +5,9 @@ const NOT_OK = "failed or unknown";
 const MAX_UINT32 = 2 ** 32 - 1;
 
 /**
- * The filter; "" matches anything. `key` and `client` match substrings if there is no exact match.
- * `outcome` is one of `OUTCOME_NAMES`, or `NOT_OK`. `text` is searched in values and errors.
- * `range` selects the operations in flight during it.
+ * The table's filter; "" matches anything. `key` and `client` match substrings if there is no exact
+ * match. `outcome` is one of `OUTCOME_NAMES`, or `NOT_OK`. `text` is searched in values and errors.
+ * `range` selects the operations that were in flight in that time range.
  * @typedef {object} Filter
  * @property {string} client
  * @property {string} key
@@ -34,8 +34,9 @@ async function selected(all, wanted, ended) {
     tests.push([all.process, await matchingNames(names.process, wanted.client, slices)]);
   if (wanted.key) {
     const keys = await matchingNames(names.key, wanted.key, slices);
+    // If no displayed key matches, try the keys' names on the server, which the logs use.
     if (keys.includes(1)) tests.push([all.key, keys]);
-    else tests.push([all.stored, await matchingNames(names.stored, wanted.key, slices)]); // as in the logs
+    else tests.push([all.stored, await matchingNames(names.stored, wanted.key, slices)]);
   }
   /** @type {[Numbers, string[], string][]} */
   const chosen = [
@@ -67,6 +68,7 @@ async function selected(all, wanted, ended) {
 }
 
 /**
+ * Returns a mask that has 1 for each name that passes `test`.
  * @param {string[]} names
  * @param {TimeSlicer} slices
  * @param {(name: string) => boolean} test
@@ -81,8 +83,8 @@ async function marked(names, slices, test) {
 }
 
 /**
- * Marks the names equal to `text` or, if there are none, those that contain it. A name may hold
- * several keys, one per line.
+ * Returns a mask of the names that equal `text` or, if there are none, that contain it. A name may
+ * hold several keys, one per line.
  * @param {string[]} names
  * @param {string} text
  * @param {TimeSlicer} slices
@@ -109,7 +111,8 @@ async function keepContaining(all, rows, text, slices) {
   const inError = await marked(all.names.error, slices, (name) =>
     name.toLowerCase().includes(part),
   );
-  const asWords = /[^\w.-]/.test(text); // such as `read 7`, which is only in the label
+  // A phrase such as `read 7` occurs only in an operation's label, not in its JSON value.
+  const asWords = /[^\w.-]/.test(text);
   let count = 0;
   let block = -1;
   /** @type {string[]} */
@@ -149,6 +152,7 @@ async function sortByLatency(all, rows, slices) {
     if (i % BLOCK_ROWS === 0) await slices.pause();
     keys[i] = MAX_UINT32 - Math.min(MAX_UINT32, all.end[rows[i]] - all.call[rows[i]]);
   }
+  // Three stable counting-sort passes of 11 bits each cover the 32-bit keys.
   for (const shift of [0, 11, 22]) {
     const place = new Uint32Array(2049);
     for (let i = 0; i < count; i++) place[((keys[i] >>> shift) & 2047) + 1]++;

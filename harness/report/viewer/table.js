@@ -3,7 +3,7 @@
 
 const MAX_HEIGHT_PX = 8e6; // browsers render nothing beyond about 17 million pixels
 const MAX_COMPLETIONS = 50; // autocomplete suggestions
-const MAX_CELL_CHARS = 400; // the details show the full text
+const MAX_CELL_CHARS = 400;  // longer text is truncated in a table cell
 const TABLE_COLUMNS = ["at", "took", "client", "kind", "key", "what", "outcome", "node"];
 /** @type {Record<string, string>} the headings that differ from the names of their columns */
 const HEADINGS = { at: "start", took: "latency", kind: "type", what: "operation" };
@@ -136,7 +136,10 @@ class Filters {
   }
 }
 
-/** @param {string[]} names */
+/**
+ * Returns a drop-down list of the names, with "all" as its first option.
+ * @param {string[]} names
+ */
 function choice(names) {
   const options = names
     .filter(Boolean)
@@ -172,6 +175,7 @@ function completed(name, input, names) {
 }
 
 /**
+ * Formats the number of matching operations: `12 of 3,400 operations`.
  * @param {number} some
  * @param {number} count
  */
@@ -180,7 +184,7 @@ function counted(some, count) {
   return some === count ? of : `${some.toLocaleString("en")} of ${of}`;
 }
 
-/** The visible rows, and the details of one operation below its row. */
+/** The scrolling table: renders the visible rows, and the details of one expanded operation. */
 class OperationsTable {
   /**
    * @param {Operations} all
@@ -189,12 +193,12 @@ class OperationsTable {
   constructor(all, logs) {
     this.all = all;
     this.logs = logs;
-    /** @type {Uint32Array | null} the shown operations, null for all */
+    /** @type {Uint32Array | null} the rows that match the filter, or null for all rows */
     this.rows = null;
-    this.sorted = true; // by time
+    this.sorted = true;  // whether the rows are in time order
     this.count = 0;
-    this.active = 0; // positions among the shown operations
-    this.open = -1;
+    this.active = 0;  // the selected position among the filtered rows
+    this.open = -1; // the position whose details are expanded, or -1
     this.offset = 0; // the scroll position if the table had its full height
     this.scrolled = 0; // the browser's actual scroll position
     this.due = 0;
@@ -229,8 +233,9 @@ class OperationsTable {
   }
 
   /**
+   * Replaces the displayed rows. If they are in time order, the selection stays near its operation.
    * @param {Uint32Array | null} rows
-   * @param {boolean} sorted
+   * @param {boolean} sorted whether the rows are in time order
    */
   show(rows, sorted) {
     const before = this.count ? this.rowAt(this.active) : 0;
@@ -259,7 +264,8 @@ class OperationsTable {
   }
 
   /**
-   * Returns a row's position among the filtered rows or, if sorted by time, that of the next match.
+   * Returns a row's position among the filtered rows. If the row is filtered out, returns the next
+   * row's position when sorted by time, and -1 otherwise.
    * @param {number} row
    */
   positionOf(row) {
@@ -274,7 +280,7 @@ class OperationsTable {
 
   // --- layout: open details push the following rows down
 
-  /** Sets the table's height and returns its metrics. Beyond the limit, scrolling is scaled. */
+  /** Sets the table's height and returns its metrics. Above MAX_HEIGHT_PX, scrolling is scaled. */
   measured() {
     const row = Number.parseFloat(getComputedStyle(this.grid).getPropertyValue("--table-row"));
     const extra = this.open < 0 ? 0 : this.details.offsetHeight;
@@ -315,7 +321,7 @@ class OperationsTable {
       this.scrolled = this.grid.scrollTop;
       this.offset = this.scrolled * faster;
     }
-    const below = (this.open + 1) * row; // where the details are
+    const below = (this.open + 1) * row;  // the y offset of the expanded details
     const hidden = this.open < 0 ? 0 : Math.max(0, Math.min(extra, this.offset - below));
     const first = Math.floor((this.offset - hidden) / row);
     const shown = Math.max(0, Math.min(this.count - first, Math.ceil(high / row) + 1));
@@ -335,6 +341,7 @@ class OperationsTable {
   }
 
   /**
+   * Updates a recycled row element to show the operation at `position`.
    * @param {HTMLElement} line
    * @param {number} position
    */
@@ -398,7 +405,7 @@ class OperationsTable {
   }
 
   /**
-   * Opens the details of an operation, or closes them, and shows its time on the axis.
+   * Expands or collapses the details of an operation. Expanding also selects its time on the axis.
    * @param {number} position
    */
   choose(position) {
@@ -423,6 +430,7 @@ function emptyRow() {
 }
 
 /**
+ * Formats a time as seconds, or as a history index if the history has no timestamps.
  * @param {Operations} all
  * @param {number} time
  */
@@ -431,6 +439,7 @@ function at(all, time) {
 }
 
 /**
+ * Formats the latency of an operation.
  * @param {Operations} all
  * @param {number} row
  */
@@ -441,6 +450,7 @@ function tookOf(all, row) {
 }
 
 /**
+ * Returns the text of an operation's table cells, in the order of `TABLE_COLUMNS`.
  * @param {Operations} all
  * @param {number} row
  */

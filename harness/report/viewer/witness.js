@@ -20,7 +20,7 @@ views.set("witness", (place) => {
   }
 });
 
-/** Lists the unexplained violations of a type, each as a link to one of its operations. */
+/** Lists the remaining violations of a type, each as a link to one of its operations. */
 views.set("others", (place, shown) => {
   const deltas = shown.document.explained[Number(place.dataset.of)].others;
   const list = element("ol", { class: "others" });
@@ -49,7 +49,10 @@ views.set("others", (place, shown) => {
   place.append(list, more);
 });
 
-/** @param {Event} event */
+/**
+ * Handles a click on a link to an operation by showing that operation in the table.
+ * @param {Event} event
+ */
 function jump(event) {
   const link = event.target instanceof Element && event.target.closest("a[data-op]");
   if (!link) return;
@@ -98,7 +101,8 @@ class Stepper {
     const count = this.steps.length;
     this.at = Math.max(-1, Math.min(to, count - 1));
     this.place.classList.toggle("walking", this.at >= 0);
-    // Not `disabled`: the button would lose the focus, and the arrow keys would stop working.
+    // Use `aria-disabled` rather than `disabled`: a disabled button would lose the focus, and the
+    // arrow keys would stop working.
     this.back.setAttribute("aria-disabled", String(this.at < 0));
     this.next.setAttribute("aria-disabled", String(this.at === count - 1));
     const step = this.steps[this.at];
@@ -145,6 +149,7 @@ function valueAt(target) {
 }
 
 /**
+ * Highlights a value and the operations that read or wrote it. `undefined` removes the highlight.
  * @param {HTMLElement} place
  * @param {string | undefined} value
  */
