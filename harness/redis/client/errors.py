@@ -2,8 +2,9 @@
 
 `fail` means that the operation definitely was not executed. A wrong `fail` causes a false positive
 as soon as a client reads the value, whereas a needless `info` only lets more histories pass. So an
-error that is not in the table is `info`, and is marked as unclassified. The outcome also depends on
-how the operation was sent: a script that ends with WRONGTYPE may already have written.
+error that is not in `DEFINITE_CODES` is `info`, and an unknown code is marked as unclassified. The
+outcome also depends on how the operation was sent: a script that ends with WRONGTYPE may already
+have written.
 """
 
 from __future__ import annotations
@@ -20,9 +21,10 @@ from harness.redis.client.replies import WrongReply
 # How an operation is sent, which determines the error codes that mean "not executed". A script may
 # fail after it has written. An error of EXEC is definite only if the whole transaction was refused.
 # The server checks its own state (STATE_CODES) before a script's first write, but a script may also
-# return such an error itself; a "plain-script" is known not to.
+# return such an error itself. A "plain-script" is a script that is known not to do that.
 Form = Literal["command", "script", "plain-script", "exec"]
-# A cluster checks all keys before it executes anything, so these errors never come midway.
+# A cluster checks all keys before it executes anything, so these errors never occur partway through
+# an operation.
 ROUTING_CODES = frozenset({"MOVED", "ASK", "CLUSTERDOWN", "CROSSSLOT", "TRYAGAIN"})
 STATE_CODES = frozenset(
     {"READONLY", "LOADING", "MASTERDOWN", "NOREPLICAS", "OOM", "MISCONF", "NOAUTH"}
@@ -46,7 +48,7 @@ DEFINITE_CODES: Final[Mapping[Form, frozenset[str]]] = {
 }
 _KNOWN_CODES: Final = frozenset().union(*DEFINITE_CODES.values())
 MAX_CODE_LENGTH: Final = 64  # the code is recorded, and a history line has a size limit
-# redis-py strips codes that it has a class for.
+# redis-py strips the error code from the message if it has an exception class for that code.
 _CODE_BY_CLASS: tuple[tuple[type[Exception], str], ...] = (
     (rx.ReadOnlyError, "READONLY"),
     (rx.NoScriptError, "NOSCRIPT"),
@@ -56,7 +58,7 @@ _CODE_BY_CLASS: tuple[tuple[type[Exception], str], ...] = (
     (rx.AuthenticationError, "NOAUTH"),
     (rx.ExecAbortError, "EXECABORT"),
     (rx.MovedError, "MOVED"),
-    (rx.AskError, "ASK"),  # the base class of MovedError, so it comes later
+    (rx.AskError, "ASK"),  # the base class of MovedError, so it must be tested after MovedError
     (rx.TryAgainError, "TRYAGAIN"),
     (rx.MasterDownError, "MASTERDOWN"),
     (rx.ClusterDownError, "CLUSTERDOWN"),  # the base class of MasterDownError
@@ -65,7 +67,7 @@ _CODE_BY_CLASS: tuple[tuple[type[Exception], str], ...] = (
 
 
 def error_code(error: Exception) -> str | None:
-    """Return the server's error code (`READONLY`), or None if the server sent no error."""
+    """Return the server's error code, such as `READONLY`, or None if the server sent no error."""
     for kind, code in _CODE_BY_CLASS:
         if isinstance(error, kind):
             return code
@@ -80,7 +82,9 @@ def error_code(error: Exception) -> str | None:
 def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple[OpType, str]:
     """Return the outcome (`fail` or `info`) and the text to record for an error after sending.
 
-    `read` means that the operation cannot have written.
+    Args:
+        read: The operation cannot have written, so any error makes it `fail`.
+        form: How the operation was sent.
     """
     code = error_code(error)
     text = " ".join(str(error).split())[:160]
@@ -92,7 +96,8 @@ def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple
     elif code is not None:
         label = text if text.startswith(code) else f"{code} {text}"
         arity = "wrong number of arguments" in text
-        demoted = "EXEC aborted" in text  # Redis 5 and 6.0, for writes on a demoted primary
+        # Redis 5 and 6.0 report this for queued writes on a primary that was demoted before EXEC.
+        demoted = "EXEC aborted" in text
         definite = code in DEFINITE_CODES[form] or (arity and form == "command") or demoted
         if code not in _KNOWN_CODES and not arity and not demoted:
             label = unclassified(label)

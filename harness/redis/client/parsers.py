@@ -25,7 +25,7 @@ _DESTINATION: Final = re.compile(r"([0-9]{1,5}) \S*:([0-9]{1,5})")
 
 
 def parse_error(text: str) -> Exception:
-    """Return the exception for an error reply of any form."""
+    """Return the exception for an error reply, even if the reply is a malformed redirection."""
     code, _, destination = text.partition(" ")
     if code in REDIRECTION_CODES:
         found = _DESTINATION.fullmatch(destination)
@@ -41,6 +41,7 @@ def is_malformed_redirection(reply: object) -> bool:
 
 
 def _tolerant_parser_class(with_hiredis: type, without_hiredis: type) -> Any:
+    """Return a subclass of redis-py's parser that tolerates malformed redirections."""
     base = with_hiredis if HIREDIS_AVAILABLE else without_hiredis
     return type(f"Tolerant{base.__name__}", (base,), {"parse_error": staticmethod(parse_error)})
 

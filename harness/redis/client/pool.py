@@ -16,7 +16,13 @@ CONNECT_TIMEOUT_S = 1.0
 
 
 class ConnectionPool:
-    """A `ConnectionProvider` that reuses idle connections, which `open_to` creates unopened."""
+    """A `ConnectionProvider` that reuses idle connections.
+
+    Args:
+        topology: Returns the current topology.
+        open_to: Creates an unopened connection, given the node and whether to send READONLY.
+        limit: Limits the attempts to connect.
+    """
 
     def __init__(
         self,

@@ -24,7 +24,7 @@ def ok(command: str, reply: Any) -> None:
 
 
 def integer(command: str, reply: Any, *, least: int | None = None, most: int | None = None) -> int:
-    """Return an integer reply within bounds. Raises `WrongReply`."""
+    """Return a reply that is an integer from `least` to `most`. Raises `WrongReply`."""
     if type(reply) is not int:
         raise WrongReply(command, reply, "an integer")
     if (least is not None and reply < least) or (most is not None and reply > most):
@@ -34,7 +34,7 @@ def integer(command: str, reply: Any, *, least: int | None = None, most: int | N
 
 
 def number(command: str, reply: Any) -> int | None:
-    """Return a stored number, or None for nil. Raises `WrongReply`."""
+    """Parse a reply that is a decimal string, or return None for nil. Raises `WrongReply`."""
     if reply is None:
         return None
     if not isinstance(reply, str) or not _DECIMAL.fullmatch(reply):
@@ -43,7 +43,7 @@ def number(command: str, reply: Any) -> int | None:
 
 
 def numbers(command: str, reply: Any) -> list[int]:
-    """Return an array of stored numbers. Raises `WrongReply`."""
+    """Parse a reply that is an array of decimal strings. Raises `WrongReply`."""
     parsed = [number(command, each) for each in array(command, reply)]
     if None in parsed:
         raise WrongReply(command, reply, "an array without nil")
@@ -69,7 +69,7 @@ def role(reply: Any) -> str:
 def replicas(reply: Any) -> int:
     """Return the number of replicas in a primary's reply to ROLE.
 
-    Returns 0 for any other reply, and if a replica is connected twice.
+    Returns 0 for any other reply, and also if the reply lists a replica twice.
     """
     if not isinstance(reply, list) or len(reply) != 3 or reply[0] != "master":
         return 0

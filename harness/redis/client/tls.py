@@ -28,7 +28,7 @@ def tls_arguments(credentials: Credentials) -> dict[str, Any]:
 
 
 def diagnose_tls(address: Address, credentials: Credentials) -> str | None:
-    """Describe the TLS problem that prevents a connection, and its remedy, if there is one."""
+    """Describe the TLS problem that prevents a connection and its remedy, or return None."""
     if is_socket(address):
         return None
     with contextlib.suppress(OSError):

@@ -44,9 +44,12 @@ class RedisClient(Client):
 
 
 class RedisWorker(Worker):
-    """A worker for a database that has `open_to`, and `guide` if its clients discover primaries."""
+    """Performs the operations of one client against a Redis-compatible database.
 
-    _database: Any  # a `RedisDatabase`, whose module imports this package
+    The database must have the method `open_to`, and `guide` if its clients discover the primaries.
+    """
+
+    _database: Any  # a `RedisDatabase`; importing that class here would be circular
     parse_concern = staticmethod(parse_concern)
 
     def __init__(self, database: Any, workload: Workload, options: WorkerOptions) -> None:
@@ -125,6 +128,7 @@ class RedisWorker(Worker):
         forms: Any = self._workload.forms
         form = forms.get(op.how or "", forms.get(op.f, "command"))
         type, text = outcome_of(error, read=op.f in self._workload.reads, form=form)
+        # Follow at most one redirection, and none for an operation that targets a specific node.
         follows = type == "fail" and op.node is None and not self._redirecting
         if follows and self._discovery is not None and isinstance(error, rx.AskError):
             destination = self._discovery.redirected(error)

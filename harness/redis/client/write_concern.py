@@ -24,9 +24,9 @@ class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
     """The acknowledgements that a write needs before it counts as `ok`.
 
     Attributes:
-        replicas: The number of replicas that must acknowledge it.
+        replicas: The number of replicas that must acknowledge the write.
         local: None for WAIT, which confirms the write in the replicas' memory. For WAITAOF, which
-            confirms it in their AOFs, 1 if the primary's AOF must also have it, else 0.
+            confirms the write in their AOFs, 1 if the primary's AOF must also have it, else 0.
     """
 
     replicas: int
@@ -42,7 +42,7 @@ class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
         return "WAITAOF", self.local, self.replicas, WAIT_MS
 
     async def require_server_support(self, connection: RedisConnection) -> None:
-        """Raise `UsageError` if a server refuses the command."""
+        """Raise `UsageError` if the server rejects the WAIT or WAITAOF command."""
         try:
             await connection.call(*self.command())
         except rx.ResponseError as e:
@@ -71,8 +71,11 @@ def parse_concern(text: str) -> WriteConcern | None:
 def with_write_concern(apply: Apply, concern: WriteConcern, reads: frozenset[str]) -> Apply:
     """Wrap `apply` to send WAIT or WAITAOF after each successful operation that may have written.
 
-    With too few acknowledgements the outcome is `info`. `reads` lists the kinds of operation that
-    cannot write.
+    With too few acknowledgements the outcome is `info`, because the write was executed but may be
+    lost.
+
+    Args:
+        reads: The kinds of operation that cannot write.
     """
 
     async def apply_and_wait(connection: RedisConnection, op: Op) -> Op:

@@ -1,8 +1,11 @@
 """The demo: a lost read on Redis, a blocked read on MemoryDB, and a stale MemoryDB replica.
 
-Each is an ordinary run whose workload is a fixed script from `scenarios`. Their base class, in
-`script`, records a history and a `transcript`. `outcome` lists the runs, and joins each transcript
-with the checkers' verdicts for `terminal`, `page` and `drawing`.
+Each is an ordinary run whose workload is a fixed script. The modules are:
+
+- `scenarios` has the scripts, and `script` their base class, which records a history and a
+  `transcript`.
+- `outcome` lists the runs, and joins each transcript with the checkers' verdicts.
+- `terminal`, `page` and `drawing` present the outcomes as text, HTML and SVG.
 """
 
 from __future__ import annotations
@@ -36,8 +39,11 @@ def run(
 ) -> int:
     """Execute all demo runs and write the page; return 0 if each ended as expected, else 1.
 
-    If no Redis is installed, or a server fails, the other runs still execute and the page shows the
-    gap; the error is raised after that. `progress` opens the progress line of a run.
+    If no Redis is installed, or a server fails, the other runs still execute and the page shows
+    which run is missing. The error is raised after that.
+
+    Args:
+        progress: Opens the progress line of a run.
     """
     outcomes = []
     for side in SIDES:
@@ -54,7 +60,8 @@ def run(
 
 def _run_one(side: DemoRun, results_dir: Path, binary: str | None, notify: Notify) -> Outcome:
     folder = plan_run(results_dir, side.name)
-    if side.target == "redis" and binary is None:  # a wrong --binary ends the demo at once
+    # an invalid --binary is not caught, so it ends the demo at once
+    if side.target == "redis" and binary is None:
         try:
             find_server("redis")
         except UsageError as e:

@@ -20,19 +20,23 @@ from harness.report.drawings import text_metrics
 from harness.report.template import render_fragment
 
 TEMPLATE: Final = Path(__file__).with_name("drawing.svg.j2")
-# All in px. Two panels and their margins make the 830 px that GitHub gives a README.
+# All sizes are in px. Two panels and their margins fill the 830 px width of a GitHub README.
 WIDTH, MARGIN, PADDING = 400, 10, 12
 COLUMN, BETWEEN = 184, 8
 TOP, LINE, REMARK, BLOCKED, GAP, NOTICE = 66, 26, 15, 60, 4, 32
-INSIDE = COLUMN - 16  # the room for text in a box
-MONO = 7.55  # the width of a character of a command
+INSIDE = COLUMN - 16  # the width available for text in a command's box
+MONO = 7.55  # commands are drawn in a monospace font
 BOLD = 1.12  # The width of bold text, relative to regular text.
 CONCLUSION_SIZE, CONCLUSION_LINE = 13.5, 19
 
 
 @dataclass
 class Box:
-    """A command, from when it was sent until its reply. `kind`: its CSS classes."""
+    """The box that represents a command, from when it was sent until its reply.
+
+    Attributes:
+        kind: The CSS classes of the box.
+    """
 
     command: Command
     x: int
@@ -42,7 +46,10 @@ class Box:
 
     @property
     def before_reply(self) -> str:
-        """The start of the reply's line. A blocked command has its reply on a line of its own."""
+        """The text before the reply on its line.
+
+        A blocked command has its reply on a separate line.
+        """
         return "→ " if self.command.blocked else f"{self.command.text} → "
 
     @property
@@ -63,8 +70,13 @@ class Box:
 
 @dataclass
 class Layout:
-    """A panel with the positions of its parts. `sections`: the natural height of the commands
-    before, between and after the notices."""
+    """A panel of the demo with the positions of its boxes and notices.
+
+    Attributes:
+        notices: Each notice with its y coordinate.
+        sections: The unstretched heights of the runs of commands before, between and after the
+            notices.
+    """
 
     panel: Panel
     boxes: list[Box] = field(default_factory=list)
@@ -73,13 +85,15 @@ class Layout:
     bottom: int = TOP
 
     def end_section(self, start: int, end: int, heights: Sequence[int]) -> int:
-        """Record the height of a section, and return its end once it is stretched to `heights`."""
+        """Record a section's height; return its end after stretching it to the height in
+        `heights`."""
         at = len(self.sections)
         self.sections.append(end - start)
         return max(end, start + (heights[at] if at < len(heights) else 0))
 
     @property
     def conclusion(self) -> list[str]:
+        """The panel's conclusion, wrapped into lines that fit the panel."""
         max_width = (WIDTH - 2 * PADDING) * text_metrics.FONT_SIZE_PX / CONCLUSION_SIZE / BOLD
         lines: list[str] = []
         for word in self.panel.conclusion.split():
@@ -104,6 +118,7 @@ def standalone_svg(panels: Sequence[Panel]) -> str:
 
 
 def style() -> Markup:
+    """Return the CSS of the drawings."""
     return Markup(Path(__file__).with_name("drawing.css").read_text(encoding="utf-8"))
 
 
@@ -129,11 +144,16 @@ def _align_layouts(panels: Sequence[Panel]) -> tuple[list[Layout], int]:
 
 
 def _layout(panel: Panel, heights: Sequence[int]) -> Layout:
-    """Place the steps one below the other. `heights`: the least height of each section."""
+    """Position the commands and notices of a panel, one below the other.
+
+    Args:
+        heights: The minimum height of each section between notices.
+    """
     layout, clients = Layout(panel), [*panel.view.clients]
     in_flight: dict[int, Box] = {}
     y = start = TOP
-    row: int | None = None  # the top of the previous step, if that ended a blocked command
+    # the top of the previous step, if that step was the reply to a blocked command
+    row: int | None = None
     for step, ends in panel.outcome.transcript.steps(clients):
         if isinstance(step, Notice):
             y = layout.end_section(start, _y_below_labels(y, in_flight), heights)
@@ -154,7 +174,7 @@ def _layout(panel: Panel, heights: Sequence[int]) -> Layout:
             if step.blocked:
                 in_flight[step.sent] = box
             y, row = box.bottom + GAP, None
-    if in_flight:  # the script ended before their replies
+    if in_flight:  # the script ended while these commands were still blocked
         y = _y_below_labels(y, in_flight) + LINE + GAP
     layout.bottom = layout.end_section(start, y, heights)
     for box in in_flight.values():
@@ -163,7 +183,7 @@ def _layout(panel: Panel, heights: Sequence[int]) -> Layout:
 
 
 def _y_below_labels(y: int, in_flight: Mapping[int, Box]) -> int:
-    """Return `y`, or more if blocked commands need the room for their labels."""
+    """Return the first position from `y` down that is below the labels of blocked commands."""
     return max([y, *(box.top + BLOCKED for box in in_flight.values())])
 
 

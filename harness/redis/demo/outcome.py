@@ -19,16 +19,16 @@ from harness.verdicts import UNKNOWN, VERDICT_NAMES
 
 
 class PanelSpec(NamedTuple):
-    """A panel of the page: two clients of a run, and a check of their operations.
+    """The definition of a panel of the demo page: two clients of a run, and one check.
 
     Attributes:
-        title: `{}` stands for the name of the system.
+        title: The panel's title, in which `{}` stands for the name of the system.
         clients: The heading of each client's column.
         check: The id of the check whose verdict the panel shows.
-        verdicts: The words for that check when it fails and when it passes.
+        verdicts: The labels for that check when it fails and when it passes.
         details: The ids of further checks and measurements, which the page lists.
         replies: The replies that the clients are expected to receive, in order of their commands.
-        conclusion: Shown only if those replies and the expected verdict were recorded.
+        conclusion: A sentence that is shown only if the expected replies and verdict were recorded.
     """
 
     title: str
@@ -41,7 +41,13 @@ class PanelSpec(NamedTuple):
 
 
 class DemoRun(NamedTuple):
-    """The definition of one of the demo's runs. `name` is its folder in the results directory."""
+    """The definition of one of the demo's runs.
+
+    Attributes:
+        name: The run's folder in the results directory.
+        expect: The verdict that the run should have.
+        views: The panels that show the run.
+    """
 
     name: str
     target: str
@@ -87,7 +93,11 @@ SIDES: Final = (
 
 @dataclass(frozen=True)
 class Outcome:
-    """A run that has either `results`, or the `error` that kept it from finishing."""
+    """The outcome of a demo run: its `results`, or the `error` that kept it from finishing.
+
+    Attributes:
+        side: The definition of the run.
+    """
 
     side: DemoRun
     run: Run
@@ -98,14 +108,14 @@ class Outcome:
 
     @property
     def system(self) -> str:
-        """The name of the system. The target `redis` also runs Valkey, if only that is found."""
+        """The name of the system. The target `redis` runs Valkey if only Valkey is installed."""
         if self.side.target == "memorydb":
             return "MemoryDB"
         return "Valkey" if self.version.startswith("Valkey") else "Redis"
 
     @property
     def server(self) -> str:
-        """The server that ran, which for MemoryDB is not Amazon's service."""
+        """The name of the server that ran; for MemoryDB, it names the reference implementation."""
         if self.side.target == "memorydb":
             return "MemoryDB (reference implementation)"
         return self.version or self.system
@@ -132,7 +142,7 @@ class Panel:
 
     @property
     def as_expected(self) -> bool:
-        """Whether the replies, the run's verdict and that of the panel's check are as expected."""
+        """Whether the replies, the run's verdict and the panel's verdict are all as expected."""
         results, valid = self.outcome.results, self.outcome.side.expect == "valid"
         return (
             results is not None
@@ -168,8 +178,9 @@ class Panel:
         return " ".join([*parts, f"The run is {VERDICT_NAMES[results.valid]}."])
 
     def contradicts(self, command: Command) -> bool:
-        """Return whether a command is a read in a counterexample of the checkers."""
+        """Return whether a command is a read that appears in a checker's counterexample."""
         violations = self.outcome.results.violations if self.outcome.results else []
+        # Client A is the writer in every script.
         return command.client != "A" and any(command.operation in v.operations for v in violations)
 
 

@@ -1,4 +1,4 @@
-"""The page of the demo: all runs, two panels side by side."""
+"""Renders the HTML page of the demo, which shows all runs with two panels side by side."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ TEMPLATE: Final = Path(__file__).with_name("page.html.j2")
 
 
 def write_page(path: Path, outcomes: Sequence[Outcome]) -> None:
-    """Write the page; raises `HistoryError`. Its links are relative, so the results directory can
-    be moved or published."""
+    """Write the demo's HTML page. Raises `HistoryError`.
+
+    The links are relative, so the results directory can be moved or published.
+    """
     panels = panels_of(outcomes)
     failover, replicas = (
         list(zip(pair, drawing.side_by_side(pair), strict=True))

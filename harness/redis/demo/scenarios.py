@@ -35,7 +35,7 @@ ISOLATE_PRIMARY = {"n2": frozenset({"n1"}), "n3": frozenset({"n1"})}
 
 
 class LostRead(Script):
-    """B reads a value whose writer still waits for a replica; the value is lost in a failover."""
+    """Client B reads a value whose writer still waits for a replica; a failover then loses it."""
 
     name = "lost-read-on-redis"
 
@@ -85,7 +85,10 @@ async def _write_and_wait(
     executed: asyncio.Event,
 ) -> None:
     """Send SET, then WAIT. The write counts as acknowledged only if enough replicas have it.
-    `executed` is set between the two commands."""
+
+    Args:
+        executed: An event that is set between the two commands.
+    """
     op = story.invoke(client, "write", KEY, value)
     reply = await story.send(client, op, "SET", KEY, value)
     executed.set()
@@ -111,7 +114,7 @@ async def _write_and_wait(
 
 
 class NoLostRead(Script):
-    """B's read of an uncommitted value blocks, until a failover disconnects B."""
+    """Client B's read of an uncommitted value blocks, until a failover disconnects B."""
 
     name = "lost-read-on-memorydb"
 
@@ -156,8 +159,10 @@ async def _write(story: ScriptRecorder, client: Client, value: int) -> bool:
 async def _wait_for_held_replies(
     observer: RedisConnection, replies: int, task: asyncio.Task[Any]
 ) -> None:
-    """Wait until the primary holds that many replies, or `task` has received its reply. Unlike a
-    pause, this fixes the order of the commands on a busy machine too."""
+    """Wait until the primary holds back `replies` replies, or `task` has received its reply.
+
+    Unlike a fixed sleep, polling keeps the order of the commands on a busy machine too.
+    """
     while not task.done():
         held = re.search(r"parked_replies:(\d+)", await observer.call("INFO", "clients"))
         if held and int(held[1]) >= replies:
@@ -254,7 +259,11 @@ async def _append(story: ScriptRecorder, client: Client, value: int) -> None:
 
 
 async def _read(story: ScriptRecorder, client: Client, role: str | None = None) -> list[int] | None:
-    """Read the list; return None if the read failed. `role`: that of the client's node."""
+    """Read the list; return None if the read failed.
+
+    Args:
+        role: The role of the client's node, to record with the operation.
+    """
     op = story.invoke(client, "read", LIST)
     reply = await story.send(client, op, "LRANGE", LIST, 0, -1)
     if isinstance(reply, Exception):

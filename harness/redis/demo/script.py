@@ -25,12 +25,16 @@ from harness.redis.demo.transcript import CLOSED, Command, Notice, Transcript
 from harness.workloads.base import ScriptContext, WorkloadOptions
 
 KEY = "A"
-CLIENTS = "ABCD"  # a client's position here is its process in the history
+CLIENTS = "ABCD"  # a client's position in this string is its process number in the history
 
 
 @dataclass(frozen=True)
 class Client:
-    """A client with its connection. `any_role`: it reads from `node` even if that is a replica."""
+    """A client of a demo script, with its connection.
+
+    Attributes:
+        any_role: The client reads from `node` even if that node is a replica.
+    """
 
     name: str
     node: str
@@ -39,7 +43,7 @@ class Client:
 
 
 class ScriptRecorder:
-    """The actions of a script. Each is recorded when it happens, with its real result."""
+    """Performs the actions of a demo script, and records each with its actual result."""
 
     def __init__(self, stage: ScriptContext) -> None:
         self.transcript = Transcript()
@@ -87,8 +91,11 @@ class ScriptRecorder:
         recorder(op.completed(type, index=recorder.index, time=now, node=client.node, **fields))
 
     async def send(self, client: Client, op: Op, *arguments: str | int) -> Any:
-        """Send a command of an operation and return its reply. After an error reply or a lost
-        connection, complete the operation and return the exception."""
+        """Send one command of an operation, and return its reply.
+
+        After an error reply or a lost connection, this completes the operation and returns the
+        exception.
+        """
         command = Command(
             client=client.name, node=client.node, text=" ".join(map(str, arguments)),
             operation=op.index, sent=next(self._positions), sent_ns=self._stage.now(),
@@ -142,7 +149,11 @@ class ScriptRecorder:
         self._stage.recorder.note(what, self._stage.now())
 
     def began(self, fault: str, **did: Any) -> None:
-        """Record that a fault began; each kind occurs once. `did`: describes the fault."""
+        """Record that a fault began. A script may inject each kind of fault only once.
+
+        Args:
+            did: The details of the fault, such as the affected node.
+        """
         number = self._numbers[fault] = len(self._numbers) + 1
         self.record_event(FaultBegan(fault=fault, number=number, did=did))
 
@@ -165,7 +176,7 @@ POLL_S = 0.01
 
 
 class Script:
-    """A workload whose every step is fixed."""
+    """The base class of the demo's workloads, which follow a fixed sequence of steps."""
 
     depends_on: frozenset[Disturbance] = frozenset()
     reads = frozenset({"read"})
@@ -205,6 +216,7 @@ class Script:
                 story.transcript.write(stage.folder)
 
     async def steps(self, stage: ScriptContext, story: ScriptRecorder) -> None:
+        """Perform the commands and faults of the script. Subclasses implement this."""
         raise NotImplementedError
 
 
