@@ -1,4 +1,7 @@
-"""Loads sequential models by name, including a user's own, and finds the operations they reject."""
+"""Loads sequential models by name, and finds the operations that a model does not support.
+
+A name is either that of a registered model, or `module:Class` for a model that a user wrote.
+"""
 
 from __future__ import annotations
 
@@ -71,29 +74,34 @@ def _with_error_context(kind: type, name: str) -> type:
     return type(kind.__name__, (kind,), methods)
 
 
-# Checkers assume well-formed values, because validating each one would slow down every large
-# history. Only after a checker has failed is the malformed operation located, for the error
-# message.
+# Checkers assume well-formed operations, because validating every operation would slow down large
+# histories. The functions below locate the malformed operation only after a checker has raised an
+# error, so that the error message can name the operation.
 
 # The exceptions that models raise for unsupported or malformed operations.
 MODEL_ERRORS: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
 
 
 class UnsupportedOperation(NamedTuple):
-    """An operation that a model cannot process. `position` is the index of its invocation."""
+    """An operation that a model cannot process.
+
+    Attributes:
+        position: The index of the operation's invocation in the history.
+        why: The error message, which names the operation.
+    """
 
     position: int
     why: str
 
 
 def has_operations(model: Model, names: Iterable[str]) -> bool:
-    """Return whether a model has operations of all these names, whatever their values."""
+    """Return whether a model supports every operation name in `names`, ignoring values."""
     for name in names:
         try:
             model.step(model.init(), name, None, False)
         except UnknownOperation:
             return False
-        except MODEL_ERRORS:  # it needs a value
+        except MODEL_ERRORS:  # the model knows the name, but rejects None as its value
             continue
     return True
 
@@ -104,11 +112,12 @@ def first_misfit(
     """Return the first operation for which a model raises an error.
 
     Args:
-        keyed: Values are [key, value].
-        thorough: Also call the model's `validate`, if it has one, and apply each operation to the
-            state that earlier ones left. If that finds nothing and the model has a `sort_key`,
-            return the first operation whose sort key can't be compared with an earlier one: a
-            checker also tries other orders and subsets, in which any two elements may meet.
+        keyed: The value of each operation is [key, value].
+        thorough: Also call the model's `validate` method, if any, and apply each operation to the
+            state that the earlier operations left. If that finds nothing and the model has a
+            `sort_key`, return the first operation whose sort key cannot be compared with an earlier
+            sort key. A checker also tries other orders and subsets, so any two elements may be
+            compared.
     """
     states: dict[Hashable, Any] = {}
     sorted_keys: dict[Hashable, list[Any]] = defaultdict(list)
@@ -119,7 +128,7 @@ def first_misfit(
         if pair.type == "fail" or (keyed and pair.value is None):
             continue
         if keyed and not (isinstance(pair.value, list) and len(pair.value) == 2):
-            return None  # the error of the checker names this operation
+            return None  # the checker's own error message already names this operation
         key, value = map(freeze, pair.value if keyed else (None, pair.value))
         f, known = pair.invoke.f, pair.type == "ok"
         try:

@@ -28,13 +28,14 @@ from harness.errors import UsageError
 from harness.models.base import INCONSISTENT, Model
 from harness.models.transactions import Transactions
 
-MAX_OPERATIONS: Final = 60  # per key, or in a history of transactions
+MAX_OPERATIONS: Final = 60  # per key, or in total for a history of transactions
 MAX_KEYS: Final = 8
-MAX_CONFIGURATIONS: Final = 20_000  # per search
+MAX_CONFIGURATIONS: Final = 20_000  # search states that one search may visit
 BEGINS, COMMITS, READS = "begins", "commits", ("r", "read", "select")
 SESSIONS: Final = "strong-session-serializable"
-# The orders to try: (the level that it proves, the order that it preserves, whether transactions
-# are split into a snapshot read and a commit).
+# The kinds of order to search for. Each entry is (the isolation level that such an order proves,
+# the constraint that the order preserves, whether each transaction is split into a snapshot read
+# and a commit).
 CANDIDATE_ORDERS: Final = (
     ("strict-serializable", REALTIME, False),
     (SESSIONS, PROCESS, False),
@@ -51,10 +52,14 @@ ORDER_DESCRIPTIONS: Final = {
 
 
 class SearchOp(NamedTuple):
-    """An operation in the search for an order.
+    """An operation in the search for an example order.
 
-    If it is not `known`, its outcome is unknown: it may be omitted, and nothing has to follow it.
-    `part` is 1 for the commit of a transaction that was split for snapshot isolation, otherwise 0.
+    Attributes:
+        known: Whether the outcome is known. An operation of unknown outcome may be omitted from the
+            order, and no other operation has to follow it.
+        call: The position of the invocation in the history.
+        ret: The position of the completion in the history.
+        part: 1 for the commit of a transaction that was split for snapshot isolation, otherwise 0.
     """
 
     f: str
@@ -76,7 +81,7 @@ def orders(checked: FileCheckResult) -> list[Witness]:
         return []
     model = subject.how.model
     model = next(iter(verdict.evidence.get("holds", ())), model) if model == "all" else model
-    if model in convergence.MODELS:  # they hold without an order
+    if model in convergence.MODELS:  # convergence models are not defined by an order
         return []
     try:
         return (
@@ -106,7 +111,8 @@ def _linearizations_by_key(subject: HistoryUnderCheck, name: str) -> list[Witnes
 def _transaction_order(subject: HistoryUnderCheck, level: str) -> list[Witness]:
     """Return one order of all transactions that satisfies the level, if one is found.
 
-    Single operations count as transactions. A weak level may hold without such an order.
+    Single operations count as transactions. A history may satisfy a weak level even though no such
+    order exists.
     """
     pairs = [p for p in subject.pairs if p.type != "fail"]
     if len(pairs) > MAX_OPERATIONS:
@@ -118,7 +124,7 @@ def _transaction_order(subject: HistoryUnderCheck, level: str) -> list[Witness]:
         done = operations.transactions(pairs, keyed=subject.keyed)
     model: Model = Table(subject.initial) if subject.has_rows else Transactions(subject.initial)
     ops = [_from_transaction(each) for each in done]
-    # Consistency models that are not isolation levels need each client's order.
+    # For a consistency model that is not an isolation level, require session order.
     required = consistency.checker.LEVELS.get(level, level)
     required = required if required in LEVELS else SESSIONS
     for shown, preserved, snapshots in CANDIDATE_ORDERS:
@@ -142,7 +148,11 @@ def _from_transaction(txn: Transaction) -> SearchOp:
 def _find_order(
     ops: Sequence[SearchOp], model: Model, preserved: int, key: Hashable = None
 ) -> Witness | None:
-    """Return a legal order of the operations. `preserved` is REALTIME, PROCESS or 0."""
+    """Return an order of the operations that the model accepts, or None if none is found.
+
+    Args:
+        preserved: The constraint that the order must respect: REALTIME, PROCESS or 0 for none.
+    """
     if not ops or len(ops) > MAX_OPERATIONS:
         return None
     before = [sum(1 << j for j, other in enumerate(ops) if _precedes(other, one, preserved))
@@ -154,7 +164,7 @@ def _find_order(
     found = run.search(needed, before, preferred)
     if not found:
         return None
-    # drop unknown operations that the order does not need
+    # Drop the operations of unknown outcome that the order does not need.
     for i in [i for i in found if not ops[i].known]:
         fewer = [j for j in found if j != i]
         found = fewer if run.states(fewer) else found
@@ -188,7 +198,7 @@ def _preserved_order(order: Sequence[SearchOp]) -> int:
 
 
 def _precedes(one: SearchOp, other: SearchOp, preserved: int) -> bool:
-    """Return whether an operation must come before another one."""
+    """Return whether `one` must come before `other` under the constraint `preserved`."""
     if one.call == other.call:
         return one.part < other.part
     if not one.known or one.ret > other.call:
@@ -219,6 +229,7 @@ class SnapshotIsolation:
         others = in_progress - {(own, keys)}
         if any(keys & other for _, other in others):
             return INCONSISTENT
+        # The reads of a split transaction were checked when it began, so its commit ignores them.
         after = self._model.step(rows, f, steps, known and f != COMMITS)
         return INCONSISTENT if after is INCONSISTENT else (after, others)
 
@@ -260,9 +271,12 @@ class _OrderSearch:
     def search(
         self, needed: int, before: Sequence[int], preferred: Sequence[int]
     ) -> list[int] | None:
-        """Return an order that includes the bit set `needed`, or None if none is found.
+        """Search depth-first for a legal order of the operations. Return None if none is found.
 
-        `before` has the bit set of each operation's predecessors, and `preferred` the order to try.
+        Args:
+            needed: The bit set of the operations that the order must include.
+            before: For each operation, the bit set of the operations that must precede it.
+            preferred: The indices of the operations, in the order in which to try them.
         """
         stack: list[tuple[int, Any, tuple[Any, ...]]] = [(0, self._model.init(), ())]
         seen: set[tuple[int, Hashable]] = set()
@@ -281,7 +295,7 @@ class _OrderSearch:
                 each = (done | 1 << i, after, (order, i))
                 if after is not INCONSISTENT and after != state:
                     following.append(each)
-                # it changes nothing, so take it without branching
+                # A required operation that leaves the state unchanged is taken without branching.
                 elif after == state and needed >> i & 1:
                     following = [each]
                     break
@@ -290,6 +304,7 @@ class _OrderSearch:
 
 
 def _unroll(order: tuple[Any, ...]) -> list[int]:
+    """Convert an order from nested (prefix, last index) pairs to a list of indices."""
     found = []
     while order:
         order, last = order

@@ -1,7 +1,7 @@
 """Translates the usual synonyms of reads and writes, such as SET and GET, for a model.
 
-This cannot happen while a file is read, because `set` and `get` are also the operations of a hash,
-and `put` and `get` those of a text.
+The translation depends on the model, so it cannot happen while a file is parsed: `set` and `get`
+are also the operations of the hash model, and `put` and `get` are the operations of the text model.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 from harness.formats.completions import is_transaction
 from harness.history import NEMESIS, History
 
-DELETES: Final = frozenset({"del", "delete"})  # become a write of nil
+DELETES: Final = frozenset({"del", "delete"})  # these operations are translated to a write of nil
 _REGISTER: Final = {
     **dict.fromkeys(("read", "get", "r"), "read"),
     **dict.fromkeys(("write", "set", "put", "w", *DELETES), "write"),
@@ -28,10 +28,12 @@ _OF_TEXT: Final = frozenset({"put", "get", "append"})
 
 
 def translations(names: Collection[str], model: str, *, has_lists: bool) -> Mapping[str, str]:
-    """Return the new name of each operation that a model knows by another name.
+    """Return {name in the history: name in the model} for the operations that must be renamed.
 
     Args:
-        model: `register`, for all models of reads and writes, `text`, or `all`.
+        names: The operation names that occur in the history.
+        model: `register` for any model of reads and writes, `text`, or `all` to choose between the
+            two from the operation names.
         has_lists: Whether an operation named `set` has a list as its value, as in a hash.
     """
     if model == "all":
@@ -48,7 +50,7 @@ def translate(history: History, new_names: Mapping[str, str], *, keyed: bool) ->
     """Rename the operations of a history in place."""
     for op in history:
         if op.f in new_names and op.process != NEMESIS and not is_transaction(op.value):
-            if op.f.lower() in DELETES:  # its result is only the number of deleted keys
+            if op.f.lower() in DELETES:  # the recorded result is just a count of deleted keys
                 has_key = keyed and op.value is not None
                 key = op.value[0] if type(op.value) is list and op.value else op.value
                 op.value = [key, None] if has_key else None

@@ -1,8 +1,9 @@
-"""Isolation levels of transactions.
+"""Checks histories of transactions against isolation levels.
 
-from harness.checkers import isolation
+Example:
+    from harness.checkers import isolation
 
-verdict = isolation.check(history, "serializable")
+    verdict = isolation.check(history, "serializable")
 """
 
 from harness.checkers.isolation.checker import Isolation, check

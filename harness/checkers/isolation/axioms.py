@@ -2,14 +2,19 @@
 
 The axioms are those of Biswas & Enea 2019: if a transaction reads one version of a key while
 another version is visible to it, the other version is earlier. A level holds if the resulting
-orders have no cycle. The levels differ in which transactions are visible:
+orders have no cycle. The levels differ in which transactions are visible to a reader:
 
-- Monotonic atomic view: those that the transaction has already read from. Adding session order
-  gives `strong-session-read-committed`, which Biswas & Enea call read committed.
-- Read atomic: all that it reads from, and the earlier ones of its process.
-- Causal: all that precede it.
+- Monotonic atomic view: the transactions that the reader has already read from. Adding session
+  order gives `strong-session-read-committed`, which Biswas & Enea call read committed.
+- Read atomic: every transaction that the reader reads from, and the earlier transactions of the
+  reader's process.
+- Causal: every transaction that causally precedes the reader.
 
 Reading a list counts as reading from every transaction that appended to that version.
+
+For example, T1 writes x=1 and y=1, and T2 reads x=1 and then the initial y. The read of x makes T1
+visible, so T1's version of y would have to precede the initial version. That is impossible, so the
+history violates monotonic atomic view.
 """
 
 from __future__ import annotations
@@ -23,11 +28,11 @@ from harness.checkers.isolation.graph import IMPLIED, RW, Edge, Graph
 from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read
 
-UNREAD: Final = 1 << 60  # the position of list versions that no read returned
+UNREAD: Final = 1 << 60  # sorts unread list versions after all observed versions
 
 
 class VisibleVersion(NamedTuple):
-    """The version of `read.key` that `writer` installed is visible to the reader."""
+    """A read, and a transaction whose write of the same key is visible to that read."""
 
     read: Read
     writer: int
@@ -44,9 +49,8 @@ class AxiomChecker:
         self.why: dict[tuple[int, int], Read] = {}
         self._observed = observed
         self._graph = graph
-        self._positions: dict[
-            tuple[int, Hashable], int
-        ] = {}  # of each writer's last version of a key
+        # By (writer, key): the position of the writer's last version in the key's version order.
+        self._positions: dict[tuple[int, Hashable], int] = {}
         self._writes: list[dict[Hashable, None]] = [{} for _ in observed.transactions]
         for key, of_key in observed.versions.items():
             for writer in of_key.writers():
@@ -67,6 +71,7 @@ class AxiomChecker:
             "causal": self._causally_preceding_writes,
         }[level]
         kinds = LEVELS[level].kinds | IMPLIED
+        # This also guarantees the acyclic graph that `_vector_clocks` sorts topologically.
         if (cycle := self._graph.cycle(kinds)) is not None:
             return cycle
         graph = self._graph.copy()
@@ -76,6 +81,7 @@ class AxiomChecker:
             if self._is_later(writer, read):
                 path = graph.path(writer, read.reader, kinds)
                 return [*path, Edge(read.reader, writer, RW)]
+            # Reads reveal the version order of a list, so only registers get implied edges.
             if not self._observed.versions[read.key].is_list:
                 graph.add(writer, read.writer, IMPLIED)
                 self.why.setdefault((writer, read.writer), read)
@@ -89,7 +95,7 @@ class AxiomChecker:
         known = of_key.place.get(read.value, UNREAD)
         return self._positions.get((writer, read.key), -1) > known
 
-    # --- visibility
+    # --- the writes that are visible to each read, by isolation level
 
     def _read_before(self) -> Iterator[VisibleVersion]:
         yield from self._read_from(later_only=True)
@@ -107,14 +113,15 @@ class AxiomChecker:
                 last.update(dict.fromkeys(((t.process, key) for key in self._writes[i]), i))
 
     def _read_from(self, *, later_only: bool) -> Iterator[VisibleVersion]:
-        """Yield the writes that are visible because their transaction was read from.
+        """Yield the writes that are visible to a reader because it read from their transaction.
 
-        With `later_only`, they are visible only to the reads that follow.
+        Args:
+            later_only: A writer is visible only to the reads after the first read from that writer.
         """
         for reads in self._reads.values():
             keys = dict.fromkeys(read.key for read in reads).keys()
-            first: dict[int, int] = {}  # the first read from each writer
-            writers: dict[Hashable, list[int]] = {}  # those writers, by the keys they wrote
+            first: dict[int, int] = {}  # by writer: the index of the first read from that writer
+            writers: dict[Hashable, list[int]] = {}  # by key: the observed writers of that key
             for i, read in enumerate(reads):
                 if first.setdefault(read.writer, i) == i:
                     for key in keys & self._writes[read.writer].keys():
@@ -125,12 +132,13 @@ class AxiomChecker:
                         yield VisibleVersion(read, writer)
 
     def _in_lists(self, *, later_only: bool) -> Iterator[VisibleVersion]:
-        """Yield the writes that are visible because their transaction appended to a list that was
-        read.
+        """Yield the writes that are visible to a reader because their transaction appended to a
+        list that the reader read.
 
-        With `later_only`, they are visible only to the reads that follow.
+        Args:
+            later_only: A writer is visible only to the reads that follow the read of the list.
         """
-        # Each item is (position in the list, reader, index of the read).
+        # By key of a list: (position of the version read, reader, index of the read in the reader).
         readers: dict[Hashable, list[tuple[int, int, int]]] = {}
         for reader, reads in self._reads.items():
             for i, read in enumerate(reads if len(reads) > 1 else ()):
@@ -144,6 +152,8 @@ class AxiomChecker:
             latest: dict[Hashable, int] = {}  # by list: the writer of the latest visible version
             registers: dict[Hashable, list[int]] = {}
             done = 0
+            # In order of position, each read sees all the writers that the previous read saw, so
+            # the visible writers are accumulated instead of being recomputed for every read.
             for position, reader, i in sorted(positions):
                 for writer in chain[done : position + 1]:
                     for other in self._writes[writer]:
@@ -163,15 +173,14 @@ class AxiomChecker:
 
     def _causally_preceding_writes(self) -> Iterator[VisibleVersion]:
         """Yield the writes that causally precede each read, using vector clocks."""
-        numbers: dict[Hashable, int] = {}  # of processes
-        session_positions: list[
-            tuple[int, int]
-        ] = []  # the process and the position of each transaction
+        numbers: dict[Hashable, int] = {}  # the index of each process in a vector clock
+        # For each transaction: (process number, position among that process's transactions).
+        session_positions: list[tuple[int, int]] = []
         counts: list[int] = []
         for i, t in enumerate(self._observed.transactions):
-            process = (
-                t.process if t.ended is not None else ("unknown", i)
-            )  # it precedes no later transaction of its process
+            # A transaction of unknown outcome may commit after later transactions of its process,
+            # so it gets a process of its own.
+            process = t.process if t.ended is not None else ("unknown", i)
             number = numbers.setdefault(process, len(numbers))
             if number == len(counts):
                 counts.append(0)
@@ -187,6 +196,8 @@ class AxiomChecker:
                     before = bisect_left(
                         of_process, clock[process], key=lambda i: session_positions[i][1]
                     )
+                    # Only the last visible writer of each process is yielded: session order already
+                    # puts that process's earlier writers before it.
                     if before:
                         yield VisibleVersion(read, of_process[before - 1])
 
@@ -211,10 +222,12 @@ class AxiomChecker:
                     needs.append((read.key, of_key.place[read.value]))
                 else:
                     needs.append(read.writer)
+        # Each list version gets a node (key, position) that merges the clocks of all its writers,
+        # so that a read of a list needs only one predecessor.
         for key, of_key in versions.items():
             for at, writer in enumerate(of_key.chain if of_key.is_list else ()):
                 before[key, at] = [writer, (key, at - 1)] if at else [writer]
-        dependents = dict.fromkeys(before, 0)  # successors that still need each clock
+        dependents = dict.fromkeys(before, 0)  # by node: successors that still need its clock
         for needs in before.values():
             for node in needs:
                 dependents[node] += 1

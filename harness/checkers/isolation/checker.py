@@ -1,10 +1,10 @@
 """Checks a history of transactions against an isolation level.
 
-The native checker decides, and reports a few transactions that violate the level. Those form a
-small history of their own, which `ExcerptChecker` checks again and explains. So a violation is
-confirmed by two independent implementations, and the cost of explaining it does not grow with the
-history. The exception is a read of a missing key, which may have seen any of several versions: only
-the native checker handles those (see `rows`).
+The native (C++) checker decides, and reports a few transactions that violate the level. These
+transactions form a small history of their own, an *excerpt*, which `ExcerptChecker` checks again
+and explains. So a violation is confirmed by two independent implementations, and the cost of
+explaining it does not grow with the history. The exception is a read of a missing key, which may
+have seen any of several versions: only the native checker handles such reads (see `rows`).
 """
 
 from __future__ import annotations
@@ -40,8 +40,9 @@ from harness.native import _core
 
 Part = TypeVar("Part")
 
-# The candidates of one minimization may total BASE_MINIMIZE_WORK parts, plus this many times the
-# input. Without a limit, a long cycle, in which every part is needed, would take quadratic time.
+# Work limit of `minimize`: the sizes of all subsets that it tries may add up to BASE_MINIMIZE_WORK,
+# plus MINIMIZE_WORK_PER_PART times the size of the input. Without a limit, a long cycle, in which
+# every element is needed, would take quadratic time.
 BASE_MINIMIZE_WORK: Final = 200_000
 MINIMIZE_WORK_PER_PART: Final = 8
 
@@ -64,14 +65,16 @@ def minimize(parts: Sequence[Part], suffice: Callable[[Sequence[Part]], bool]) -
 
 
 NO_COMMIT: Final = "no transaction was committed"
-MAX_WORK: Final = 200_000_000  # limit of a search for a version order: a few seconds
-BRIEF_WORK: Final = 2_000_000  # for levels that the user did not request
+MAX_WORK: Final = 200_000_000  # limit of the native search for a version order: a few seconds
+BRIEF_WORK: Final = 2_000_000  # limit for isolation levels that the user did not request
 STRICT: Final = "strict-serializable"
-REALTIME_WORK: Final = 20_000_000  # for searches in which real time leaves few choices
-# Strong levels to try first. Reads of missing keys leave many version orders open, but few of those
-# respect real time or session order.
+REALTIME_WORK: Final = 20_000_000  # limit for searches that real-time order constrains
+# Strong isolation levels to try first, because they imply weaker levels and are quicker to decide.
+# Reads of missing keys allow many version orders, but few of these orders respect real time or
+# session order.
 GUIDING_LEVELS: Final = (STRICT, "strong-snapshot-isolation", "strong-session-serializable")
-# The levels that an execution with a few stale reads can prove; see `_core.Transactions.nearly`.
+# The levels that a nearly serial execution, with only a few stale reads, can prove. The order
+# matches the result of `_core.Transactions.nearly`.
 STALE_READ_LEVELS: Final = (
     "strong-snapshot-isolation",
     "strong-session-snapshot-isolation",
@@ -84,11 +87,12 @@ MAX_REPORTED_ANOMALIES: Final = 10  # non-cyclic anomalies in the evidence
 
 
 class Contradiction(NamedTuple):
-    """The result of looking for a violation of one level.
+    """The result of searching for a violation of one isolation level.
 
     Attributes:
-        transactions: The transactions that violate the level. Empty if it holds or is undecided.
-        undecided: The reason why the level could not be decided, if so.
+        transactions: The transactions that violate the level. Empty if the level holds or is
+            undecided.
+        undecided: The reason why the level could not be decided. Empty if it was decided.
     """
 
     transactions: Sequence[int] = ()
@@ -111,7 +115,11 @@ class LevelBounds(NamedTuple):
     broken: Sequence[str] = ()
 
     def describe(self, level: str) -> str:
-        """Describe the boundary in a clause. `level` is the level that was checked."""
+        """Return a clause that names the strongest level that holds and the weakest violated level.
+
+        Args:
+            level: The level that was checked. It is not repeated as the weakest violated level.
+        """
         if not self.holds:
             return "no isolation level is known to hold"
         strongest = f"the strongest level known to hold is {' and '.join(self.holds)}"
@@ -123,7 +131,10 @@ class LevelBounds(NamedTuple):
 class Isolation:
     """Checks that transactions satisfy an isolation level, one of `LEVELS`.
 
-    See `Levels` for `timed`, `initial` and `grouped`.
+    Attributes:
+        timed: The order of events in the history reflects real time.
+        initial: The initial value of every register, or a `PerKey`.
+        grouped: The value of each operation is [group, steps], and each group has its own keys.
     """
 
     def __init__(
@@ -181,6 +192,8 @@ class Levels:
             core = self._core_of(self._with_nil_initial_values())
         self._core = core or _core.Transactions(all, grouped, timed, initial, freeze)
         if self._core.malformed:
+            # The native checker reports only which transactions are malformed. The Python analysis
+            # raises a more specific error, so try that first.
             self._analyze_subset({*self._core.malformed})
             self._analyze_subset({*range(len(all))})
             malformed = all[self._core.malformed[0]]
@@ -192,7 +205,7 @@ class Levels:
         self._results: dict[str, LevelResult] = {}
 
     def verdict(self, level: str) -> Verdict:
-        """Return the verdict on a level."""
+        """Check an isolation level, and return the verdict with its evidence."""
         evidence: dict[str, Any] = {
             "level": level,
             "transactions": self.transactions,
@@ -235,10 +248,12 @@ class Levels:
     def limits(self, known: Mapping[str, Valid] = {}) -> LevelBounds:
         """Find the strongest levels that hold and the weakest that are violated.
 
-        `known` has the verdicts that are already available.
+        Args:
+            known: The verdicts that are already available, by level.
         """
         found: list[str] = []
         broken = [name for name, valid in known.items() if valid is False]
+        # Start with the strongest level: if a level holds, the levels that it implies are skipped.
         for name, level in reversed(list(LEVELS.items())):
             weaker = implied_levels(name)
             if level.timed and not self._timed:
@@ -315,7 +330,10 @@ class Levels:
 
     @cached_property
     def _nearly_serial_levels(self) -> Sequence[str]:
-        """The levels that an execution with a few stale reads proves, as far as cycles go."""
+        """The levels whose cycle conditions are proved by an execution with a few stale reads.
+
+        Non-cyclic anomalies may still violate these levels.
+        """
         if self._serial_levels:
             return ()
         return [
@@ -326,11 +344,13 @@ class Levels:
 
     @cached_property
     def _suspects(self) -> tuple[Sequence[int], _core.Transactions] | None:
-        """A few transactions that include an anomaly: their indices, and their own history."""
+        """A few transactions that contain an anomaly, as (their indices, their excerpt), or
+        None."""
         found = [] if self._serial_levels else self._core.suspects()
         return (found, self._core.excerpt(found)) if found else None
 
     def _contradiction(self, level: str, work: int = MAX_WORK) -> Contradiction:
+        """Return the result for a level. An undecided result is retried if `work` is higher."""
         known = self._contradictions.get(level)
         if known is None or (known.undecided and work > self._work[level]):
             self._contradictions[level] = self._search(level, work)
@@ -338,13 +358,14 @@ class Levels:
         return self._contradictions[level]
 
     def _search(self, level: str, work: int) -> Contradiction:
-        """Look for a violation of a level, or for a proof of a stronger level.
+        """Search for a violation of a level, or for a proof that a stronger level holds.
 
-        The search for a stronger level is often faster, as session order or real time guides it.
+        The search for a stronger level is often faster, because session order or real time
+        constrains it.
         """
         if any(level in implied_levels(each) for each in self._serial_levels):
             return Contradiction()
-        # Whether only a cycle could violate the level.
+        # Without a forbidden non-cyclic anomaly, only a cycle could violate the level.
         is_cyclic = not forbidden_anomalies(level) & self._core.anomalies().keys()
         if is_cyclic and any(level in implied_levels(each) for each in self._nearly_serial_levels):
             return Contradiction()
@@ -382,10 +403,10 @@ class Levels:
         )
 
     def _mostly_in_time(self, level: str, work: int) -> Contradiction | None:
-        """Try an execution in real-time order, except for the transactions that contradict it.
+        """Search for an execution in real-time order, exempting transactions that contradict it.
 
-        Such an execution proves the level, and a failed attempt may reveal a violation. Returns
-        None if the level stays undecided.
+        Such an execution proves the level, and a failed search may reveal a violation. Returns None
+        if the level stays undecided.
         """
         definition = LEVELS[level]
         if not self._timed or level == STRICT:
@@ -395,7 +416,7 @@ class Levels:
         exists, found = self._core.mostly_in_time(
             definition.kinds | REALTIME, definition.snapshots, work
         )
-        # Each key may follow its own clock.
+        # Retry with real-time order only between transactions that use the same key.
         if exists is None and level in implied_levels("serializable"):
             exists, _ = self._core.mostly_in_time(DATA | KEYTIME, False, min(work, BRIEF_WORK))
         if exists:
@@ -418,6 +439,7 @@ class Levels:
 
         def contradict(positions: Sequence[tuple[int, int]]) -> bool:
             core = self._core_of(only(positions))
+            # Dropping steps must not create a new anomaly, such as a read of an unwritten value.
             return core.anomalies().keys() <= known and _is_violated(core, level)
 
         # `minimize` drops from the end, so put reads last: a write must stay while it is read.
@@ -447,7 +469,8 @@ class Levels:
         return _core.Transactions(transactions, False, self._timed, None, freeze)
 
     def _small_violation(self, level: str, found: list[int]) -> Sequence[int]:
-        """Reduce the violation `found`, and add the readers that reveal its list orders."""
+        """Shrink the violating transactions `found`, and add the readers that reveal list
+        orders."""
         if len(found) > 2:
             definition = LEVELS[level]
             pair = self._core.pair(definition.kinds | RW, definition.snapshots or definition.weak)
@@ -462,9 +485,10 @@ class Levels:
         return minimize(wanted, lambda fewer: _is_violated(self._core.excerpt([*fewer]), level))
 
     def _excerpt(self, wanted: Collection[int], *, items: bool = False) -> ExcerptChecker:
-        """Return a checker for some transactions, together with the writes that they read.
+        """Return a checker for the `wanted` transactions, together with the writes that they read.
 
-        With `items`, rows that a select did not return are ignored.
+        Args:
+            items: Ignore the rows that a select did not return, which allows phantoms.
         """
         return ExcerptChecker(
             self._analyze_subset({*wanted}, self._core.sources([*wanted]), items), self._timed
@@ -475,13 +499,14 @@ class Levels:
     ) -> AnalyzedHistory:
         """Analyze the `wanted` transactions, together with only the writes of `sources`.
 
-        Raises ValueError as `Levels` does.
+        Raises ValueError if a step is malformed or a value is written twice.
         """
         all = self._rows(wanted, sources).with_unambiguous_reads(items=items)
         done = [t for t in all if not t.aborted]
         return analyze_transactions(done, [t for t in all if t.aborted], self._initial)
 
     def _rows(self, wanted: Collection[int], sources: Collection[int]) -> Rows:
+        """Decode the `wanted` transactions, and only the writes of the transactions `sources`."""
         found: list[Transaction] = []
         for i in sorted({*wanted, *sources}):
             txn = self._decoded.get(i) or self._all[i]
@@ -503,6 +528,8 @@ def _is_violated(core: _core.Transactions, level: str) -> bool:
 
 def _contradiction(core: _core.Transactions, level: str, work: int) -> Contradiction:
     """Run the native checker on one level."""
+    # A level that allows phantoms is checked without the rows that selects missed. It implies
+    # monotonic atomic view, which must still hold for the complete history.
     if LEVELS[level].items and (items := core.items()) is not None:
         found = _contradiction(core, "monotonic-atomic-view", work)
         return _contradiction(items, level, work) if found.valid is True else found

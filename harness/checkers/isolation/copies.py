@@ -1,4 +1,7 @@
-"""Distinguishes writes of the same value to a key; see `repeats`."""
+"""Distinguishes several writes of the same value to one key.
+
+The isolation checker needs unique values, so `make_unique` wraps each repeated value in a `Copy`.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ class Copy:
 
 
 def original(value: Any) -> Any:
-    """Return a value, or a list of elements, as it was recorded."""
+    """Unwrap a `Copy`, or each `Copy` in a list, to the value that the history recorded."""
     if isinstance(value, tuple):
         return tuple(each.value if isinstance(each, Copy) else each for each in value)
     return value.value if isinstance(value, Copy) else value

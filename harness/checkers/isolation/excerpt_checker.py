@@ -1,9 +1,9 @@
 """Checks a small excerpt of a history against an isolation level, and explains violations.
 
-`checker` handles whole histories, and passes the transactions that violate a level to this module.
-If possible, the explanation is a cycle of facts that the history shows (see `facts`). Otherwise the
-violation depends on a version order that no read reveals. Then `search` looks for a valid order,
-and the explanation is that there is none.
+The `checker` module handles whole histories, and passes the transactions that violate a level to
+this module. If possible, the explanation is a cycle of dependencies that the history shows (see
+`facts`). Otherwise the violation depends on a version order that no read reveals. Then `search`
+looks for a valid order, and the explanation is that there is none.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ class LevelResult(NamedTuple):
     Attributes:
         valid: Whether the level holds.
         why: The explanation of a violation, or the reason for an unknown result.
-        name: The name of the anomaly. Empty if all that is known is that no order exists.
+        name: The name of the anomaly. Empty if the checker only knows that no valid order exists.
         operations: The transactions that show the anomaly, by the index of their invocation.
-        cycle: The edges between those transactions, if they form a cycle.
-        anomaly: The anomaly, in the format of the evidence.
-        reads: The reads that no order explains, in the format of the evidence.
+        cycle: The edges between these transactions, if they form a cycle.
+        anomaly: The anomaly, as it appears in the verdict's evidence.
+        reads: The reads that no order explains, as they appear in the verdict's evidence.
     """
 
     valid: Valid
@@ -62,7 +62,7 @@ class LevelResult(NamedTuple):
         """The name of the anomaly, plus its common name if at most two transactions cause it."""
         common = sentences.COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None
         if self.name == "G2-item" and any(edge.because for edge in self.cycle):
-            common = None  # more than two transactions take part
+            common = None  # a derived edge involves more than two transactions
         return f"{self.name}, {common}" if common else self.name
 
     @property
@@ -75,7 +75,8 @@ class LevelResult(NamedTuple):
 class ExcerptChecker:
     """Checks isolation levels on a small history, in Python.
 
-    `timed` means that the order of its events reflects real time.
+    Args:
+        timed: The order of the history's events reflects real time.
     """
 
     def __init__(self, observed: AnalyzedHistory, timed: bool) -> None:
@@ -120,7 +121,10 @@ class ExcerptChecker:
         )
 
     def _with_context(self, found: Sequence[int]) -> Sequence[int]:
-        """Extend `found` with the readers, and the writers of the keys read, up to the limit."""
+        """Extend the transactions `found` with all readers and the writers of the keys they read.
+
+        The result has at most MAX_FACT_TRANSACTIONS transactions.
+        """
         reads, versions = self.observed.reads, self.observed.versions
         keys = dict.fromkeys(read.key for read in reads if read.key in versions)
         writers = [t for key in keys for t in versions[key].writers() if t != INITIAL]
@@ -135,6 +139,7 @@ class ExcerptChecker:
         edges = [self._edge(fact) for fact in facts]
         every = [each for fact in facts for each in fact.all()]
         shown = {t for fact in every for t in (fact.before, fact.after)}
+        # The order of two appends is visible only in the read that revealed it, so show that read.
         shown |= {self.observed.versions[fact.key].reader for fact in every if fact.kind == WW}
         operations = self._invocation_indices(shown)
         name, why = (
@@ -216,7 +221,7 @@ class ExcerptChecker:
 
 
 def as_evidence(anomaly: Anomaly) -> dict[str, Any]:
-    """Return an anomaly in the format of the evidence, without its name."""
+    """Return an anomaly as a dictionary for the verdict's evidence, without its name."""
     return {
         "why": sentences.anomaly(anomaly),
         "operations": sorted({t.began for t in anomaly.transactions} - {-1}),
@@ -226,9 +231,10 @@ def as_evidence(anomaly: Anomaly) -> dict[str, Any]:
 
 
 def unexplained(observed: AnalyzedHistory, transactions: Sequence[Transaction]) -> LevelResult:
-    """Report that no order explains the reads of some transactions.
+    """Return the result for a violation in which no order of the transactions explains the reads.
 
-    `transactions` took effect, and have only their relevant steps.
+    Args:
+        transactions: Transactions that took effect, reduced to the steps that the violation needs.
     """
     reads = []
     for t in transactions:
