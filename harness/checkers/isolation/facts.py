@@ -1,8 +1,8 @@
 """Finds the simplest dependency cycle among a few transactions, to explain a violation.
 
-A *fact* is a dependency edge that a reader can verify in the history: one transaction read what
-another wrote, or ended before another began. A cycle of facts is a contradiction, which `sentences`
-puts into English.
+A *fact* is a dependency edge that a user can verify in the history: one transaction read what
+another wrote, or ended before another began. A cycle of facts is a contradiction, which the
+`sentences` module puts into English.
 
 The order of two writes to a register is usually not directly visible. But if T1 wrote x=1, T2 wrote
 x=2, and other facts put T1 before T2, then a reader of x=1 precedes T2. Such a derived fact lists
@@ -25,7 +25,7 @@ from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read
 # those without rw edges are the more severe anomalies, and those with only data edges violate more
 # levels than those that need session order or real time.
 COSTS: Final = {WW: 1000, WR: 1001, RW: 1010, PROCESS: 1100, KEYTIME: 1200, REALTIME: 1300}
-# Facts are computed for every pair of transactions, so their number is limited.
+# Facts are computed for every pair of transactions, so the number of transactions is limited.
 MAX_FACT_TRANSACTIONS: Final = 30
 NAMES: Final = ("G0", "G1c", "G-single", "G-nonadjacent", "G2-item")
 ORDER_SUFFIXES: Final = {PROCESS: "-process", KEYTIME: "-realtime", REALTIME: "-realtime"}
@@ -42,9 +42,9 @@ class Fact(NamedTuple):
     - PROCESS, REALTIME: `before` ended before `after` began; for PROCESS, on the same client.
     - KEYTIME: like REALTIME, and both used `key`.
 
-    `because` proves that `later` follows `value` if no read shows that. It is a path from the
-    writer of `value` to the writer of `later`, or else a path to a reader of `later` followed by
-    that read.
+    If no read shows that `later` follows `value`, then `because` holds the facts that prove it.
+    They form a path from the writer of `value` to the writer of `later`, or else a path to a reader
+    of `later` followed by that read.
     """
 
     before: int
@@ -63,7 +63,7 @@ class Fact(NamedTuple):
 
     @property
     def reader(self) -> int | None:
-        """The transaction whose read of `later`, after `before`, proves this ww edge, if any."""
+        """The transaction that proves this ww edge by reading `later` after `before`, or None."""
         last = self.because[-1] if self.kind == WW and self.because else None
         return last.after if last and last.before == self.after else None
 
@@ -76,18 +76,21 @@ Path = tuple[Fact, ...]
 
 
 class Facts:
-    """The facts that order a few transactions."""
+    """Collects the dependency edges among a few transactions, and finds forbidden cycles."""
 
     def __init__(self, observed: AnalyzedHistory, nodes: Iterable[int]) -> None:
-        """`nodes` are transaction indices. The number of facts is quadratic in their count."""
+        """Collect the facts among the transactions with the indices `nodes`, in quadratic time."""
         self._observed = observed
         self._nodes = sorted({*nodes} - {INITIAL})
         self._found: dict[tuple[int, int, int], Fact] = {}  # by (before, after, kind)
-        # the index of the read that shows each fact
+        # For each fact, the index of the read that shows it.
         self._step: dict[tuple[int, int, int], int] = {}
-        self._unproven: list[tuple[int, Fact, int]] = []  # rw facts that still need a `because`
-        self._written: dict[Hashable, dict[int, list[Any]]] = {}  # by key and writer
-        # The keys that each transaction used: the version if it only read the key, else None.
+        # Candidate rw facts, as (read index, fact, writer of the value that was read). Each holds
+        # only if the write that the read missed is proved to be the later version.
+        self._unproven: list[tuple[int, Fact, int]] = []
+        self._written: dict[Hashable, dict[int, list[Any]]] = {}  # by key, then by writer
+        # The keys that each transaction used. A key maps to (version,) if the transaction only read
+        # the key, and to None if the transaction wrote it.
         self._used: dict[int, dict[Hashable, tuple[Any] | None]] = {i: {} for i in self._nodes}
         for node in self._nodes:
             for kind, key, value in observed.transactions[node].steps:
@@ -105,6 +108,8 @@ class Facts:
         facts = [fact for fact in self._found.values() if fact.kind & level.kinds]
         graph = _Graph(facts, snapshots=level.snapshots)
         known: set[tuple[int, int, int]] = set()
+        # A derived fact can be the premise of another, so repeat until a cycle appears or nothing
+        # new is derived.
         while True:
             derived = [fact for _, fact in self._derive_rw(graph)] if level.kinds & RW else []
             derived += self._derive_ww(graph) if level.kinds & RW else []
@@ -118,7 +123,7 @@ class Facts:
             known |= {fact[:3] for fact in new}
 
     def between(self, before: int, after: int) -> Iterator[Fact]:
-        """Yield the facts from `before` to `after` that their own steps show."""
+        """Yield the facts from `before` to `after` that need no third transaction's reads."""
         yield from (fact for fact in self._found.values() if fact[:2] == (before, after))
         seen = {read.writer: read for read in self._observed.reads if read.reader == after}
         for _, fact, source in self._unproven:
@@ -144,6 +149,7 @@ class Facts:
                     self._record(step, Fact(writer, read.reader, WR, read.key, value))
                     continue
                 fact = Fact(read.reader, writer, RW, read.key, value, values[-1])
+                # The initial version precedes every write, so this rw edge needs no proof.
                 if read.writer == INITIAL:
                     self._record(step, fact)
                 elif writer != read.reader:
@@ -163,7 +169,12 @@ class Facts:
                 self._record(step, Fact(writer, read.reader, WR, read.key, value))
 
     def _record(self, step: int, fact: Fact) -> None:
-        """Record a fact from the first read that sees a writer, or the last that misses it."""
+        """Record a fact that the read with index `step` shows.
+
+        Of several reads that show the same edge, a wr fact uses the first and an rw fact the last.
+        That choice reveals a read that missed a writer after an earlier read had observed the
+        writer.
+        """
         if fact.before == fact.after:
             return
         edge = fact.before, fact.after, fact.kind
@@ -215,7 +226,8 @@ class Facts:
                 yield step, fact._replace(because=path)
 
     def _derive_ww(self, graph: _Graph) -> Iterator[Fact]:
-        """Yield ww facts: a write that precedes a reader also precedes the version that it read."""
+        """Yield ww facts: a write that precedes a reader also precedes the version that was
+        read."""
         paths: dict[int, dict[int, Path]] = {}
         for _, fact, source in self._unproven:
             if fact.after not in paths:
@@ -224,10 +236,10 @@ class Facts:
                 yield _ww_from_read(fact, source, path)
 
     def _derive_conflicts(self, graph: _Graph) -> Iterator[Fact]:
-        """Yield ww facts that snapshot isolation implies for two writers of one key.
+        """Yield the ww facts that snapshot isolation implies for two writers of one key.
 
-        One of them must commit before the other begins. So if A began before B committed, A is
-        first.
+        One of the two writers must commit before the other begins. So if A began before B
+        committed, A is first.
         """
         for key, writers in self._written.items():
             for one in writers if len(writers) > 1 else ():
@@ -240,7 +252,7 @@ class Facts:
     # --- levels that are defined by axioms
 
     def _axiom_violation(self, level: Level) -> Path:
-        """Return a cycle that violates a weak level, such as a read that misses a visible write."""
+        """Return a cycle that violates a visibility axiom, such as a missed visible write."""
         known = [fact for fact in self._found.values() if fact.kind & level.kinds]
         graph = _Graph(known)
         seen = _Graph([fact for fact in known if fact.kind != WW])
@@ -258,7 +270,7 @@ class Facts:
         return min(filter(None, found), key=_cost, default=())
 
     def _visibility_path(self, level: str, step: int, stale: Fact, seen: _Graph) -> Path:
-        """Return the path that made a missed write visible to the reader, or () if it was not."""
+        """Return the path that makes the write missed in `stale` visible to the reader, or ()."""
         writer, reader = stale.after, stale.before
         if level == "causal":
             return seen.paths_from(writer).get(reader, ())
@@ -296,9 +308,12 @@ def facts_along_cycle(observed: AnalyzedHistory, cycle: Sequence[int], level: Le
 
 
 def _ww_from_read(missed: Fact, source: int, path: Path) -> Fact:
-    """Derive that the write that a read missed precedes the write by `source` that it returned.
+    """Return the ww fact that a write which was visible to a read precedes the version read.
 
-    `path` leads from the writer of the missed value to the reader.
+    Args:
+        missed: The candidate rw fact from the reader to the writer of the visible value.
+        source: The transaction that wrote the value that the read returned.
+        path: The facts that lead from the writer of the visible value to the reader.
     """
     reader, writer, _, key, value, later, _ = missed
     seen = Fact(source, reader, WR, key, value)
@@ -336,8 +351,9 @@ class _Graph:
     ) -> dict[int, Path]:
         """Return the cheapest path from the commit of `start` to the commit of each transaction.
 
-        `begun` starts the paths at the transaction's start instead, and `to_begin` ends them at
-        starts.
+        Args:
+            begun: The paths begin at the start of transaction `start`, not at its commit.
+            to_begin: The paths end at the start of each transaction, not at its commit.
         """
         committed = int(self._snapshots)
         paths = self._shortest_paths(2 * start + (0 if begun else committed))
@@ -377,8 +393,10 @@ class _Graph:
 def cycle_name(facts: Sequence[Fact], *, snapshots: bool) -> str:
     """Classify a cycle with the names of Adya 1999 and Elle (Kingsbury & Alvaro 2020).
 
-    The premises of derived facts count as edges too. `snapshots` means that the cycle violates
-    snapshot isolation, and so has no adjacent rw edges.
+    The premises of derived facts count as edges too.
+
+    Args:
+        snapshots: The cycle violates snapshot isolation, and so has no adjacent rw edges.
     """
     kinds = [fact.kind for fact in facts]
     because = [each.kind for fact in facts for first in fact.because for each in first.all()]

@@ -3,7 +3,7 @@
 An edge from A to B means that A precedes B, for one of these reasons:
 
 - ww: B overwrote a version that A wrote.
-- wr: B read what A wrote.
+- wr: B read a version that A wrote.
 - rw: B overwrote a version that A read (an anti-dependency).
 - process: the same client ran A before B.
 - realtime: A ended before B began.
@@ -12,8 +12,8 @@ A level is violated by a cycle among the kinds of edges that it respects. Cycles
 inside strongly connected components, so an acyclic history is decided in one pass.
 
 Real-time edges for all pairs would be quadratic, as would edges from every reader of a version to
-every later writer. Such sets are joined through a *point* instead: an auxiliary node with an edge
-from each predecessor and an edge to each successor.
+every later writer. Such sets are joined through an *auxiliary node* instead, which has an edge from
+each predecessor and an edge to each successor.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory
 
+# Edge kinds are bits, so that a set of kinds is a bit mask.
 WW: Final = 1
 WR: Final = 2
 RW: Final = 4
@@ -33,16 +34,17 @@ PROCESS: Final = 8
 REALTIME: Final = 16
 DATA: Final = WW | WR | RW
 ORDERS: Final = (PROCESS, REALTIME)
-IMPLIED: Final = 32  # a version order that an isolation level implies; see `axioms`
-KEYTIME: Final = 64  # real time, between transactions that use the same key
+IMPLIED: Final = 32  # edge kind: a version order that an isolation level implies; see `axioms`
+KEYTIME: Final = 64  # edge kind: real-time order between transactions that use the same key
 KINDS: Final = {
     WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realtime", IMPLIED: "implied",
     KEYTIME: "realtime",
 }  # fmt: skip
-Successors = list[dict[int, int]]  # by node: each successor's bit mask of edge kinds
-MAX_CYCLE_STARTS: Final = 200  # transactions from which a shortest cycle is sought
-MAX_VISITED_NODES: Final = 200_000  # nodes that those searches may visit in total
-MAX_OVERWRITERS: Final = 3  # overwriters of one version; more would show nothing new
+Successors = list[dict[int, int]]  # by node: {successor: bit mask of edge kinds}
+MAX_CYCLE_STARTS: Final = 200  # start nodes that the search for a shortest cycle tries
+MAX_VISITED_NODES: Final = 200_000  # nodes that the search for a shortest cycle may visit in total
+# Overwriters of one version that get explicit rw edges. More would reveal no further anomaly.
+MAX_OVERWRITERS: Final = 3
 
 
 class Edge(NamedTuple):
@@ -52,9 +54,9 @@ class Edge(NamedTuple):
 
 
 class Graph:
-    """A dependency graph whose first nodes are the transactions. The remaining nodes are points.
+    """A dependency graph whose first nodes are the transactions, followed by auxiliary nodes.
 
-    A path through points has edges of a single kind, and stands for one dependency.
+    A path through auxiliary nodes has edges of a single kind, and stands for one dependency.
     """
 
     def __init__(self, transactions: int) -> None:
@@ -67,7 +69,9 @@ class Graph:
         overwriters: dict[tuple[int, Hashable], list[int]] = {}
         for writer, key, overwriter in observed.overwrote:
             overwriters.setdefault((writer, key), []).append(overwriter)
-        readers: dict[Hashable, list[int]] = {}  # by key: readers of the last version that was read
+        # By key: the transactions that read the last known version of a list, or the initial
+        # version of a register.
+        readers: dict[Hashable, list[int]] = {}
         for reader, key, writer, value in observed.reads:
             if writer != INITIAL:
                 self.add(writer, reader, WR)
@@ -98,7 +102,7 @@ class Graph:
             edges[after] = edges.get(after, 0) | kind
 
     def add_auxiliary_node(self) -> int:
-        """Add a point; return its number."""
+        """Add a node that is not a transaction, and return its number."""
         self.successors.append({})
         return len(self.successors) - 1
 
@@ -112,6 +116,8 @@ class Graph:
             for before in some:
                 if before not in known:
                     self.add(before, point, kind)
+            # A transaction in both sets would reach itself through the auxiliary node, which would
+            # be a false cycle. Such transactions get explicit edges instead.
             explicit = [t for t in some if t in known][:MAX_OVERWRITERS]
         for before in explicit:
             for after in others:
@@ -132,7 +138,7 @@ class Graph:
         return None
 
     def path(self, start: int, end: int, kinds: int) -> Sequence[Edge]:
-        """Return the edges of a shortest path, which must exist."""
+        """Return the edges of a shortest path from `start` to `end`. Such a path must exist."""
         parents: dict[int, tuple[int, int]] = {}
         queue = deque([start])
         while end not in parents:
@@ -140,6 +146,7 @@ class Graph:
             for after, edge_kinds in self.successors[node].items():
                 if edge_kinds & kinds and after not in parents:
                     parents[after] = node, edge_kinds & kinds
+                    # Auxiliary nodes add nothing to the length of a path, so they go first.
                     (queue.append if node < self.transactions else queue.appendleft)(after)
         edges: list[Edge] = []
         after, node = end, end
@@ -184,7 +191,10 @@ class Graph:
         return found
 
     def order_processes(self, observed: AnalyzedHistory) -> None:
-        """Add session order. Unknown outcomes may commit late, so they get no successors."""
+        """Add an edge from each transaction to the next transaction of the same process.
+
+        A transaction of unknown outcome may commit late, so it gets no outgoing edge.
+        """
         last: dict[Hashable, int] = {}
         for i, t in enumerate(observed.transactions[1:], 1):
             if t.process in last:
@@ -198,7 +208,10 @@ class Graph:
         self._order_in_time(observed, every, every, REALTIME)
 
     def order_keys_by_time(self, observed: AnalyzedHistory) -> None:
-        """Add real-time edges between users of one key, unless both only read the same version."""
+        """Add real-time edges between transactions that use the same key.
+
+        Two transactions that both only read the same version of the key get no edge.
+        """
         transactions = observed.transactions
         read: dict[Hashable, dict[int, Any]] = {}  # the version that each transaction read, by key
         for reader, key, _, value in observed.reads:
@@ -216,7 +229,10 @@ class Graph:
     def _order_in_time(
         self, observed: AnalyzedHistory, some: Iterable[int], others: Iterable[int], kind: int
     ) -> None:
-        """Add edges from each of `some` to each of `others` that began after it ended."""
+        """Add an edge from A in `some` to B in `others` wherever A ended before B began.
+
+        The edges pass through a chain of auxiliary nodes in time order, so their number is linear.
+        """
         transactions = observed.transactions
         events = [(transactions[i].began, False, i) for i in others]
         events += [(ended, True, i) for i in some if (ended := transactions[i].ended) is not None]
@@ -226,7 +242,7 @@ class Graph:
                 self.add(point, i, kind)
                 used = True
                 continue
-            if used:  # transactions that have already begun must not follow this one
+            if used:  # transactions that have already begun must not follow transaction i
                 before, point, used = point, self.add_auxiliary_node(), False
                 self.add(before, point, kind)
             self.add(i, point, kind)
@@ -237,7 +253,9 @@ def components(
 ) -> list[list[int]]:
     """Return the strongly connected components with more than one node (Tarjan 1972).
 
-    Only edges in the bit mask `kinds` count, and only the nodes `inside`, if that is passed.
+    Args:
+        kinds: A bit mask of the edge kinds to follow.
+        inside: The nodes to consider, or None for all nodes.
     """
     within = None if inside is None else set(inside)
     index: dict[int, int] = {}
@@ -249,6 +267,7 @@ def components(
             continue
         index[root] = low[root] = len(index)
         stack.append(root)
+        # An explicit stack replaces recursion, which a long path would drive past Python's limit.
         work = [(root, iter(successors[root].items()))]
         while work:
             node, edges = work[-1]
@@ -274,7 +293,7 @@ def components(
                     members = stack[at:]
                     del stack[at:]
                     for member in members:
-                        low[member] = -1  # assigned to a component
+                        low[member] = -1  # marks the node as assigned to a component
                     if len(members) > 1:
                         found.append(members)
     return found

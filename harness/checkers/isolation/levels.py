@@ -1,4 +1,4 @@
-"""The isolation levels: what each one guarantees, forbids and implies.
+"""Defines the isolation levels: the guarantee, forbidden anomalies and implied levels of each.
 
 As in Elle (Kingsbury & Alvaro 2020), a level is defined by the dependency cycles that it forbids.
 The weak levels also have an axiom about visibility; see `axioms`.

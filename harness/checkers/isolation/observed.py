@@ -4,11 +4,11 @@ Every value is written once to a register, or appended once to a list, so a read
 write. The terms and anomalies are those of Adya 1999 and Elle (Kingsbury & Alvaro 2020).
 
 A read of a list reveals the version order, because each version contains the earlier ones: [1, 3]
-shows that 1 was appended before 3. A register reveals it only where a transaction read one version
-and then wrote the next. This module does not guess the rest. `Versions.rest` lists the writers
-whose position is unknown, and `search` tries their orders if a level depends on them.
+shows that 1 was appended before 3. A register reveals the order only where a transaction read one
+version and then wrote the next. This module does not guess the rest. `Versions.rest` lists the
+writers whose position is unknown, and `search` tries their orders if a level depends on them.
 
-A history that writes a value twice raises `RepeatedValue`; `repeats` checks such histories.
+A history that writes a value twice raises `RepeatedValue`; `RepeatedLevels` checks such histories.
 """
 
 from __future__ import annotations
@@ -28,12 +28,13 @@ from harness.history.names import client_name
 from harness.history.timestamps import has_real_timestamps
 from harness.models.initial import PerKey, initial_of, key_name
 
-INITIAL: Final = 0  # the transaction that wrote the initial state
+INITIAL: Final = 0  # index of the pseudo-transaction that wrote the initial state
 STEPS: Final = {"r": "r", "w": "w", "append": "append", "read": "r", "write": "w"}
-ROW_STEPS: Final = {"delete": "w", "select": "select"}  # see `selects` and `rows`
-MAX_BRIEF_CHARS: Final = 16  # of a value within the name of a transaction
-MAX_VALUE_CHARS: Final = 40  # of a value in a sentence
+ROW_STEPS: Final = {"delete": "w", "select": "select"}  # step kinds that only tables have
+MAX_BRIEF_CHARS: Final = 16  # longest value that `Transaction.name` prints
+MAX_VALUE_CHARS: Final = 40  # values in messages are truncated above this length
 MAX_LISTED_ELEMENTS: Final = 8  # longer lists are abbreviated
+# Replaces the result of a read that returned nil from a key whose initial value is not nil.
 NIL: Final = Marker("nil")
 _SHORT_NAMES: Final = frozenset(STEPS.values())
 _FORMS: Final = (
@@ -48,19 +49,19 @@ class RepeatedValue(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """One transaction.
+    """One transaction of a history, as the isolation checker represents it.
 
     Attributes:
-        process: The client that ran it.
-        steps: Its micro-operations: (`w`, key, value), (`append`, key, element) or (`r`, key, value
-            seen).
-        known: Whether the results of its reads are known.
-        began: The position of its invocation in the history.
-        ended: The position of its completion. None if the outcome is unknown, in which case it may
-            take effect after later transactions of its process.
-        when: Its time as a suffix, such as `, 1.204 s`. Empty if the time is unknown.
-        recorded: The steps as they were recorded, if those differ from `steps`.
-        aborted: Whether it certainly did not take effect.
+        process: The client that ran the transaction.
+        steps: The micro-operations: (`w`, key, value), (`append`, key, element) or (`r`, key, value
+            read).
+        known: Whether the results of the reads are known.
+        began: The position of the invocation in the history.
+        ended: The position of the completion. None if the outcome is unknown, in which case the
+            transaction may take effect after later transactions of its process.
+        when: The invocation time as a suffix for messages, such as `, 1.204 s`. Empty if unknown.
+        recorded: The steps as they were recorded, if they differ from `steps`.
+        aborted: Whether the transaction certainly did not take effect.
     """
 
     process: Hashable
@@ -74,7 +75,7 @@ class Transaction:
 
     @property
     def name(self) -> str:
-        """A description with the client, the steps and the event."""
+        """The transaction's description for messages: its client, steps and event number."""
         if self.began < 0:
             return "the initial state"
         at = f"event {self.began}{self.when}"
@@ -82,14 +83,15 @@ class Transaction:
 
     @property
     def who(self) -> str:
-        """A description with only the client and the event."""
+        """A short description of the transaction for messages: its client and event number."""
         return f"{client_name(self.process)} (event {self.began}{self.when})"
 
 
 class Read(NamedTuple):
     """Transaction `reader` read `value` from `key`, which transaction `writer` wrote.
 
-    Transactions are indices. For a list, `value` is the last element.
+    `reader` and `writer` are indices into `AnalyzedHistory.transactions`. For a list, `value` is
+    the last element.
     """
 
     reader: int
@@ -137,7 +139,7 @@ class Versions:
     reader: int = INITIAL
 
     def writers(self) -> dict[int, None]:
-        """Return all writers, each once."""
+        """Return the distinct transactions that wrote the key, as an ordered set."""
         return dict.fromkeys([*self.chain, *self.rest])
 
 
@@ -168,7 +170,10 @@ class AnalyzedHistory:
         return self.recorded(read.value, read.key, of_list=of_list)
 
     def recorded(self, value: Any, key: Hashable, *, of_list: bool) -> Any:
-        """Return a value that was read, as it was recorded."""
+        """Return a value that was read from `key` in the form that the history recorded.
+
+        The analysis represents the initial value of a register as None; this restores that value.
+        """
         if value is None and not of_list:
             return initial_of(self.initial, key)
         return plain_value(value)
@@ -179,8 +184,12 @@ def observe(
 ) -> AnalyzedHistory:
     """Parse and analyze the transactions of a history.
 
-    `initial` is the initial value of every register. With `grouped`, values are [group, steps], and
-    each group has its own keys. Raises ValueError for a malformed step or a value written twice.
+    Args:
+        initial: The initial value of every register.
+        grouped: The value of each operation is [group, steps], and each group has its own keys.
+
+    Raises:
+        ValueError: A step is malformed, or a value is written twice.
     """
     done: list[Transaction] = []
     aborted: list[Transaction] = []
@@ -193,7 +202,13 @@ def observe(
 def analyze_transactions(
     done: Sequence[Transaction], aborted: Sequence[Transaction] = (), initial: Any = None
 ) -> AnalyzedHistory:
-    """Like `observe`, for parsed transactions. `done` are those that may have taken effect."""
+    """Infer the reads, version orders and non-cyclic anomalies of parsed transactions.
+
+    Args:
+        done: The transactions that may have taken effect.
+        aborted: The transactions that certainly did not take effect.
+        initial: The initial value of every register.
+    """
     if initial is not None:
         done = with_nil(done, initial, _list_keys([*done, *aborted]))
     lists = _list_keys([*done, *aborted])
@@ -201,6 +216,7 @@ def analyze_transactions(
     aborted_writes = {
         (key, value): t for t in aborted for kind, key, value in t.steps if kind != "r"
     }
+    # A transaction of unknown outcome whose writes nobody read is assumed not to have happened.
     seen = _observed_unknowns(done, writer_of, lists)
     effective = [i for i, t in enumerate(done) if t.known or i in seen]
     number = {old: new for new, old in enumerate(effective, 1)}
@@ -221,7 +237,7 @@ def analyze_transactions(
 
 
 def transaction(pair: Pair, *, grouped: bool) -> Transaction:
-    """Return the transaction of an invocation. Raises ValueError for malformed steps."""
+    """Parse an invocation and its completion as a transaction. Raises ValueError if malformed."""
     at = pair.invoke.index
     group, recorded = split_key_value(pair.invoke, pair.value) if grouped else (None, pair.value)
     steps = freeze(recorded) or ()
@@ -258,6 +274,12 @@ def transaction(pair: Pair, *, grouped: bool) -> Transaction:
 
 
 def _of_rows(steps: Sequence[Any], group: str, at: int, *, known: bool) -> tuple[Any, ...]:
+    """Parse the steps of a transaction that contains a delete or a select.
+
+    Args:
+        group: The prefix for the transaction's keys.
+        at: The index of the invocation, for error messages.
+    """
     found: list[Any] = []
     for kind, key, value in steps:
         if kind != "select":
@@ -290,8 +312,10 @@ def with_nil(
 ) -> list[Transaction]:
     """Rewrite reads so that nil stands for the initial value of each register.
 
-    A read that really returned nil then gets `NIL`, which no transaction writes. `lists` are the
-    keys that are appended to.
+    A read that really returned nil then gets `NIL`, which no transaction writes.
+
+    Args:
+        lists: The keys that hold lists. They always start empty.
     """
     for key in lists if isinstance(initial, PerKey) else ():
         if initial.values.get(key_name(key)) not in (None, ()):
@@ -335,7 +359,7 @@ def value_text(value: Any) -> str:
 
 
 def value_or_nothing(value: Any) -> str:
-    """Like `value_text`, but nil and deletes become `nothing`."""
+    """Format a value for a message, with the word `nothing` for nil and for a delete."""
     return "nothing" if value is None or is_delete(value) else value_text(value)
 
 
@@ -346,12 +370,12 @@ def key_text(key: Hashable) -> str:
 
 
 def is_delete(value: Any) -> bool:
-    """Return whether a value is the version that a delete installed; see `rows`."""
+    """Return whether a value is the marker that stands for the version written by a delete."""
     return isinstance(value, Marker)
 
 
 def plain_value(value: Any) -> Any:
-    """Return a value as it was recorded. The version that a delete installed becomes nil."""
+    """Return a value as the history recorded it: unwrap a `Copy`, and turn a delete into nil."""
     return None if is_delete(value) else original(value)
 
 
@@ -409,7 +433,7 @@ def _observed_unknowns(
     transactions: Sequence[Transaction], writer_of: Writers, lists: set[Hashable]
 ) -> set[int]:
     """Return the transactions of unknown outcome whose writes were read, and so took effect."""
-    unsure: dict[Hashable, set[Any]] = {}  # their values, by key
+    unsure: dict[Hashable, set[Any]] = {}  # by key: values whose write has an unknown outcome
     for (key, value), (writer, _) in writer_of.items():
         if not transactions[writer].known:
             unsure.setdefault(key, set()).add(value)
@@ -433,26 +457,32 @@ class _ReadAnalyzer:
         aborted_writes: Mapping[tuple[Hashable, Any], Transaction],
         lists: set[Hashable],
     ) -> None:
-        """`live_writes` took effect and `aborted_writes` did not. Both are by (key, value)."""
+        """Prepare to add reads and anomalies to `observed`.
+
+        Args:
+            live_writes: The writes that took effect, by (key, value).
+            aborted_writes: The writes of aborted transactions, by (key, value).
+            lists: The keys that hold lists.
+        """
         self._observed = observed
         self._live_writes, self._aborted_writes = live_writes, aborted_writes
         self._lists = lists
-        # The distinct results of reads of each list, each with one reader.
+        # By key of a list: each distinct result of a read, with one transaction that read it.
         self._contents: dict[Hashable, dict[tuple[Any, ...], int]] = {}
-        # The element orders that anomalous reads still reveal, each with its reader.
+        # By key of a list: the element orders that anomalous reads still reveal, with the reader.
         self._orders: dict[Hashable, list[tuple[tuple[Any, ...], int]]] = {}
         # By (key, version): the transactions that read that version and then wrote the key.
         self._overwriters: dict[tuple[Hashable, Any], list[int]] = {}
-        self._written: dict[int, dict[Hashable, dict[Any, int]]] = {}  # see `_values_written`
+        self._written: dict[int, dict[Hashable, dict[Any, int]]] = {}  # filled by `_values_written`
         self._number = INITIAL
 
     def read_all(self, number: int, transaction: Transaction) -> None:
         """Record the reads of a transaction of known outcome."""
         self._number = number
-        own: dict[Hashable, list[Any]] = {}  # its writes so far
-        first: dict[Hashable, Any] = {}  # what it read of each key, without its own writes
+        own: dict[Hashable, list[Any]] = {}  # by key: the transaction's writes so far
+        first: dict[Hashable, Any] = {}  # by key: the first value read, excluding own writes
         for kind, key, value in transaction.steps:
-            # An empty list stands for nil, unless it was written.
+            # A read of an empty list means nil, unless a transaction wrote the empty list.
             seen = None if value == () and (key, ()) not in self._live_writes else value
             if kind != "r":
                 own.setdefault(key, []).append(value)
@@ -477,6 +507,13 @@ class _ReadAnalyzer:
     def _read_list(
         self, key: Hashable, seen: tuple[Any, ...], own: list[Any], first: dict[Hashable, Any]
     ) -> None:
+        """Record a read of a list, or report the anomaly that the read shows.
+
+        Args:
+            seen: The elements that the read returned.
+            own_appends: The elements that the reading transaction had appended before the read.
+            first_reads: The result of the transaction's first read of each key.
+        """
         if len(set(seen)) < len(seen):
             self._report("duplicate-elements", key, Counter(seen).most_common(1)[0][:1])
             return
@@ -484,6 +521,7 @@ class _ReadAnalyzer:
             self._record_order(key, seen)
             self._report("internal", key, _own_append_mismatch(own, seen))
             return
+        # The transaction's own appends reveal nothing about other transactions, so strip them.
         before = seen[: len(seen) - len(own)]
         self._check_repeatable(key, before, first)
         known = self._contents.setdefault(key, {})
@@ -527,6 +565,8 @@ class _ReadAnalyzer:
         return self._observed.recorded(value, key, of_list=key in self._lists)
 
     def _is_written(self, key: Hashable, value: Any) -> bool:
+        """Return whether another transaction's write explains a value; if not, report an
+        anomaly."""
         writer, _ = self._live_writes.get((key, value), (None, False))
         if writer == self._number:
             self._report("future-read", key, (value,))
@@ -635,11 +675,13 @@ class _ReadAnalyzer:
                     self._observed.overwrote.append((writer, key, following))
         self._find_lost_updates(key, values)
         left, version = dict(final), None
+        # Follow the read-then-write links from the initial version, while each version has exactly
+        # one overwriter.
         while len(writers := self._overwriters.get((key, version), [])) == 1 and writers[0] in left:
             version = left.pop(writers[0])
             versions.place[version] = len(versions.chain)
             versions.chain.append(writers[0])
-        if len(final) == 1 and left:  # a single version is ordered even if its write was blind
+        if len(final) == 1 and left:  # the only version follows the initial state, read or not
             ((writer, version),) = left.items()
             versions.place[version], versions.chain, left = 0, [writer], {}
         versions.rest = list(left)

@@ -1,8 +1,11 @@
 """A fast heuristic for finding a version order that reads do not reveal.
 
 Deciding whether any order explains a history is NP-complete (Papadimitriou 1979; Biswas & Enea
-2019). This module tries the one order that histories of correct databases usually have. If that
-fails, `search` takes over.
+2019). This module tries the one order that histories of correct databases usually have: the order
+of completion. If that fails, the `search` module takes over.
+
+For example, T1 writes x=1 and completes, and later T2 completes with a read of the initial x. T1 is
+tried first, but it must wait until every reader of the initial x has run. The order is T2, T1.
 """
 
 from __future__ import annotations
@@ -37,10 +40,12 @@ def finds_serial_order(observed: AnalyzedHistory, graph: Graph, kinds: int) -> b
     for key, of_key in observed.versions.items():
         for writer in () if of_key.is_list else of_key.writers():
             writes.setdefault(writer, []).append(key)
+    # by key: the writer of the current version
     current: dict[Hashable, int] = {}
     waiting: dict[tuple[Hashable, int], list[int]] = {}  # writers blocked on a version's readers
 
     def priority(node: int) -> int:
+        # Auxiliary nodes are not transactions, so they run as soon as they are ready.
         if node >= graph.transactions:
             return -1
         t = observed.transactions[node]

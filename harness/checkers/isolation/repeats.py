@@ -1,7 +1,7 @@
-"""Isolation of histories in which a value is written to a key more than once.
+"""Checks the isolation of histories in which a value is written to a key more than once.
 
 A read of such a value does not identify the write that it saw, and trying every choice is
-exponential. Instead, each of these writes gets a value of its own, a `Copy`, and two histories are
+exponential. Instead, each of these writes gets a unique value, a `Copy`, and two histories are
 checked:
 
 - The *certain* history omits the ambiguous reads. Omitting a read only removes constraints, so a
@@ -31,9 +31,12 @@ from harness.models.initial import initial_of
 
 
 class UniqueHistories(NamedTuple):
-    """The two histories with unique values.
+    """Two rewrites of a history with repeated values, in which every written value is unique.
 
-    `guessed` is None if there are selects, because a range cannot be compared with a `Copy`.
+    Attributes:
+        certain: The history without the reads that could have seen more than one write.
+        guessed: The history in which each ambiguous read is assigned to a likely write. None if
+            there are selects, because a range cannot be compared with a `Copy`.
     """
 
     certain: Sequence[Transaction]
@@ -55,7 +58,11 @@ class _Write(NamedTuple):
 
 
 def make_unique(transactions: Sequence[Transaction], initial: Any) -> UniqueHistories:
-    """Return the certain and the guessed history. `initial`: as for `Levels`."""
+    """Rewrite a history so that every written value is unique; see `UniqueHistories`.
+
+    Args:
+        initial: The initial value of every register, or a `PerKey`.
+    """
     renaming = _Renaming(transactions, initial)
     certain, guessed = [], []
     for number, t in enumerate(transactions):
@@ -67,7 +74,7 @@ def make_unique(transactions: Sequence[Transaction], initial: Any) -> UniqueHist
 
 
 class _Renaming:
-    """Replaces repeated values by copies."""
+    """Replaces each write of a repeated value with a unique `Copy`, and rewrites its reads."""
 
     def __init__(self, transactions: Sequence[Transaction], initial: Any) -> None:
         writes: dict[tuple[Hashable, Hashable], list[_Write]] = {}
@@ -82,7 +89,9 @@ class _Renaming:
                 elif not same and value == initial_of(initial, key):
                     same.append(_Write(-1, -1, value))
                 if kind == "w" and same and same[-1].writer == number:
-                    same[-1] = same[-1]._replace(writer=-2)  # overwritten by its own transaction
+                    # -2 marks a write that its own transaction overwrote. No other transaction can
+                    # legally read that write.
+                    same[-1] = same[-1]._replace(writer=-2)
                 ended = math.inf if t.ended is None else t.ended
                 same.append(_Write(ended, number, Copy(value, t.began << 32 | position)))
         self._writes = {
@@ -92,10 +101,11 @@ class _Renaming:
         }
 
     def steps(self, number: int, t: Transaction) -> Iterator[tuple[Step, bool]]:
-        """Yield each step with unique values, and whether it is certain."""
-        own: dict[Hashable, tuple[Hashable, Hashable]] = {}  # the last write: recorded, renamed
+        """Yield (step with unique values, whether the write that the step read is unambiguous)."""
+        # By key: the transaction's last write, as (recorded value, unique value).
+        own: dict[Hashable, tuple[Hashable, Hashable]] = {}
         for position, (kind, key, value) in enumerate(t.steps):
-            if kind == "select":  # only the rows that it found are kept
+            if kind == "select":  # keep only the rows that the select returned, as reads
                 yield from (self._read(number, t, row, seen, own) for row, seen in value)
             elif kind == "r":
                 yield self._read(number, t, key, value, own)
@@ -113,9 +123,11 @@ class _Renaming:
         writes = self._writes.get((key, seen))
         if writes is None:
             return ("r", key, seen), True
-        if key in own:  # any other value than its own is an anomaly, whoever wrote it
+        # After the transaction's own write, reading any other value is an anomaly, whichever
+        # transaction wrote that value. So the read is not ambiguous.
+        if key in own:
             return ("r", key, own[key][1] if own[key][0] == seen else writes[0].value), True
-        # A transaction can't have seen a write that it made later.
+        # A transaction cannot have read a write that it made later.
         others = list(islice((w for w in writes if w.writer != number), 2)) or writes
         earlier = bisect_left(writes, float(t.began), key=lambda w: w.ended)
         guess = writes[earlier - 1] if earlier else others[0]
@@ -136,11 +148,17 @@ class _Renaming:
 
 
 class RepeatedLevels(Levels):
-    """Checks the levels of a history with repeated values. Counterexamples come from the certain
-    history."""
+    """Checks the isolation levels of a history in which values are written more than once.
+
+    Counterexamples come from the history without ambiguous reads (`UniqueHistories.certain`).
+    """
 
     def __init__(self, unique: UniqueHistories, initial: Any, *, timed: bool, why: str) -> None:
-        """`why`: names a repeated value, as the reason for an unknown verdict."""
+        """Load both rewritten histories.
+
+        Args:
+            why: The reason to report for an unknown verdict. It names a repeated value.
+        """
         super().__init__(unique.certain, initial, timed=timed)
         self._certain = Levels(unique.certain, initial, timed=timed, core=self._core)
         self._guessed: Levels | None = self._certain
