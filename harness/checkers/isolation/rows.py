@@ -18,17 +18,24 @@ from harness.checkers.isolation.selects import ALL, InclusiveRange, Step
 from harness.history.columns import Marker
 from harness.models.initial import initial_of
 
-Contradicts = Callable[[Sequence[Transaction]], bool]  # whether the transactions violate a level
+Contradicts = Callable[[Sequence[Transaction]], bool]  # true if the transactions violate the level
 
 
 class Rows:
-    """Transactions with deletes and selects. They must include the writer of every value read."""
+    """Rewrites transactions with deletes and selects as plain reads and writes.
+
+    The transactions must include the writer of every value that they read.
+    """
 
     def __init__(self, transactions: Sequence[Transaction], initial: Hashable) -> None:
-        """`initial` is the initial value of every key.
+        """Index the writes of the transactions.
 
-        Raises ValueError if deletes or selects are used with an initial value, or if a select
-        returned a list.
+        Args:
+            initial: The initial value of every key.
+
+        Raises:
+            ValueError: Deletes or selects are used with an initial value, or a select returned a
+                list.
         """
         self.transactions = transactions
         for t in transactions if initial is not None else ():
@@ -53,7 +60,7 @@ class Rows:
             if kind == "w" and value == ()
         }  # fmt: skip
         self._initial = initial
-        # by key: the versions that others may have read
+        # By key: each transaction's last write, which other transactions may have read.
         self._values: dict[Hashable, list[Any]] = {}
         for t in transactions:
             for key, value in () if t.aborted else _writes_by_key(t).items():
@@ -62,7 +69,8 @@ class Rows:
     def with_unambiguous_reads(self, *, items: bool) -> list[Transaction]:
         """Return the transactions with only the reads whose version is unambiguous.
 
-        With `items`, rows that a select did not return are ignored.
+        Args:
+            items: Ignore the rows that a select did not return, which allows phantoms.
         """
         rewritten = []
         for t in self.transactions:
@@ -72,7 +80,10 @@ class Rows:
         return rewritten
 
     def unexplained(self, contradicts: Contradicts) -> LevelResult | None:
-        """Report the reads that no order explains, or None if no missing key is among them."""
+        """Explain a violation by the reads that no order of the transactions can produce.
+
+        Returns None unless at least one of these reads failed to find a key.
+        """
         reduced = _minimize(self.transactions, contradicts)
         missed = [each for t in reduced for each in _keys_missed(t, reduced)]
         found = [(t, *each) for t in reduced for each in _keys_found(t)]
@@ -121,6 +132,7 @@ class Rows:
     ) -> Iterator[Step]:
         """Yield a read of the initial state, if no other version explains the missing row."""
         known = [own[key]] if key in own else self._values.get(key, ())
+        # A delete, or a value outside the selected range, would also explain the missing row.
         if all(map(where.has, known)):
             yield "r", key, None
 
@@ -142,6 +154,7 @@ def _minimize(transactions: Sequence[Transaction], contradicts: Contradicts) -> 
             for j, (kind, key, value) in enumerate(t.steps)
             if kind in kinds and (kind != "w" or (value is not None and (key, value) not in seen))
         ]
+        # Delta debugging: try to drop batches of steps, and halve the batch size after each pass.
         dropped: set[tuple[int, int]] = set()
         size = len(left)
         while size:
@@ -174,7 +187,7 @@ def _to_native_form(t: Transaction) -> Transaction:
 
 
 def _keys_found(t: Transaction) -> Iterator[tuple[Hashable, Any]]:
-    """Yield the keys that a transaction found, with their values."""
+    """Yield (key, value) for each row that a transaction's reads and selects returned."""
     for kind, key, value in t.steps if t.known else ():
         if kind == "select":
             yield from value
@@ -183,7 +196,8 @@ def _keys_found(t: Transaction) -> Iterator[tuple[Hashable, Any]]:
 
 
 def _keys_missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sentences.MissedKey]:
-    """Yield each key that a transaction did not find, although another wrote a match."""
+    """Yield each key that a read or select of `t` did not return, although another transaction
+    wrote a matching value."""
     own: set[Hashable] = set()
     for kind, key, value in t.steps if t.known else ():
         if kind == "w":

@@ -36,18 +36,21 @@ from harness.checkers.isolation.graph import (
 )
 from harness.checkers.isolation.observed import AnalyzedHistory
 
+# how often a search may try both orders of two writers
 MAX_GUESSES: Final = 20
-MAX_WRITER_PAIRS: Final = 20_000  # pairs of writers of the same key
+MAX_WRITER_PAIRS: Final = 20_000  # limit on the pairs of writers of the same key, over all keys
 MAX_TRANSACTIONS: Final = 1_000
 
 EdgeKinds = dict[tuple[int, int], int]  # the kind of each (before, after) edge
-SearchResult = (
-    Sequence[Edge] | Literal["undecided"] | None
-)  # a cycle, or None if a valid order exists
+# A cycle if no valid version order exists, None if one exists, or "undecided".
+SearchResult = Sequence[Edge] | Literal["undecided"] | None
 
 
 class VersionOrderSearch:
-    """A search for the version order of every key. All branches share one limit on guesses."""
+    """Searches for a version order of every key that leaves the dependency graph acyclic.
+
+    All branches of the search share one limit on the number of guesses.
+    """
 
     def __init__(
         self,
@@ -82,7 +85,7 @@ class VersionOrderSearch:
     def find(self) -> SearchResult:
         """Return None if a valid order exists, a cycle if none does, or `"undecided"`.
 
-        After branching, the cycle is that of the last branch.
+        If the search had to branch, the returned cycle comes from the last branch that it tried.
         """
         pairs = sum(len(writers) ** 2 for writers in self._writers.values())
         if pairs > MAX_WRITER_PAIRS or len(self._nodes) > MAX_TRANSACTIONS:
@@ -91,7 +94,7 @@ class VersionOrderSearch:
         return self._find(self._edges_between(self._graph, self._kinds & ~RW))
 
     def _edges_between(self, graph: Graph, kinds: int) -> EdgeKinds:
-        """Return the edges between the searched transactions, including paths through points."""
+        """Return the edges between the searched transactions, following auxiliary nodes."""
         found: EdgeKinds = {}
         for start in self._nodes:
             todo = [(start, kinds)]
@@ -150,10 +153,10 @@ class VersionOrderSearch:
         return self._cycle(guessed) is None
 
     def _with_rw(self, known: EdgeKinds) -> tuple[EdgeKinds, dict[tuple[int, int], int]]:
-        """Return the edges plus the rw edges, from each reader to the writers of later versions.
+        """Return the `known` edges plus rw edges from each reader to writers of later versions.
 
         For snapshot isolation, each rw edge starts at the reader's predecessors instead, so that
-        two rw edges never chain. The second result maps each such edge to its reader.
+        two rw edges are never adjacent. The second result maps each such edge to its reader.
         """
         edges = dict(known)
         through: dict[tuple[int, int], int] = {}
@@ -209,6 +212,8 @@ class VersionOrderSearch:
                     if reached[a] >> self._number[b] & 1 and (a, b) not in known:
                         known[a, b] = IMPLIED
             visible = before
+            # Under snapshot isolation, a reader sees only the transactions that committed before it
+            # began. So the last edge of a path to the reader must not be an rw edge.
             if self._snapshots:
                 visible = dict.fromkeys(self._nodes, 0)
                 for a, b in known:

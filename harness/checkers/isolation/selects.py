@@ -23,7 +23,7 @@ class InclusiveRange(NamedTuple):
         return " to ".join("…" if bound is None else str(bound) for bound in self)
 
     def has(self, value: Any) -> bool:
-        """Return whether a value is in the range. The unbounded range has every value but None."""
+        """Return whether a value is in the range. The unbounded range contains all but None."""
         if value is None or self == ALL:
             return value is not None
         if not is_number(value):
@@ -35,7 +35,11 @@ ALL: Final = InclusiveRange()
 
 
 class Predicate(NamedTuple):
-    """The ranges of a select. `group` is the prefix of its keys, if keys are grouped."""
+    """The key range and the value range of a select step.
+
+    Attributes:
+        group: The prefix of the select's keys, if keys are grouped.
+    """
 
     keys: InclusiveRange
     values: InclusiveRange
@@ -50,7 +54,7 @@ class Predicate(NamedTuple):
         return self.keys.has(key)
 
     def recorded(self) -> dict[str, Any]:
-        """Return the ranges as they are recorded."""
+        """Return the two ranges in the format of a history file."""
         return {"keys": tuple(self.keys), "values": tuple(self.values)}
 
     def __str__(self) -> str:
@@ -63,7 +67,11 @@ class Predicate(NamedTuple):
 def parse_select(query: Any, rows: Any, group: str, *, known: bool) -> Step:
     """Parse a select step. Raises ValueError if it is malformed.
 
-    `group` is the prefix of its keys, and `known` is whether its result is known.
+    Args:
+        query: The ranges of keys and values, as recorded.
+        rows: The recorded result.
+        group: The prefix of the step's keys.
+        known: Whether the result is known.
     """
     ranges = query if isinstance(query, dict) else {"": query}
     for name, bounds in ranges.items():
@@ -101,7 +109,10 @@ def in_group(group: str, key: Hashable) -> Hashable:
 
 
 def canonical_name(value: Any) -> str:
-    """Return the canonical name of a key or group: 1 and 1.0 share one, and "1" has another."""
+    """Return the canonical name of a key or group.
+
+    The numbers 1 and 1.0 get the same name, and the string "1" gets a different name.
+    """
     if isinstance(value, str) and not isinstance(_parse_number(value), str):
         return f'"{value}"'
     return str(int(value) if isinstance(value, float) and value.is_integer() else value)

@@ -24,7 +24,7 @@ from harness.checkers.isolation.observed import (
 )
 from harness.history.names import client_name
 
-MAX_SENTENCE_CHARS: Final = 228  # can be exceeded if the values are long
+MAX_SENTENCE_CHARS: Final = 228  # a target length, which long values can exceed
 
 # Common names for anomalies that involve two transactions.
 COMMON_NAMES: Final[Mapping[str, str]] = {
@@ -55,11 +55,12 @@ def transaction_namer(*, timed: bool = True) -> Naming:
     return name
 
 
-# --- cycles
+# --- explanations of dependency cycles
 
 
 def cycle(observed: AnalyzedHistory, facts: Sequence[Fact]) -> str:
     """Explain a cycle in one sentence."""
+    # Start at an rw edge, if any, so that the sentence begins with the read that missed a write.
     begin = next((i for i, fact in enumerate(facts) if fact.kind == RW), 0)
     facts = [*facts[begin:], *facts[:begin]]
     return _join_clauses(lambda name: _cycle_sentence(observed, facts, name))
@@ -79,7 +80,7 @@ def _cycle_sentence(observed: AnalyzedHistory, facts: Sequence[Fact], name: Nami
 
 
 def _fractured_read(observed: AnalyzedHistory, one: Fact, other: Fact, name: Naming) -> str:
-    """Describe a fractured read: one key from each of two transactions that both wrote both keys.
+    """Describe a fractured read, which mixes the writes of two transactions to the same two keys.
 
     `one` and `other` are the ww facts that the read implies for the two keys.
     """
@@ -201,7 +202,7 @@ def _version_order_clauses(observed: AnalyzedHistory, fact: Fact, name: Naming) 
 
 
 def _join_clauses(make_clauses: Callable[[Naming], Sequence[str]]) -> str:
-    """Join clauses to a sentence. If it is too long, drop the times, and then the last clauses."""
+    """Join clauses into a sentence. If it is too long, drop the times, then the last clauses."""
     clauses = make_clauses(transaction_namer())
     if len("; ".join(clauses)) > MAX_SENTENCE_CHARS:
         clauses = make_clauses(transaction_namer(timed=False))
@@ -213,7 +214,7 @@ def _join_clauses(make_clauses: Callable[[Naming], Sequence[str]]) -> str:
     return text
 
 
-# --- non-cyclic anomalies
+# --- explanations of non-cyclic anomalies
 
 
 class MissedKey(NamedTuple):
@@ -226,14 +227,14 @@ class MissedKey(NamedTuple):
 
 
 def describe_unexplained_reads(reads: Sequence[tuple[Transaction, Hashable, Any]]) -> str:
-    """State that no order explains some reads, each a (transaction, key, value)."""
+    """Return a sentence that no transaction order explains the (transaction, key, value) reads."""
     return f"no transaction order explains that {_join_clauses(lambda name: _reads(reads, name))}"
 
 
 def describe_missing_keys(
     missing: Sequence[MissedKey], reads: Sequence[tuple[Transaction, Hashable, Any]]
 ) -> str:
-    """State that no order explains some missing keys together with some reads."""
+    """Return a sentence that no transaction order explains the missing keys and the reads."""
     if len(missing) == 1 and not reads:
         (miss,) = missing
         name = transaction_namer()

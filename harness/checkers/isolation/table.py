@@ -16,9 +16,9 @@ from harness.models.transactions import rows_text
 
 
 class Table:
-    """A table whose keys start absent. Each operation is a list of steps; see `observed`."""
+    """A table whose keys start absent. Each operation is a list of transaction steps."""
 
-    cost = 20  # of a step in Python, relative to a native step
+    cost = 20  # cost of one step of this Python model, relative to a step of a native model
 
     def __init__(self, initial: Hashable = None) -> None:
         """Raises ValueError if there is an initial value, which this model does not support."""

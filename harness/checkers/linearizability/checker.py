@@ -4,8 +4,8 @@ Every operation must appear to take effect at one instant between its invocation
 (Herlihy & Wing 1990). Failed operations did not happen. Operations of unknown outcome may take
 effect at any time after their invocation, or never.
 
-Independent keys are checked separately, in rounds of growing budget, so that one hard key does not
-hide an easy violation on another key.
+Independent keys are checked separately, in rounds of growing budget, so that a key that is
+expensive to decide does not hide an easily found violation on another key.
 """
 
 from __future__ import annotations
@@ -64,8 +64,10 @@ __all__ = [
 ]
 
 BUDGETS: Final = ("configurations", "memory", "time")
-MAX_SHRUNK_KEYS: Final = 8  # invalid keys that are shrunk, which takes longer than deciding
-MAX_DESCRIBED_KEYS: Final = 3  # undecided keys that the evidence describes
+# At most this many invalid keys are shrunk to counterexamples, unless the caller requests more.
+# Shrinking a key takes longer than deciding it.
+MAX_SHRUNK_KEYS: Final = 8
+MAX_DESCRIBED_KEYS: Final = 3  # undecided keys that the verdict's evidence describes in detail
 NOT_EXTRACTED: Final = "no counterexample could be extracted"
 
 _log = logging.getLogger(__name__)
@@ -74,7 +76,11 @@ _log = logging.getLogger(__name__)
 def decide_entries(
     entries: Sequence[Entry], model: Model, budget: Budget, *, zones: bool = True
 ) -> Outcome:
-    """Return the outcome of one key. `zones=False` forces the general search."""
+    """Decide whether the operations of one key are linearizable.
+
+    Args:
+        zones: False disables the specialized algorithms, and so forces the general search.
+    """
     model = simplest_equivalent_model(model, {e.f for e in entries})
     return decide_keys([entries], model, budget, zones=zones, orders=True)[0]
 
@@ -82,10 +88,10 @@ def decide_entries(
 def decide_by_key(
     by_key: dict[Hashable, list[Entry]], model: Model, budget: Budget
 ) -> dict[Hashable, Outcome]:
-    """Return the outcome of each key.
+    """Decide for each key whether its operations are linearizable.
 
-    Every key gets a small budget first, and the hard keys share the rest. Once a key is found
-    invalid, the hard keys stay undecided.
+    Every key gets a small search budget first, and the keys that remain undecided share the rest.
+    Once a key is found invalid, the remaining keys stay undecided.
     """
     model = simplest_equivalent_model(model, {e.f for entries in by_key.values() for e in entries})
     outcomes = decide_keys(list(by_key.values()), model, budget, zones=True, orders=False)
@@ -95,11 +101,14 @@ def decide_by_key(
 def decide_columns(
     columns: Columns, model: Model, budget: Budget, *, zones: bool = True, orders: bool = False
 ) -> tuple[int, list[Outcome]]:
-    """Return the number of operations and the outcome of each key.
+    """Decide each key of a columnar history. Return (number of operations, outcome of each key).
 
     The number excludes operations that the native search dropped because they constrain nothing.
-    `order`, `core` and `stuck` of an outcome are row numbers. With `orders`, each valid key that
-    the search decided includes a linearization.
+    The fields `order`, `core` and `stuck` of an outcome hold row numbers.
+
+    Args:
+        zones: False disables the specialized algorithms, and so forces the general search.
+        orders: Include a linearization for each valid key that the search decided.
     """
     keys, operations, outcomes = _decide_all(columns, model, budget, zones, orders)
     return operations, [
@@ -111,7 +120,7 @@ def decide_columns(
 def _decide_with_model_per_key(
     columns: Columns, models: Sequence[Model], budget: Budget
 ) -> tuple[Keys, int, list[Outcome]]:
-    """Like `_decide_all`, but with a separate model for each key."""
+    """Like `_decide_all_keys`, but with a separate model for each key."""
     _reject_unsupported(columns, models[0])
     keys = ColumnKeys(columns)
     outcomes = [decide(Problem(Keys([keys.of(k)]), m, budget))[0] for k, m in enumerate(models)]
@@ -185,7 +194,9 @@ def if_observed(
     """Downgrade a valid verdict to unknown if no operation observed the effect of a write.
 
     If every result is also legal in the initial state, the run could not have shown a violation.
-    `besides` names a synthetic operation to ignore, which no client issued.
+
+    Args:
+        besides: The name of a synthetic operation to ignore, which no client issued.
     """
     model = simplest_equivalent_model(model, columns.names)
     initial = model.init()
@@ -246,10 +257,11 @@ def check_columns(
     of_reads: bool = False,
     models: Sequence[Model] = (),
 ) -> Verdict:
-    """Check a history in columnar form. See `check`.
+    """Check a history in columnar form for linearizability. See `check` for other arguments.
 
-    `pairs` returns the operations by the position of their invocation, and is called only to
-    describe counterexamples. `models` has one model per key, if the initial values differ.
+    Args:
+        pairs: Returns the operations by invocation index. Called only for counterexamples.
+        models: One model per key, if the keys have different initial values.
     """
     model = simplest_equivalent_model(model, columns.names)
     budget = budget or budget_of(len(columns))
@@ -326,7 +338,8 @@ def _counterexamples(
 ) -> list[Witness]:
     """Return one counterexample per invalid key, the easiest to understand first.
 
-    `names` has the names of the keys, and is empty if the history has no keys.
+    Args:
+        names: The name of each key. Empty if the history has no keys.
     """
     from harness.checkers.linearizability.key_history import KeyHistory
     from harness.checkers.linearizability.shrink import shrink_to_core
@@ -334,6 +347,7 @@ def _counterexamples(
 
     keyed = bool(names)
     of_key = {k: keys.of(k) for k in outcomes}
+    # The isolation checker already minimizes a violation that the dependency graph decided.
     cores = {
         k: shrink_to_core(of_key[k], models[k], outcome, of_reads=of_reads)
         for k, outcome in outcomes.items()

@@ -1,12 +1,12 @@
 """Reduces a counter with equal increments to a compare-and-set register.
 
 A completed addition returns the value that it installed, so it is a compare-and-set: `add 1` that
-returned 3 is `cas 2 3`. Gaps in this chain must have been filled by additions of unknown outcome.
-These have no completion time to respect, so it is optimal to fill the earliest gap with the
-addition that was invoked first.
+returned 3 is `cas 2 3`. Gaps in the sequence of results must have been filled by additions of
+unknown outcome. Such additions have no completion time to respect, so it is optimal to fill the
+earliest gap with the addition that was invoked first.
 
-For example, if additions returned 1 and 3 and two others timed out, the earlier of those two
-becomes `cas 1 2`, and the later one is treated as never having taken effect.
+For example, if two additions returned 1 and 3 and two others timed out, the earlier timed-out
+addition becomes `cas 1 2`, and the later one is treated as never having taken effect.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def as_register(entries: Sequence[Entry]) -> list[Entry] | None:
         amount, after = e.value if isinstance(e.value, tuple) else (e.value, None)
         if type(amount) is not int or (e.known and type(after) is not int):
             return None
-        if e.known and e.ret == OPEN:  # its result is known, but not whether it happened
+        if e.known and e.ret == OPEN:  # the addition has a result but may not have happened
             return None
         amounts.add(amount)
         if e.known:
@@ -59,7 +59,7 @@ def as_register(entries: Sequence[Entry]) -> list[Entry] | None:
             continue
         after = gap_of.get(i) if not e.known else e.value[1]  # type: ignore[index]
         if after is None:
-            register.append(replace(e, f="read", value=None))  # it never took effect
+            register.append(replace(e, f="read", value=None))  # the addition took no effect
         else:
             register.append(replace(e, f="cas", value=(after - amount, after)))
     return register

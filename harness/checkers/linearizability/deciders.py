@@ -3,8 +3,8 @@
 Deciding linearizability is NP-complete (Gibbons & Korach 1997), so the general search may run out
 of budget. The *deciders* before it in `DECIDERS` exploit the structure of a model, and need a
 smaller search or none. Each decider receives the remaining keys and returns outcomes by key number.
-Keys that it omits go to the next decider. If it takes a key and then gives up, it returns an
-undecided outcome.
+Keys that a decider omits go to the next decider. A decider that takes a key and then gives up
+returns an undecided outcome.
 
 Example: a key of the `Set` model, with four operations that do not overlap.
 
@@ -13,10 +13,10 @@ Example: a key of the `Set` model, with four operations that do not overlap.
     remove 2                 |----|
     read []                         |----|
 
-`_by_parts` would check each element separately, but the read covers the whole set, so it declines.
-`_by_snapshots` notices that 1 was added before the read began, was never removed, and is missing.
-It returns an invalid outcome, and the search never runs. Had 1 been added twice, that decider would
-have declined too, and the key would have moved down the list.
+`_decide_by_parts` would check each element separately, but the read covers the whole set, so it
+declines. `_decide_by_snapshots` notices that 1 was added before the read began, was never removed,
+and is missing. It returns an invalid outcome, and the search never runs. Had 1 been added twice,
+that decider would have declined too, and the key would have moved down the list.
 
 A decider may reduce its problem to a smaller one and translate the outcome, but it must not guess:
 valid means that a linearization exists, and invalid that none does. The tests compare every decider
@@ -60,26 +60,34 @@ from harness.models.set import Set
 from harness.models.transactions import WRITES, Transactions
 from harness.native import _core
 
-# A configuration is a search node: the operations linearized so far, and the model's state.
-FIRST_ROUND_CONFIGURATIONS: Final = 20_000  # per key, before the hard keys get more
-MAX_PLAIN_CONFIGURATIONS: Final = (
-    8 * FIRST_ROUND_CONFIGURATIONS
-)  # per key; later rounds use only the pruning model
+# Search limits. A configuration is one search state: the operations linearized so far, and the
+# model's state.
+FIRST_ROUND_CONFIGURATIONS: Final = 20_000  # per key, in the first round of a search
+# Per key. Rounds with a larger budget skip the plain model and use only the pruning model.
+MAX_PLAIN_CONFIGURATIONS: Final = 8 * FIRST_ROUND_CONFIGURATIONS
 SHORT_SEARCH_CONFIGURATIONS: Final = 5_000  # for transactions, before dependencies are analyzed
 EASY_CONCURRENCY: Final = 32  # concurrent operations that the search handles well
-MAX_SET_WORK: Final = 100_000_000  # configurations times concurrency, above EASY_CONCURRENCY
-MAX_QUEUE_WORK: Final = 1_000_000  # lower, as queue configurations cost most: about 1 s
+# Limits on configurations times peak concurrency, for keys with more than EASY_CONCURRENCY
+# concurrent operations. The limit for queues (about 1 s) is lower than the limit for sets, because
+# queue configurations are the most expensive.
+MAX_SET_WORK: Final = 100_000_000
+MAX_QUEUE_WORK: Final = 1_000_000
 
 OutcomesByKey = Mapping[int, Outcome]
 
 
 def _by_parts(problem: Problem) -> OutcomesByKey:
-    """Decide each independent part of each key. A key gets the worst outcome of its parts."""
+    """Split each key into independent parts, such as set elements, and decide each part.
+
+    A key gets the worst outcome of its parts. If any operation covers a whole object, no key is
+    decided.
+    """
     parts: dict[Hashable, tuple[int, list[int], list[Entry]]] = {}
     model: Any = problem.model
     for k, entries in enumerate(problem.keys.entries):
         for i, e in enumerate(entries):
             found = model.part(e.f, e.value, e.known)
+            # A read without a result constrains nothing, so it does not prevent the split.
             if found is None and not e.known and only_reads(model, e.f, e.value, e.known):
                 continue
             if found is None:
@@ -143,10 +151,11 @@ def _has_open_result(entries: Sequence[Entry]) -> bool:
 
 
 def _by_short_search(problem: Problem) -> OutcomesByKey:
-    """Try a short search on each key whose transactions write registers. Accept only valid.
+    """Try a short search on each key whose transactions write registers.
 
-    Dependencies between register writes leave many version orders open, and trying those is slower
-    than following what the clients read. Reads of lists reveal their version order.
+    Only valid outcomes are returned. Dependencies between register writes leave many version orders
+    open, and trying these orders is slower than a search that follows the clients' reads. Keys with
+    only lists are skipped, because reads of a list reveal its version order.
     """
     limit = min(problem.budget.configurations, SHORT_SEARCH_CONFIGURATIONS)
     budget = replace(problem.budget, configurations=limit)
@@ -181,8 +190,8 @@ def _by_gaps(problem: Problem) -> OutcomesByKey:
     reduced = {k: as_register(entries) for k, entries in enumerate(problem.keys.entries)}
     registers = {k: entries for k, entries in reduced.items() if entries is not None}
     outcomes = search(Problem(Keys(registers.values()), CasRegister(0), problem.budget))
-    # Discard the register's core. It omits additions that fill no gap in the whole history, but
-    # that might fill a gap in the core.
+    # Discard the register's counterexample (`core`). It omits the additions that fill no gap in the
+    # whole history, although they might fill a gap in the counterexample.
     return {k: replace(o, core=[]) for k, o in zip(registers, outcomes, strict=True)}
 
 
@@ -196,19 +205,22 @@ def _by_insertions(problem: Problem) -> OutcomesByKey:
         model.discipline, *keys.times(), keys.key_numbers(), kinds, values, len(keys)
     )
     outcomes = keys.with_key_local_indices([outcome_of(*result) for result in decided])
+    # If the caller needs a linearization, accept only invalid outcomes, and leave the valid keys to
+    # the search.
     wanted = (False,) if problem.orders else (False, True)
     return {k: outcome for k, outcome in enumerate(outcomes) if outcome.valid in wanted}
 
 
 def _by_rounds(problem: Problem) -> OutcomesByKey:
-    """Search alternately with the plain model and with one that prunes for this key's history.
+    """Search alternately with the plain model and with a model that prunes dead ends.
 
-    The two complement each other. A state of the plain model is only the contents, so many orders
-    reach the same state: it can refute in thousands of configurations a history on which the
-    pruning search runs out of memory. The pruning model detects dead ends sooner when many
-    operations overlap.
+    The pruning model is built from the key's history. The two models complement each other. A state
+    of the plain model is only the object's contents, so many orders reach the same state: the plain
+    model can refute in thousands of configurations a history on which the pruning search runs out
+    of memory. The pruning model detects dead ends sooner when many operations overlap.
 
-    The keys share the budget in rounds, so that a hard key does not hide a violation in another.
+    The keys share the budget in rounds, so that an expensive key does not hide a violation in
+    another key.
     """
     keys, model, budget = problem.keys.entries, cast(Constrained, problem.model), problem.budget
     outcomes = {k: Outcome(None, "configurations") for k in range(len(keys))}
@@ -231,21 +243,21 @@ def _by_rounds(problem: Problem) -> OutcomesByKey:
                 remaining -= outcome.configurations
                 if outcome.valid is not None:
                     break
-            # The pruning model relies on what operations of unknown outcome cannot have done, so
-            # the core must include them all.
+            # The pruning model draws conclusions from all operations of unknown outcome, so the
+            # counterexample (`core`) must include all of them.
             opened = [i for i, e in enumerate(keys[k]) if e.ret == OPEN]
             core = sorted({*outcome.core, *opened}) if outcome.core else []
             outcomes[k] = replace(outcome, core=core)
         if any(o.valid is False for o in outcomes.values()):
             break
-        # Retry only searches that ran out of configurations: more of those will not add memory.
+        # Retry only searches that hit the configuration limit: a retry gets no more memory.
         undecided = [k for k in undecided if outcomes[k].how == "configurations"]
         share *= 8
     return outcomes
 
 
 def _by_remainder(problem: Problem) -> OutcomesByKey:
-    """Search after dropping or bounding operations of unknown outcome."""
+    """Search after dropping operations of unknown outcome, or narrowing their time intervals."""
     remaining = [_unordered_operations(entries, problem.model) for entries in problem.keys.entries]
     keys = Keys([e for _, e in of_key] for of_key in remaining)
     return {
@@ -266,21 +278,22 @@ def _unordered_operations(entries: Sequence[Entry], model: Model) -> list[tuple[
 
 
 def _by_search(problem: Problem) -> OutcomesByKey:
-    # The zone algorithm needs unique values, and containers with those are already decided.
+    # The zone algorithm needs unique values, and containers with unique values are already decided.
     zones = problem.zones and not implements_protocol(problem.model, Container)
     return dict(enumerate(search(replace(problem, zones=zones))))
 
 
 class Decider(NamedTuple):
-    """An algorithm, and the conditions under which it applies.
+    """An algorithm that decides linearizability, and the conditions under which it applies.
 
     Attributes:
-        of: The class or protocol of the models that it supports.
-        decide: Returns the outcomes of the keys that it takes, by key number.
-        derived: Whether it also supports subclasses, which may override `step`.
-        always: Whether it also runs if the caller requires the search alone, or a linearization.
-        work: The limit on configurations times concurrency for the keys that it declines, or None
-            to leave the budget unchanged.
+        of: The class or protocol of the models that the algorithm supports.
+        decide: Returns the outcomes of the keys that the algorithm accepts, by key number.
+        derived: Whether subclasses of `of`, which may override `step`, are supported too.
+        always: Whether the algorithm also runs if the caller forces the search or needs a
+            linearization.
+        work: The limit on configurations times concurrency for the keys that the algorithm
+            declines, or None to leave the budget unchanged.
     """
 
     of: Any
@@ -320,7 +333,7 @@ DECIDERS: Final[Sequence[Decider]] = (
     # Models that use the whole history to prune dead ends: two exact searches alternate, with and
     # without pruning.
     Decider(Constrained, _by_rounds, always=True),
-    # Operations of unknown outcome that nothing observed can be left out of the search.
+    # Operations of unknown outcome whose effect was never observed can be left out of the search.
     Decider(InfersIntervals, _by_remainder),
     Decider(Transactions, _by_remainder),
     # The fallback: the zone algorithm for registers with unique values (Gibbons & Korach 1997),
@@ -330,7 +343,7 @@ DECIDERS: Final[Sequence[Decider]] = (
 
 
 def decide(problem: Problem) -> list[Outcome]:
-    """Return the outcome of each key, from the first decider that takes the key."""
+    """Return the outcome of each key, from the first decider that accepts the key."""
     outcomes: dict[int, Outcome] = {}
     remaining: Sequence[int] = range(len(problem.keys))
     exact = not problem.zones or problem.orders
@@ -375,7 +388,7 @@ def _peak_concurrency(entries: Sequence[Entry]) -> int:
 def decide_keys(
     keys: Sequence[Sequence[Entry]], model: Model, budget: Budget, *, zones: bool, orders: bool
 ) -> list[Outcome]:
-    """Return the outcome of each key, given its entries. See `Problem` for the options."""
+    """Decide the linearizability of each key from its operations. `Problem` explains the flags."""
     return decide(Problem(Keys(keys), model, budget, zones, orders))
 
 

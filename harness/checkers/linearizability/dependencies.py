@@ -1,4 +1,4 @@
-"""Decides transactions that write unique values from their dependency graph.
+"""Decides the linearizability of transactions with unique values from their dependency graph.
 
 A history of transactions is linearizable if and only if it is strictly serializable, so the
 isolation checker can decide it without the general search.
@@ -26,7 +26,8 @@ STRICT: Final = "strict-serializable"
 def decide(entries: Sequence[Entry], model: Transactions) -> Outcome | None:
     """Return the outcome of one key, or None if it needs the general search.
 
-    That happens if a value was written twice, or if registers leave too many version orders open.
+    The search is needed if a value was written twice, or if too many version orders of registers
+    are possible.
     """
     try:
         result = _isolation_checker(entries, model).check_level(STRICT)
@@ -68,8 +69,8 @@ def find_conflicting_transactions(
 ) -> tuple[list[Entry], LevelResult]:
     """Return a few transactions that contradict each other, and the anomaly that they show.
 
-    `entries` must be non-linearizable and have their pairs. In the anomaly, keys are prefixed with
-    the name of their group, if they have one.
+    `entries` must be non-linearizable, and each must have its `pair` set. In the anomaly, keys are
+    prefixed with the name of their group, if any.
     """
     named = [
         replace(e, value=freeze(in_group(e.pair.value[0], e.value)))
