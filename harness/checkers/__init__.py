@@ -1,4 +1,4 @@
-"""Checkers: from a recorded history to a verdict.
+"""Checkers, which turn a recorded history into a verdict.
 
 `verdict` defines the checker protocol, and each subpackage holds one family of checkers.
 

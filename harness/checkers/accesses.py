@@ -21,11 +21,11 @@ class Access(NamedTuple):
     """A read, write or removal of one object by an operation.
 
     Attributes:
-        part: The key within a transaction; None for the only object of the operation.
-        value: The whole value, but one element for an insertion or a removal.
-        collection: The object is a list or a set, not a register.
-        read: The operation returned the value. Otherwise it wrote or removed it.
-        removed: The operation removed the element.
+        part: The key within a transaction; None if the operation has only one object.
+        value: The object's whole value, or the one element that is inserted or removed.
+        collection: Whether the object is a list or a set rather than a register.
+        read: Whether the operation returned the value, rather than writing or removing it.
+        removed: Whether the operation removed the element.
     """
 
     part: Any
@@ -36,12 +36,17 @@ class Access(NamedTuple):
 
 
 def accesses(f: str, value: Any) -> Iterator[Access]:
-    """Yield an operation's reads, then its writes. `value` is as recorded, without its key."""
+    """Yield an operation's reads, then its writes.
+
+    Args:
+        f: The name of the operation.
+        value: The operation's recorded value, without its key.
+    """
     is_list = isinstance(value, list)
     if is_transaction(value):
         yield from _transaction_accesses(value)
     elif is_list and value and isinstance(value[0], list | tuple) and _is_command(value[0]):
-        return  # a command with its reply, which only its model understands
+        return  # a raw command with its reply; only its model can interpret it
     elif f in READS:
         seen = value.get("transfers", value) if isinstance(value, dict) else value
         if not isinstance(seen, dict):
@@ -49,6 +54,7 @@ def accesses(f: str, value: Any) -> Iterator[Access]:
     elif f in OVERWRITES:
         yield Access(None, value, collection=False, read=False)
     elif f.startswith("cas") and is_list and len(value) in (2, 3):
+        # The value is [expected, new], or [expected, new, observed].
         saw = value[2] if len(value) == 3 else value[0]
         yield Access(None, saw, collection=False, read=True)
         if saw == value[0]:
@@ -67,6 +73,7 @@ def element_of(value: Any) -> Any:
 
 
 def is_transaction(value: Any) -> bool:
+    """Return whether an operation's value is a list of [action, key, value] steps."""
     return (
         isinstance(value, list)
         and bool(value)
@@ -85,7 +92,8 @@ def _transaction_accesses(steps: Sequence[Sequence[Any]]) -> Iterator[Access]:
     for action, name, value in steps:
         key = freeze(name)
         if action in ("r", "read"):
-            if key not in wrote or wrote[key][-1].collection:  # else it reads its own write
+            # Skip a read of a register that the transaction has written itself.
+            if key not in wrote or wrote[key][-1].collection:
                 yield Access(key, value, isinstance(value, list), read=True)
         elif action == "append":
             wrote.setdefault(key, []).append(Access(key, value, collection=True, read=False))

@@ -13,9 +13,9 @@ from types import FrameType
 from typing import Any, Final
 
 POLL_INTERVAL_S: Final = 0.02
-REPEAT_INTERRUPT_S: Final = 0.5  # until a swallowed interrupt is raised again
-# A native search stops by itself at the limit. This factor gives it time to do so before it is
-# interrupted.
+REPEAT_INTERRUPT_S: Final = 0.5  # wait before raising again if `BudgetExceeded` was swallowed
+# A native search stops by itself at the limit. The timer interrupts a check only at this multiple
+# of the limit, which gives the search time to do so.
 GRACE_FACTOR: Final = 1.1
 
 
@@ -46,7 +46,7 @@ class Meter:
         return None if self._seconds is None else self._began + self._seconds - time.monotonic()
 
     def over(self, grace: float = 1.0) -> str | None:
-        """Return `time` or `memory` if its use exceeds `grace` times the limit, else None."""
+        """Return `time` or `memory` if that resource exceeds `grace` times its limit, else None."""
         now = time.monotonic()
         if self._seconds is not None and now - self._began > grace * self._seconds:
             return "time"
@@ -117,4 +117,5 @@ def _resident_bytes() -> int:
             return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:
         peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        # `ru_maxrss` is in bytes on macOS, and in kilobytes elsewhere.
         return peak if sys.platform == "darwin" else peak * 1024

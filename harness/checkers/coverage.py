@@ -29,7 +29,11 @@ _NUMBER: Final = re.compile(r"\d+")
 
 
 class FaultCount(msgspec.Struct):
-    """The faults of one kind, counted by outcome. `effective` ones had a measured effect."""
+    """The number of faults of one kind, by outcome.
+
+    Attributes:
+        effective: The number of injected faults that had a measured effect.
+    """
 
     injected: int = 0
     skipped: int = 0
@@ -38,15 +42,15 @@ class FaultCount(msgspec.Struct):
 
 
 class Coverage:
-    """Checks that a run tested enough.
+    """Checks that a run exercised enough operations and faults to be conclusive.
 
     Args:
         minimum: For each kind of operation, the required number of successes on the primary before
             the final reads.
         faults: The fault kinds that must each have an effect.
-        final: The workload has final reads.
-        random_faults: The user did not choose the fault kinds, so a kind that was always skipped is
-            acceptable if another kind had an effect.
+        final: Whether the workload has final reads.
+        random_faults: Whether the fault kinds were chosen at random. If so, a kind that was always
+            skipped is acceptable if another kind had an effect.
         min_ok: The required total of successful operations.
         min_faults: The required number of effective faults, by kind.
         tested: The run's scope, used to name faults by their actual effect.
@@ -131,6 +135,7 @@ class Coverage:
                 )
 
     def _rare_operations(self, recorded: Recorded) -> Iterator[str]:
+        """Describe the kinds of operation that succeeded too rarely for a verdict."""
         final = recorded.final_index
         tried = [p for p in recorded.primary_pairs if final is None or p.invoke.index < final]
         counts = count_operations(tried)
@@ -139,7 +144,8 @@ class Coverage:
             succeeded = counts.get(f, {}).get("ok", 0)
             if succeeded < needed:
                 why = most_common_failure([p for p in tried if p.invoke.f == f])
-                why = "" if CRASHED in why else f": {why}"  # `check` reports a crash once
+                # `check` reports a client exception once, so do not repeat it for each kind.
+                why = "" if CRASHED in why else f": {why}"
                 count = (
                     f"only {format_count(succeeded, f'{f} operation')}"
                     if succeeded
@@ -163,6 +169,7 @@ class Coverage:
                 yield (f"the fault {kind} had no effect ({count.injected} injected{more}){why}")
 
     def _missing_at_the_end(self, recorded: Recorded) -> Iterator[str]:
+        """Describe missing final reads, and a run that did not complete."""
         final = recorded.final_index
         if self._final and final is None:
             yield (
@@ -234,6 +241,7 @@ def _run_problems(recorded: Recorded) -> Iterator[str]:
                 "the run is inconclusive, because the database was not fully working again when "
                 f"the harness stopped waiting for it to recover: {event.error}"
             )
+    # A process whose disk a fault has damaged is expected to log errors about corrupt data.
     damaged = {
         began.what.did.get("process") or began.what.did.get("node")
         for began, healed in recorded.events.faults()
@@ -275,7 +283,7 @@ def _keys_without_final_read(recorded: Recorded, final: int) -> set[Hashable]:
 
 
 def count_operations(pairs: Iterable[Pair]) -> dict[str, dict[str, int]]:
-    """Return the number of operations by `f`, then by type; those never completed are `info`."""
+    """Count operations by `f`, then by completion type. Incomplete operations count as `info`."""
     counts: dict[str, Counter[str]] = {}
     for p in pairs:
         counts.setdefault(p.invoke.f, Counter())[p.type] += 1

@@ -71,19 +71,21 @@ class Row(msgspec.Struct, kw_only=True):
 
 
 class Finding(msgspec.Struct, kw_only=True):
-    """One violation. Runs of earlier releases have only `kind`, `sentence` and `rows`.
+    """One violation that a checker found, with its explanation.
+
+    Runs of earlier releases have only `kind`, `sentence` and `rows`.
 
     Attributes:
-        id: The type of the violation, see `harness.violations`.
-        kind: The released text of that type.
+        id: The type of the violation; see `harness.violations`.
+        kind: The text that identifies that type in the results of earlier releases.
         cause: Distinguishes violations of one type that have different causes, such as crashes.
-        keys: The keys concerned.
-        nodes: The nodes or processes concerned.
-        time_ns: When it was observed, if no operation shows it.
-        value: The value concerned.
+        keys: The affected keys.
+        nodes: The affected nodes or processes.
+        time_ns: When the violation was observed, if no operation shows it.
+        value: The affected value.
         first: The operation that the violation starts with, by the index of its invocation.
         wrong: The operation whose reply is wrong.
-        heading: The start of the headline, if the type has its own.
+        heading: The start of the headline, if the type defines a heading.
         summary: The rest of the headline.
     """
 
@@ -106,12 +108,14 @@ class Findings:
     """The violations found by one check, in order of discovery."""
 
     def __init__(self, recorded: Recorded, without: Collection[str] = ()) -> None:
-        """`without` lists kinds of violation to ignore."""
+        """Start an empty collection that ignores the kinds of violation listed in `without`."""
         self._without = without
         self._table = TableBuilder(recorded)
-        self._types: dict[str, ViolationType] = {}  # this and the next two are by type id
+        self._types: dict[str, ViolationType] = {}  # by type id
+        # By type id, the number of violations, and one operation index for each violation that is
+        # not stored in `detailed`.
         self._counts: Counter[str] = Counter()
-        self._others: dict[str, list[int]] = {}  # one operation per violation not in `detailed`
+        self._others: dict[str, list[int]] = {}
         self.detailed: list[Finding] = []
         self._lost: set[int] = set()  # invocation indices of lost writes
 
@@ -120,7 +124,7 @@ class Findings:
 
     @property
     def counts(self) -> Counter[str]:
-        """The number of violations by their released text `kind`."""
+        """The number of violations by `Finding.kind`."""
         found = Counter[str]()
         for id, count in self._counts.items():
             found[self._types[id].kind] += count
@@ -209,7 +213,8 @@ class Findings:
         self.count(type, 1)
         lost_indices = [p.invoke.index for p in lost]
         self._lost.update(lost_indices)
-        # The first one of each type is always kept, so that a frequent type hides no rare one.
+        # Always store the first violation of each type, so that a frequent type does not hide a
+        # rare type.
         if len(self.detailed) >= MAX_DETAILED_FINDINGS and self._counts[type.id] > 1:
             indices = lost_indices or [pair.invoke.index for pair, _ in involved]
             self._others.setdefault(type.id, []).extend(indices[-1:])
@@ -262,14 +267,14 @@ class Findings:
 
 
 def keys_of(pairs: Iterable[Pair]) -> list[Any]:
-    """Return the keys of the operations whose values are [key, value], each once."""
+    """Return the distinct keys of the operations whose values are [key, value]."""
     values = (pair.invoke.value for pair in pairs)
     keys = (value[0] for value in values if isinstance(value, list) and len(value) == 2)
     return list(dict.fromkeys(freeze(key) for key in keys if not isinstance(key, list | dict)))
 
 
 def nodes_of(pairs: Iterable[Pair]) -> list[str]:
-    """Return the nodes that replied to the operations, each once."""
+    """Return the distinct nodes that replied to the operations."""
     return list(dict.fromkeys(filter(None, map(node_of, pairs))))
 
 
@@ -317,7 +322,10 @@ class TableBuilder:
         )
 
     def _faults(self, begin: int, end: int) -> list[Row]:
-        """Return the faults active between two times; only the first and last few if many."""
+        """Return the rows of the faults that were active between two times.
+
+        If there are more than `MAX_FAULT_ROWS`, the rows in the middle are omitted.
+        """
         rows = []
         for began, healed in self._recorded.events.faults():
             until = None if healed is None else healed.ended or healed.time

@@ -18,8 +18,9 @@ from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 
 CLAIM = "promised"
-# Checks that no fault excuses: the user set their bounds, or they must hold whatever happens to
-# disks and clocks. `crashes` applies the guarantees itself, to each crash.
+# Checks whose failure counts under any fault, because the user set their bounds or because they
+# must hold whatever happens to disks and clocks. The check `crashes` applies the guarantees itself,
+# to each crash.
 NEVER_EXCUSED = frozenset({"availability", "crashes", "performance", "replies"})
 
 
@@ -35,7 +36,8 @@ def apply_guarantees(
         claims: The verdicts by check id.
         guarantees: The target's guarantees by fault kind.
         recorded: The history.
-        workload_checkers: Run again on the history before the first fault without a guarantee.
+        workload_checkers: The checkers to run again on the part of the history that precedes the
+            first fault without a guarantee.
     """
     kinds = {kind for kind, guarantee in guarantees.items() if not guarantee.binds}
     faults = [
@@ -51,6 +53,7 @@ def apply_guarantees(
         return dict(claims)
     kind, earlier = faults[0].what.fault, History(recorded.history[: faults[0].index])
     before = Recorded(earlier, recorded.record, fenced=recorded.fenced)
+    # A violation that is already visible before that fault cannot be blamed on the fault.
     if any(
         workload_checkers[name].check(before).valid is False
         for name in failed
@@ -68,9 +71,10 @@ def apply_guarantees(
 def applicable_record(record: RunRecord, recorded: Recorded) -> RunRecord:
     """Return a run's record without the explanations that do not apply to its history.
 
-    The record is written before the run, from the planned faults. A guarantee explains nothing if
-    its fault was always skipped. A lack of persistence explains nothing if only the user's fault
-    commands could have stopped a server, and no server is known to have stopped.
+    The record is written before the run, from the planned faults. The guarantee for a kind of fault
+    is dropped if that fault was always skipped. The note on missing persistence (`volatile`) is
+    dropped if only the user's fault commands could have stopped a server, and no server is known to
+    have stopped.
     """
     if record.asked is None:
         return record

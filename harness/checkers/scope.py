@@ -38,7 +38,11 @@ MAX_REASONS = 3
 
 
 class KeyedWorkload(Protocol):
-    """The part of a workload that this module uses. `reads` are the read-only operation kinds."""
+    """The part of a workload's interface that is needed to determine a run's scope.
+
+    Attributes:
+        reads: The kinds of operation that are read-only.
+    """
 
     reads: frozenset[str]
 
@@ -55,7 +59,7 @@ class CountsEffects(Protocol):
 
 
 def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) -> Scope:
-    """Return what a run with the given nodes tested."""
+    """Return the operations, nodes, links, faults and failovers that a run tested."""
     operations: Counter[str] = Counter()
     answered: dict[str, None] = {}
     for p in recorded.pairs:
@@ -78,15 +82,15 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
 
 
 def omitted_operations(recorded: Recorded) -> dict[str, int]:
-    """Return by kind how many successful operations a sampled history lacks."""
+    """Return, by kind, how many successful operations were left out of a sampled history."""
     found = (event.what.verified for event in recorded.events.of(TrafficSeen))
     return next((verified.omitted for verified in found if verified is not None), {})
 
 
 def untested(scope: Scope, record: RunRecord) -> Iterator[str]:
-    """Describe what the user requested and the run did not test.
+    """Describe each requested node or option that the run did not test.
 
-    The check `coverage` counts the kinds of operation and of fault itself.
+    Missing kinds of operation and of fault are not included; the check `coverage` reports them.
     """
     spec = record.spec
     for node in _listed_by_user(scope.nodes.unseen, record):
@@ -124,7 +128,10 @@ def _listed_by_user(nodes: Sequence[str], record: RunRecord) -> Iterator[str]:
 def _node_coverage(
     recorded: Recorded, nodes: Sequence[str], answered: Mapping[str, None]
 ) -> NodeCoverage:
-    """Classify each node by the strongest way in which it was tested."""
+    """Classify each node by the most thorough way in which it was tested.
+
+    In descending order, a node served operations, had its data compared, or was only queried.
+    """
     compared = [
         node
         for event in recorded.events.of(ReplicasCompared)

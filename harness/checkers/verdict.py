@@ -1,4 +1,4 @@
-"""The checker protocol, and the names that every checker needs."""
+"""The `Checker` protocol, and re-exports of the verdict types that checkers use."""
 
 from __future__ import annotations
 

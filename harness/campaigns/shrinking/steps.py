@@ -1,6 +1,10 @@
 """The steps of a minimization. Each removes one kind of element while the violation remains.
 
 The steps that make all later trials cheaper come first: they remove most operations and idle time.
+
+Most steps use `ddmin`. For example, if a run with the faults [a, b, c, d] fails only because of c,
+`ddmin` tries no faults (passes), then [c, d] (fails, so a and b are dropped), then [d] (passes),
+and ends with [c].
 """
 
 from __future__ import annotations
@@ -28,9 +32,9 @@ GROWTH = 4  # the factor by which the number of operations grows between trials
 OPERATIONS_PER_SECOND = 100  # a second of virtual time costs as much CPU as this many operations
 GAPS_S = (0.01, 0.05, 0.2)  # the gaps between two events to try, shortest first
 MIN_SAVING_S, MIN_SAVING_RATIO = 0.1, 0.25  # a shorter gap is tried only if it saves this much
-FOLDED_CLIENTS = (4, 8)  # the numbers of clients to try for executing all operations
-MAX_NUMBERINGS = 12  # ways to number the clients
-SHARDS = "shards"  # the option of sharded targets
+FOLDED_CLIENTS = (4, 8)  # when merging clients, try these numbers of clients
+MAX_NUMBERINGS = 12  # assignments of client numbers to try
+SHARDS = "shards"  # the target option that sets the number of shards
 # Spec fields that have no effect when the plan lists the operations.
 GENERATOR_FIELDS = ("rate", "interval_s", "rest_s")
 # Spec fields that may matter to the violation, but have a default.
@@ -42,8 +46,11 @@ OPTIONAL_FIELDS = (
 
 
 def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
-    """Return the smallest failing candidate that can be derived from a failing one. `shards` are
-    those of the original run."""
+    """Apply every minimization step to a failing candidate, and return the smallest result.
+
+    Args:
+        shards: The shards of the original run.
+    """
     if candidate.operations is None:
         return _minimize_generated(trials, candidate)
     candidate = _merge_clients(trials, candidate)
@@ -66,6 +73,7 @@ def _minimize_generated(trials: CandidateRunner, candidate: Candidate) -> Candid
     candidate = _shorten_idle_gaps(trials, candidate)
     ended = _trim_time_limit(candidate)
     candidate = ended if trials.fails(ended) else candidate
+    # Find the smallest number of clients that still fails, by binary search.
     low, high = _min_clients(candidate.spec), candidate.spec.concurrency
     while low < high:
         middle = (low + high) // 2
@@ -78,8 +86,11 @@ def _minimize_generated(trials: CandidateRunner, candidate: Candidate) -> Candid
 
 
 def ddmin(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[T]:
-    """Return a subsequence that `fails` and from which no single item can be removed. `items` must
-    fail. Large chunks are removed first (Zeller & Hildebrandt 2002), from the front."""
+    """Return a failing subsequence of `items` from which no single item can be removed.
+
+    This is delta debugging (Zeller & Hildebrandt 2002). Large chunks are removed first, starting at
+    the front. `fails(items)` must be true.
+    """
     if not items or fails([]):
         return []
     size = math.ceil(len(items) / 2)
@@ -102,8 +113,11 @@ def ddmin(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[
 def initial_operations(
     trials: CandidateRunner, candidate: Candidate, ranking: OperationRanking
 ) -> Candidate | None:
-    """Return a failing candidate with few of the most relevant operations, or None if even all of
-    them pass. The cheapest candidates are tried first."""
+    """Return a failing candidate that has only a few of the most relevant operations.
+
+    Candidates are tried in the order of their estimated CPU cost. Returns None if the run passes
+    even with all ranked operations.
+    """
     ends = [ranking.end_s] if ranking.end_s is not None else _end_times(candidate)
     size, sizes = ranking.min_count, list[int]()
     growth = GROWTH if ranking.end_s is not None else GROWTH**2
@@ -123,8 +137,10 @@ def initial_operations(
 
 
 def _end_times(candidate: Candidate) -> list[float]:
-    """Return the end of the run, preceded by the end of the first faults if that is much
-    earlier."""
+    """Return the times at which to try ending the run, in seconds.
+
+    These are the time limit and, if it is much earlier, the time at which the first faults heal.
+    """
     end, healed = candidate.spec.time_limit_s, 0.0
     for fault in candidate.faults:
         if 0 < healed <= fault.at_s:
@@ -161,6 +177,8 @@ def _with_operations(candidate: Candidate, operations: Sequence[PlannedOperation
 
 
 def _with_needed_faults(trials: CandidateRunner, candidate: Candidate) -> Candidate:
+    """Remove every fault that the violation does not need."""
+
     def candidate_with(faults: Sequence[PlannedFault]) -> Candidate:
         changed = replace(candidate, faults=tuple(faults))
         return changed if candidate.operations is None else _trim_time_limit(changed)
@@ -171,6 +189,7 @@ def _with_needed_faults(trials: CandidateRunner, candidate: Candidate) -> Candid
 
 
 def _with_needed_operations(trials: CandidateRunner, candidate: Candidate) -> Candidate:
+    """Remove every operation that the violation does not need."""
     ranking = trials.rank(candidate)
     if ranking is None:
         return candidate
@@ -178,6 +197,7 @@ def _with_needed_operations(trials: CandidateRunner, candidate: Candidate) -> Ca
     def candidate_with(operations: Sequence[PlannedOperation]) -> Candidate:
         return _with_operations(candidate, operations)
 
+    # `ddmin` removes items from the front, so put the least relevant operations there.
     least_relevant_first = ranking.operations[::-1]
     if not trials.fails(candidate_with(least_relevant_first)):
         least_relevant_first = candidate.operations or ()
@@ -219,8 +239,10 @@ def _fault_gaps(candidate: Candidate) -> list[tuple[float, float]]:
 
 
 def _cap_gaps_between(candidate: Candidate, begin: float, end: float, gap: float) -> Candidate:
-    """Return a candidate in which consecutive events between `begin` and `end` are at most `gap`
-    apart. Later events move forward accordingly."""
+    """Limit the gaps between consecutive events from `begin` to `end` to `gap` seconds.
+
+    In the returned candidate, later events happen earlier by the time that is saved.
+    """
     now, new_times = 0.0, {0.0: 0.0}
     for before, time in itertools.pairwise(sorted({0.0, *_event_times(candidate)})):
         wait = time - before
@@ -252,6 +274,7 @@ def _last_event_time(candidate: Candidate) -> float:
 
 
 def _with_fewer_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
+    """Move one client's operations to another client wherever the run still fails."""
     candidate = _renumber_clients(trials, candidate)
     for one, other in itertools.permutations(reversed(_clients(candidate)), 2):
         if one in _clients(candidate) and other in _clients(candidate):
@@ -274,8 +297,11 @@ def _merge_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
 
 
 def _renumber_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
-    """Give the clients the lowest numbers. The number determines a client's host, its timeout, and
-    whether it stays with a partitioned primary, so several numberings are tried."""
+    """Give the clients the lowest numbers with which the run still fails.
+
+    A client's number determines its host, its timeout, and whether it stays with a partitioned
+    primary, so several numberings are tried.
+    """
     clients = _clients(candidate)
     ways = _client_numberings(len(clients), candidate.spec.concurrency)
     for numbers in itertools.islice(ways, MAX_NUMBERINGS):
@@ -296,7 +322,10 @@ def _client_numberings(clients: int, limit: int) -> Iterator[Sequence[int]]:
 
 
 def _min_clients(spec: Spec) -> int:
-    """Return the minimum number of clients. `stubborn` needs both sticky and other clients."""
+    """Return the minimum number of clients that a spec allows.
+
+    `--clients stubborn` needs clients that stay with the old primary and clients that switch.
+    """
     return 3 if spec.clients == "stubborn" else 1
 
 
@@ -321,7 +350,10 @@ def _with_client_numbers(candidate: Candidate, numbers: Mapping[int, int]) -> Ca
 def _with_one_shard(
     trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]
 ) -> Candidate:
-    """Remove all shards but one, whose nodes get the first names."""
+    """Keep only one shard, with its nodes renamed to n1, n2, and so on, if the run still fails.
+
+    If no single shard fails, try two shards.
+    """
     if SHARDS not in candidate.spec.options:
         return candidate
     options = {name: text for name, text in candidate.spec.options.items() if name != SHARDS}
@@ -339,6 +371,11 @@ def _with_one_shard(
 
 
 def _with_fewer_nodes(trials: CandidateRunner, candidate: Candidate) -> Candidate:
+    """Return the failing candidate with the fewest nodes.
+
+    Nodes are removed from the end, so this also tries giving the lowest names to the nodes that the
+    faults mention.
+    """
     names = node_names(candidate.spec.node_count)
     named = [name for name in names if re.search(rf"\b{name}\b", _as_json(candidate.faults))]
     first = dict(zip(named, names, strict=False))
@@ -353,8 +390,12 @@ def _with_fewer_nodes(trials: CandidateRunner, candidate: Candidate) -> Candidat
 def _with_nodes(
     candidate: Candidate, count: int, names: Mapping[str, str], **changes: Any
 ) -> Candidate:
-    """Return a candidate with `count` nodes. `names` maps old names of nodes and shards to new
-    ones."""
+    """Return a candidate with `count` nodes.
+
+    Args:
+        names: The new name of each node or shard to rename.
+        changes: New values for other fields of the spec.
+    """
     spec, faults, operations = candidate.spec, candidate.faults, candidate.operations
     if names:
         word = re.compile(rf"\b({'|'.join(names)})\b")
@@ -394,17 +435,17 @@ def _with_defaults(trials: CandidateRunner, candidate: Candidate) -> Candidate:
 
 
 def _non_default_settings(spec: Spec) -> Iterator[str]:
-    """Yield the fields that differ from their defaults, and the target's options prefixed with
-    `--`."""
+    """Yield the names of non-default spec fields, and of all target options prefixed with `--`."""
     defaults = Spec()
     yield from (name for name in OPTIONAL_FIELDS if getattr(spec, name) != getattr(defaults, name))
     yield from (f"--{name}" for name in spec.options)
 
 
 def _reset_fields(spec: Spec, names: Sequence[str]) -> Spec:
-    """Reset fields of a spec. Without a `world`, the nemesis `all` would generate a new one."""
+    """Return a spec in which the named fields have their default values."""
     defaults = Spec()
     changes = {name: getattr(defaults, name) for name in names if not name.startswith("--")}
+    # Without a stored `world`, the nemesis `all` would generate a new simulator configuration.
     if "world" in changes:
         changes["nemesis"] = NONE
     return replace(spec, **changes)

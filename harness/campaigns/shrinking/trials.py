@@ -67,8 +67,13 @@ def unexpected_violations(judged: CheckedRun) -> list[Violation]:
 
 
 class CandidateRunner:
-    """Runs each candidate at most once, and looks for a violation with the check, id and cause of
-    `wanted`. With `by_design`, violations that the target has by design count, too."""
+    """Runs the candidates of a minimization, each at most once, and looks for a violation.
+
+    Args:
+        wanted: A candidate fails if it has a violation with the same check, id and cause.
+        say: Receives progress messages.
+        by_design: Whether violations that the target has by design count, too.
+    """
 
     def __init__(self, wanted: Violation, say: Notify, *, by_design: bool = False) -> None:
         self.count = 0
@@ -87,8 +92,10 @@ class CandidateRunner:
         return self.rank(candidate) is not None
 
     def rank(self, candidate: Candidate) -> OperationRanking | None:
-        """Rank the operations of a failing candidate. Return None if it passes, or once the budget
-        is spent."""
+        """Run a candidate, and rank its operations if it fails.
+
+        Returns None if the candidate passes, or once the CPU budget is spent.
+        """
         name = msgspec.msgpack.encode(candidate)
         if name not in self._cache:
             if time.process_time() > self._deadline:
@@ -125,9 +132,12 @@ class CandidateRunner:
 
 
 def rank(judged: CheckedRun, violation: Violation) -> OperationRanking:
-    """Rank the operations up to a violation. The counterexample comes first, then the other
-    operations on its keys by their distance in time. The rest follows in bit-reversed order, so
-    that any prefix is spread evenly over the run, as with a lower rate."""
+    """Order a run's operations, up to a violation, by their relevance to that violation.
+
+    The counterexample comes first, then the other operations on its keys by their distance in time.
+    The rest follows in bit-reversed order, so that any prefix is spread evenly over the run, as
+    with a lower rate.
+    """
     recorded, keys_of = judged.recorded, judged.workload.keys_of
     final, clients = recorded.final_index, judged.record.spec.concurrency
     witness = [recorded.by_index[each.index] for each in violation.operations]
@@ -166,9 +176,10 @@ def _diverged_keys(judged: CheckedRun) -> set[str]:
 
 
 def _to_planned_operation(pair: Pair, clients: int) -> PlannedOperation:
-    """Return an operation in the form of a plan. After a crash, a client continues with its process
-    number plus the number of clients."""
+    """Convert a recorded operation to an entry of a plan."""
     invoke = pair.invoke
+    # A client that gets a new process number adds the number of clients to the old one, so the
+    # remainder identifies the client.
     assert isinstance(invoke.process, int)
     return PlannedOperation(
         at_s=invoke.time / 1e9, client=invoke.process % clients, f=invoke.f, value=invoke.value,
