@@ -40,9 +40,10 @@ from harness.running.interpreter import Interpreter
 from harness.streams import stream
 from harness.topology import Shard, Topology
 
-KEY_OFFSET: Final = 10**7  # between the key numbers of two processes
+# Process n adds n times this offset to its key numbers, so that processes do not share keys.
+KEY_OFFSET: Final = 10**7
 TOPOLOGY_POLL_S: Final = 0.005
-STOP_TIMEOUT_S: Final = 5.0  # for a process that was asked to stop
+STOP_TIMEOUT_S: Final = 5.0  # the time that a process gets to stop before it is killed
 
 
 class OffsetKeys(msgspec.Struct, frozen=True):
@@ -68,7 +69,12 @@ class OffsetKeys(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class _Child:
-    """A client process. `channel` carries topologies to it, and its final report back."""
+    """The main process's handle on a client process.
+
+    Attributes:
+        channel: The socket that carries topologies to the process, and its final report back.
+        file: The file to which the process writes its operations.
+    """
 
     pid: int
     channel: socket.socket
@@ -76,7 +82,12 @@ class _Child:
 
 
 class _Report(msgspec.Struct):
-    """The final report of a client process. For `other_keys`, see `Workload`."""
+    """The message that a client process sends to the main process before it exits.
+
+    Attributes:
+        other_keys: The result of `Workload.other_keys` in that process.
+        error: Why the process failed; empty on success.
+    """
 
     other_keys: list[str] = []
     error: str = ""
@@ -86,8 +97,8 @@ class _Report(msgspec.Struct):
 async def run_client_processes(run: RunContext) -> AsyncIterator[None]:
     """Run the client processes until the time limit. Raises `EnvironmentFailed`.
 
-    Operations recorded during the block are merged with theirs into the history, even if the run is
-    interrupted.
+    Operations that the main process records during the block are merged with the operations of the
+    client processes into the history, even if the run is interrupted.
     """
     count = run.spec.client_processes or 1
     children: list[_Child] = []
@@ -133,6 +144,7 @@ async def _supervise(run: RunContext, child: _Child) -> None:
 
 
 def _stop_children(children: list[_Child]) -> None:
+    """Ask each client process to stop by closing its channel, then kill and reap it."""
     for child in children:
         with contextlib.suppress(OSError):
             child.channel.shutdown(socket.SHUT_WR)
@@ -140,7 +152,8 @@ def _stop_children(children: list[_Child]) -> None:
         child.channel.settimeout(STOP_TIMEOUT_S)
         with child.channel, contextlib.suppress(OSError):
             _drain(child.channel)
-        os.kill(child.pid, signal.SIGKILL)  # its file is complete, unless it hangs
+        # unless the process hangs, it has finished writing its file by now
+        os.kill(child.pid, signal.SIGKILL)
         os.waitpid(child.pid, 0)
 
 
@@ -151,6 +164,7 @@ def _drain(channel: socket.socket) -> None:
 
 
 def _read(file: Path) -> Iterator[Op]:
+    """Yield the operations in a process's file, ignoring an incomplete last line."""
     decode = msgspec.json.Decoder(Op).decode
     with contextlib.suppress(FileNotFoundError), file.open("rb") as lines:
         yield from (decode(line) for line in lines if line.endswith(b"\n"))
@@ -176,7 +190,9 @@ def _track_keys(run: RunContext, operations: Iterator[Op]) -> Iterator[Op]:
 def _fork(run: RunContext, number: int, count: int) -> _Child:
     file = run.folder.path / f"clients-{number + 1}.jsonl"
     parent_end, child_end = socket.socketpair()
-    with warnings.catch_warnings():  # the other threads only wait for processes or sockets
+    # Python warns about forking while other threads exist. Those threads only wait for processes or
+    # sockets.
+    with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
         pid = os.fork()
     if pid == 0:
@@ -191,7 +207,8 @@ def _child_main(
     report = _Report()
     try:
         signal.set_wakeup_fd(-1)
-        for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # the main process stops it
+        # Ignore signals to the process group: the main process stops its children itself.
+        for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(each, signal.SIG_IGN)
         gc.freeze()
         _release_descriptors(keep=channel.fileno())
@@ -202,19 +219,19 @@ def _child_main(
         with contextlib.suppress(OSError):
             channel.setblocking(True)
             channel.sendall(msgspec.json.encode(report))
-            # Exiting while topologies still arrive would reset the connection, which looks like a
-            # kill.
+            # Wait until the main process stops sending topologies. Exiting earlier would reset the
+            # connection, and the main process would conclude that this process was killed.
             channel.shutdown(socket.SHUT_WR)
             _drain(channel)
         os._exit(0)
 
 
 def _release_descriptors(keep: int) -> None:
-    """Release the inherited file descriptors, because the cleanup process waits for its pipe to
-    close.
+    """Release the inherited file descriptors, except stderr and `keep`.
 
-    They are redirected to /dev/null instead of closed, because Python objects still refer to their
-    numbers.
+    The cleanup process waits for its pipe to close, so a client process must not hold that pipe
+    open. The descriptors are redirected to /dev/null instead of closed, because Python objects
+    still refer to their numbers.
     """
     devnull = os.open(os.devnull, os.O_RDWR)
     for descriptor in map(int, os.listdir("/dev/fd")):
@@ -225,6 +242,7 @@ def _release_descriptors(keep: int) -> None:
 async def _work(
     run: RunContext, number: int, count: int, channel: socket.socket, file: Path, report: _Report
 ) -> None:
+    """Run this process's share of the clients, until the time limit or until `channel` closes."""
     spec, total_clients = run.spec, run.spec.concurrency
     first, end = total_clients * number // count, total_clients * (number + 1) // count
     own = structs.replace(spec, concurrency=end - first, client_processes=None)
@@ -237,6 +255,7 @@ async def _work(
 
     def record(op: Op) -> None:
         assert isinstance(op.process, int)
+        # Map the local process number to one that is unique across all client processes.
         turn, worker = divmod(op.process, own.concurrency)
         writer.append(structs.replace(op, process=turn * total_clients + first + worker))
 

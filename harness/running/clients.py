@@ -1,4 +1,7 @@
-"""Creates the workers of a run, each with its client host, timeout and stickiness."""
+"""Creates the workers of a run, and assigns each a client host, a timeout and a routing mode.
+
+A sticky worker stays with a primary until that primary fails; the others follow the newest primary.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,11 @@ TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)
 
 
 class WorkerFactory:
-    """The factory of a run's workers. `keys_of` returns the keys of an operation."""
+    """Creates the workers of a run.
+
+    Args:
+        keys_of: Returns the keys that an operation uses.
+    """
 
     def __init__(self, parts: RunParts, keys_of: Callable[[Op], Sequence[str]]) -> None:
         self._parts = parts
@@ -23,9 +30,7 @@ class WorkerFactory:
         self._connected: dict[int, Worker] = {}  # connected in advance, and not yet in use
 
     async def connect(self) -> None:
-        """Connect all workers before the timed phase starts, because opening many connections can
-        take seconds.
-        """
+        """Connect all workers before the timed phase, because connecting can take seconds."""
         count = self._parts.spec.concurrency
         for first in range(0, count, MAX_CONNECTING):
             batch = range(first, min(first + MAX_CONNECTING, count))
@@ -57,9 +62,9 @@ class WorkerFactory:
 
     @property
     def _has_sticky_workers(self) -> bool:
-        """Whether half of the workers are sticky.
+        """Whether half of the workers stay with their primary until it fails.
 
-        That is the default for a database which guarantees that a stale primary rejects operations.
+        This is the default if the target guarantees that a stale primary rejects operations.
         """
         requested = self._parts.spec.clients
         fenced = "fenced" in self._parts.target.features.promises

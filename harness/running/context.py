@@ -22,14 +22,15 @@ from harness.workloads.values import Values
 
 
 class RunContext:
-    """The state of a run.
+    """The state that the phases of one run share.
 
     Attributes:
         keys: The keys used so far, in order of first use.
         owns_keys: Whether no other program uses these keys, so that they may be deleted.
-        undo: The cleanup of each phase; runs in reverse order, however the run ends.
+        undo: The cleanup callbacks of the phases. They run in reverse order, however the run ends.
         tried: The number of writes that `Probes.await_writes` sent, by node.
         probes: The probes that the database offers.
+        next_process: The first process number for the next set of clients.
     """
 
     def __init__(self, parts: RunParts, folder: Run, listeners: Sequence[Listener] = ()) -> None:
@@ -37,9 +38,10 @@ class RunContext:
         self.spec, self.env, self.target = parts.spec, parts.env, parts.target
         self.workload = parts.workload
         self.faults, self.concern = parts.faults, parts.concern
-        # Determined before the run begins: a simulation must not access the machine.
+        # Read the versions now, because a running simulation must not access the real machine.
         self.versions = versions(type(parts.target))
-        # In a storm, a fault that prevents an election ends soon, so do not wait long for one.
+        # With --storm, a fault that prevents an election ends soon, so the nemesis waits less long
+        # for elections.
         storm_s = parts.spec.fault_interval_s if parts.spec.storm else ELECTION_S
         self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_S, storm_s))
         self.keys = parts.system.keys
@@ -56,8 +58,10 @@ class RunContext:
         self.primaries = PrimaryTracker(parts.env, parts.target, self.probes, self.now)
 
     def begin(self, phase: str, doing: str = "") -> None:
-        """Notify listeners that a phase starts. `doing` is its description for the progress
-        line.
+        """Notify listeners that a phase starts.
+
+        Args:
+            doing: The phase's description for the progress line.
         """
         self.emit(PhaseBegan(phase, doing))
 

@@ -38,10 +38,13 @@ async def _is_dead(run: RunContext, process: str) -> bool:
 
 
 def _split_log(lines: Sequence[str], ends: Sequence[int | None]) -> list[Sequence[str]]:
-    """Split a log into one part for each start, plus the lines after the last exit.
+    """Split a log into one part for each time the process ran, plus the lines after the last exit.
 
-    A start whose last line is unknown gets no lines, so that its exit is never explained by a line
-    from a later start.
+    If it is unknown where a part ends, that part is empty, so that an exit is never explained by a
+    line that was logged after the restart.
+
+    Args:
+        ends: For each exit, the number of lines logged until then, or None if it is unknown.
     """
     parts, begin = [], 0
     for end in ends:
@@ -53,6 +56,7 @@ def _split_log(lines: Sequence[str], ends: Sequence[int | None]) -> list[Sequenc
 def _process_events(
     run: RunContext, process: str, exits: Sequence[Exit], logs: Sequence[Sequence[str]]
 ) -> Iterator[ProcessEnded | Crashed]:
+    """Yield the unexpected exits and crashes of one process. `logs` comes from `_split_log`."""
     after = None
     for exit, log in zip([*exits, None], logs, strict=True):
         code = exit.code if exit is not None and exit.code_known else None

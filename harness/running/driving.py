@@ -25,7 +25,7 @@ def _begin_time(run: RunContext) -> None:
 
 
 async def run_script(run: RunContext) -> None:
-    """Run a scripted workload."""
+    """Run a workload that follows its own script instead of generating operations."""
     assert isinstance(run.workload, Scripted)
     run.begin("play")
     _begin_time(run)
@@ -76,7 +76,8 @@ async def _interpret(
 ) -> Generator:
     """Run the generators to completion with new clients, and return the remaining faults.
 
-    `streams` is the prefix for the names of the random streams.
+    Args:
+        streams: The prefix for the names of the random streams.
     """
     n, seed = run.spec.concurrency, run.spec.seed
     interpreter = Interpreter(

@@ -11,7 +11,11 @@ from harness.inputs import user_errors as users_code
 
 @dataclass(frozen=True, slots=True)
 class PhaseBegan:
-    """A phase has begun. `doing` describes it for the user; empty for instantaneous phases."""
+    """The event that a phase has begun.
+
+    Attributes:
+        doing: The phase's description for the user; empty for instantaneous phases.
+    """
 
     phase: str
     doing: str = ""

@@ -20,6 +20,7 @@ from harness.running.context import RunContext
 
 HEAL_ATTEMPTS = 3
 HEARTBEAT_S = 0.1
+# a heartbeat that is later than this counts as a stall of the harness
 MIN_STALL_NS = 50_000_000
 
 
@@ -44,12 +45,14 @@ async def heal(run: RunContext) -> None:
 
 
 async def _end_faults(run: RunContext) -> None:
+    """Heal the active faults, retrying those that could not be healed."""
     for _ in range(HEAL_ATTEMPTS):
         for ended in run.nemesis.faults_to_heal():
             await run.perform(*invocation_of(ended))
 
 
 async def _recover(run: RunContext) -> tuple[Settled, str | None]:
+    """Heal the network, restart dead processes, and wait for the database to recover."""
     began_at = run.env.now()
     try:
         if run.faults and isinstance(run.env, CanPartition | CanCutClients):
@@ -71,13 +74,13 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
 async def await_recovery(
     run: RunContext, since: int, timeout_s: float, sent: Counter[str] | None = None
 ) -> tuple[Settled, str | None]:
-    """Wait until the database has settled and, if it has the probe, accepts writes.
+    """Wait until the database has settled and accepts writes, if it has a probe for writes.
 
-    Returns how long that took, and the error if it did not happen.
+    Returns how long the recovery took, and an error message if the database did not recover.
 
     Args:
         since: When healing began, as returned by `env.now`.
-        sent: See `Probes.await_writes`.
+        sent: Counts the probe's writes by node; see `Probes.await_writes`.
     """
     stalls = _StallMeter(run.env)
     heartbeat = asyncio.create_task(stalls.watch())
@@ -111,9 +114,10 @@ class _StallMeter:
         self.total_ns = 0
 
     async def watch(self) -> None:
-        """Measure until cancelled.
+        """Add up the delays of a periodic timer, until cancelled.
 
-        A simulation is skipped: it never stalls, and a periodic task would hide a deadlock in it.
+        Does nothing in a simulation, which never stalls, and in which a periodic task would hide a
+        deadlock.
         """
         while not self._env.simulated:
             before = self._env.now()

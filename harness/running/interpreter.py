@@ -23,16 +23,16 @@ class Invoker(Protocol):
     """Performs operations: a client of the system under test, or the nemesis."""
 
     async def invoke(self, op: Op, /) -> Op:
-        """Perform an invocation; return its completion: the same operation as ok, fail or info.
+        """Perform an operation, and return its completion with the type ok, fail or info.
 
-        It takes a bounded time, and never performs an operation twice.
+        The call must take a bounded time, and must never perform the operation twice.
         """
         ...
 
     async def close(self) -> None: ...
 
 
-# Creates the client of a worker, and a new one in place of a client that crashed.
+# Creates the client of the worker with the given number. Also called to replace a crashed client.
 NewClient = Callable[[int], Invoker]
 Stream = Callable[[str], random.Random]
 
@@ -42,7 +42,12 @@ class GeneratorStuck(Exception):
 
 
 class WorkerGroup:
-    """A generator and its workers. `all` and `free` are bit sets of workers."""
+    """A generator and the workers that perform its operations.
+
+    Attributes:
+        all: A bit set of the group's workers.
+        free: A bit set of the workers that have no operation in flight.
+    """
 
     def __init__(self, generator: Generator, workers: range) -> None:
         self.generator = generator
@@ -192,8 +197,10 @@ class Interpreter:
 
     def _choose_free_worker(self, free: int) -> int:
         """Choose a free worker at random, so that a low rate does not always use the same one."""
+        # Fast path: only one bit is set, so there is nothing to choose.
         if free & (free - 1) == 0:
             return free.bit_length() - 1
+        # Take the first free worker at or after a random position.
         shift = self._choice.randrange(free.bit_length())
         rotated = free >> shift
         return shift + (rotated & -rotated).bit_length() - 1
@@ -270,5 +277,7 @@ class Interpreter:
         ctx = self._context(lane, worker, time)
         lane.free |= 1 << worker
         lane.generator = lane.generator.update(ctx, op)
+        # As in Jepsen, a process whose operation is indeterminate never invokes another one,
+        # because that operation may still take effect. The worker continues as a new process.
         if op.type == "info" and isinstance(op.process, int):
             self.processes[worker] = op.process + self._concurrency

@@ -1,4 +1,4 @@
-"""Detects servers that report a broken invariant, a rule that they check about themselves.
+"""Detects servers that log a violation of one of their internal invariants.
 
 A simulated run stops at that moment: later events are noise, and the clients' errors would obscure
 when the problem began. A real run continues as after any crash, because its logs are not streamed
@@ -66,5 +66,6 @@ class StopOnBrokenInvariant:
             self._env.on_log = self._previous_on_log
         if not self.broken or self._task is None:
             return False
-        also_cancelled = self._task.uncancel() > self._cancelled_before  # Ctrl-C
+        # Do not swallow a cancellation that also came from elsewhere, such as Ctrl-C.
+        also_cancelled = self._task.uncancel() > self._cancelled_before
         return kind is asyncio.CancelledError and not also_cancelled

@@ -36,7 +36,8 @@ def after(phase: Phase, *more: Phase) -> Sequence[Phase]:
 def recording_phases(record: Phase) -> Sequence[Phase]:
     """Return the phases of a run whose clients are external programs.
 
-    `record` is the phase that runs and records those programs, and heals the faults.
+    Args:
+        record: The phase that runs and records those programs, and heals the faults.
     """
     return start, prepare, record, probe_nodes, audit, look_for_crashes
 
@@ -45,7 +46,7 @@ def recording_phases(record: Phase) -> Sequence[Phase]:
 class RecordingWorkload(Protocol):
     """A workload whose operations are sent by other programs, and only recorded by the harness.
 
-    Recording needs the database's wire protocol, so a plug-in provides all of it.
+    Recording depends on the database's wire protocol, so a plug-in implements this interface.
     """
 
     def phases(self, spec: Spec) -> Sequence[Phase]:
@@ -53,7 +54,7 @@ class RecordingWorkload(Protocol):
         ...
 
     def recording(self, run: RunContext) -> AbstractAsyncContextManager[None]:
-        """Record whichever programs connect during the block, then heal the faults."""
+        """Return a context that records all programs that connect, and heals the faults on exit."""
         ...
 
     def variables(self, run: RunContext) -> dict[str, str]:

@@ -35,21 +35,25 @@ from harness.running.storm import generate_storm_plan
 from harness.spec import ALL, Spec
 from harness.streams import stream
 
-MAX_ATTEMPTS = 100  # to generate a plan with a fault that can affect the target
+MAX_ATTEMPTS = 100  # limits the attempts to generate a plan with a fault that can affect the target
 ONE_CYCLE_S = 8.0  # a shorter run has time for only one cycle
 MIN_FAULT_S, MAX_END_S = 0.001, 1e6  # the shortest duration and the latest end of a fault
 MIN_INTERVAL_MS = 10
 MAX_KINDS_PER_CYCLE = 3  # with `--nemesis all`
-# With `all` on real servers, an interval is at most the time limit divided by this.
+# With `--nemesis all` on real servers, the interval between faults is at most the time limit
+# divided by this.
 MIN_INTERVALS_PER_RUN = 40
-WIDENING_DIVISOR = 4  # a widening fault takes effect within an interval divided by this
+# In a fast cycle, the wait after a fault with the trait `widens` is the interval divided by this.
+WIDENING_DIVISOR = 4
 STRENGTH_PERCENTS = (25, 50, 100, 200, 400)
-LEASES_PER_FAULT = (
-    4  # faults last this many leases, so that another node has time to become the primary
-)
-# One in this many cycles heals at about the moment of a takeover, so that the two race.
+# Faults last this many leases, so that another node has time to become the primary.
+LEASES_PER_FAULT = 4
+# One cycle in this many is healed at about the moment when another node takes over as the primary,
+# so that healing and failover race.
 TAKEOVER_RACE_ODDS = 3
-TAKEOVER_OFFSET_MS = (-150, 100)  # relative to the takeover; held packets arrive within 200 ms
+# The range of the healing time relative to the failover. Packets that a partition held back arrive
+# within 200 ms.
+TAKEOVER_OFFSET_MS = (-150, 100)
 # Sentinels demote a partitioned primary 8 to 10 s after they reach it again, and an application
 # stays connected to it until then. A fault on the new primary would affect no client in that time,
 # and might get the old primary elected again.
@@ -100,6 +104,7 @@ def _describe_disturbances(faults: Iterable[Fault]) -> str:
 def _generate_cycles(
     spec: Spec, system: System[Any, Any], faults: Sequence[Fault], rng: random.Random
 ) -> Plan:
+    """Generate a plan of consecutive fault cycles that fills the time limit."""
     shuffles = spec.nemesis == ALL
     limit_ms = round(spec.time_limit_s * 1000)
     interval_ms = max(MIN_INTERVAL_MS, round(spec.fault_interval_s * 1000))
@@ -128,7 +133,8 @@ def _generate_cycles(
         kinds = [f for f in kinds if f.name not in left_out]
     planned: list[PlannedFault] = []
     left: list[Fault] = []
-    # Simulated restarts are fast.
+    # Simulated restarts are fast, so a simulation with an explicit --interval runs several cycles
+    # even if it is short.
     is_paced = system.env.simulated and spec.interval_s is not None
     began_ms, one_cycle = 0, spec.time_limit_s < ONE_CYCLE_S and not is_paced
     while began_ms < limit_ms:
@@ -172,7 +178,7 @@ class _CycleTiming(NamedTuple):
         interval_ms: The wait between two faults.
         rest_ms: The wait before the first fault.
         lasts_ms: The minimum time for which all faults are active together.
-        brisk: Whether to shorten the wait after a widening fault.
+        brisk: Whether to shorten the wait after a fault with the trait `widens`.
     """
 
     interval_ms: int
@@ -240,7 +246,8 @@ def take_compatible_faults(
 def incompatible(one: Fault, other: Fault) -> bool:
     """Return whether two faults must not share a cycle.
 
-    That is so if both act on processes, or if one moves the primary and the other stops all nodes.
+    They must not if both act on processes, or if one moves the primary and the other stops all
+    nodes.
     """
     a, b = one.traits, other.traits
     if a.layer is b.layer is Layer.PROCESSES:
@@ -288,7 +295,7 @@ def _extract_faults(path: Path, data: Any) -> Any:
     if not isinstance(data, dict):
         return data
     reject_newer_format(path, data.get("format"), FORMAT)
-    # A test.json; before format 2, the faults are only in the history.
+    # The file is a run's test.json. Before format 2, the faults were stored only in the history.
     if "environment" in data:
         data = upgrade_run_record(
             data, path, lambda: read_history(path.with_name("history.jsonl"))[0]
@@ -321,7 +328,11 @@ def complete_plan(
 ) -> Plan:
     """Validate the faults of a user's plan, fill in omitted arguments, and sort them by time.
 
-    `kinds` maps names to faults. Raises `UsageError`, also for a fault that is unavailable.
+    Raises `UsageError` if a fault is invalid or unavailable.
+
+    Args:
+        kinds: The faults by name.
+        where: The plan's origin, for error messages.
     """
     faults = []
     for number, each in enumerate(given, 1):

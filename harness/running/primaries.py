@@ -15,12 +15,15 @@ from harness.history.events import Primaries as PrimariesSeen
 # Events are split into chunks, because a line of the history has a size limit.
 CHANGES_PER_LINE, LAGS_PER_LINE = 20, 100
 POLL_S = 0.25
+# in a simulation, polling stops if nothing was recorded for this long
 MAX_IDLE_NS = 60 * 10**9
 
 
 class PrimaryTracker:
-    """Records changes of primaries, roles and replica lag. `now` returns the nanoseconds since the
-    clients started.
+    """Records the changes of primaries, node roles and replica lag during a run.
+
+    Args:
+        now: Returns the nanoseconds since the clients started.
 
     Attributes:
         changes: (time, shard, primary) for each change of the primary that clients are routed to.

@@ -17,7 +17,9 @@ NEVER_NS = 1 << 62
 class Progress:
     """A listener that prints a progress line once per second of the run.
 
-    `say` displays a text until the next one, or permanently if it ends with a line break.
+    Args:
+        say: Displays a text until the next text replaces it, or permanently if it ends with a line
+            break.
     """
 
     def __init__(self, say: Notify, time_limit_s: float) -> None:
@@ -37,7 +39,8 @@ class Progress:
         elif isinstance(event, Message):
             self._say(f"{event.text}\n")
         elif isinstance(event, StatusUpdate):
-            # Its operations are recorded later, and must not be shown again.
+            # The operations of this phase are recorded later, and must not trigger progress lines
+            # then.
             self._shown_at = NEVER_NS
             self._say(event.text)
 

@@ -14,7 +14,11 @@ from harness.workloads.base import Scripted
 
 
 def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
-    """Return the content of test.json as known so far. `started`: whether the servers are up."""
+    """Return the content of test.json, as far as it is known.
+
+    Args:
+        started: Whether the servers are up, so that their configuration can be included.
+    """
     spec, plan, target = run.spec, run.parts.plan, run.target
     remedies = list(target.remedies(plan.kinds))
     sooner = target.features.sooner
@@ -56,7 +60,8 @@ def start_history_clock(run: RunContext) -> None:
 
 def _run_requirements(run: RunContext) -> ResolvedSpec:
     parts = {"target": run.target, "environment": run.env, "workload": run.workload}
-    generated = run.parts.plan.operations is None  # a plan's own operations have no minimum counts
+    # a plan that lists its operations need not reach the minimum counts
+    generated = run.parts.plan.operations is None
     return ResolvedSpec(
         classes={name: _class_name(each) for name, each in parts.items()},
         promises=sorted(run.target.features.promises),
@@ -90,7 +95,10 @@ def _discovered_configuration(run: RunContext) -> DiscoveredServers:
 
 
 def data_loss_warning(run: RunContext) -> str | None:
-    """Return why the target may lose data when killed; None if it cannot, or no fault kills."""
+    """Return why the target may lose data when it is killed.
+
+    Returns None if it cannot lose data, or if no fault of the run kills processes.
+    """
     kills = any(fault.traits.ends_processes for fault in run.faults)
     synced = run.concern is not None and run.concern.local  # clients wait for fsync
     return run.target.features.volatile if kills and not synced else None
