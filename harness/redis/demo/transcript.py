@@ -1,4 +1,4 @@
-"""The transcript of a script: the clients' commands and replies, in order, with the faults.
+"""The transcript of a demo script: the clients' commands and replies, and the faults, in order.
 
 A history has operations such as `write 2`, which is what checkers need. The transcript has the
 commands behind them (`SET A 2`, `WAIT 1 500`), which is what the demo shows.
@@ -17,20 +17,20 @@ from harness.results.runs import write_json
 
 FILE: Final = "transcript.json"
 CLOSED: Final = "disconnected"  # shown instead of a reply if the connection closed
-STALE: Final = "stale"  # a remark that the drawing highlights
+STALE: Final = "stale"  # the annotation of a stale read, which the drawing highlights
 
 
 class Command(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A command that a client sent.
+    """A command that a client of the demo sent, with its reply.
 
     Attributes:
         operation: The index in the history of the invocation that the command belongs to.
-        sent: When it was sent, as a position among all sends, replies and notices. Times alone
-            cannot give that order, because a simulated clock stands still between events.
-        ended: The position of its reply; None if the script ended first.
+        sent: When the command was sent, as a position among all sends, replies and notices. Times
+            alone cannot give that order, because a simulated clock stands still between events.
+        ended: The position of the reply; None if the script ended first.
         reply: The reply as text, the text of an error reply, or `CLOSED`.
         waiting: The script's explanation of why the command was blocked.
-        remark: A few words that the script adds after it has compared the reply with others.
+        remark: The script's short annotation of the reply, such as `stale`.
     """
 
     client: str
@@ -47,7 +47,7 @@ class Command(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     @property
     def blocked(self) -> bool:
-        """Whether something else happened while the client waited for the reply."""
+        """Whether any other event was recorded between the command and its reply."""
         return self.ended != self.sent + 1
 
 
@@ -66,12 +66,15 @@ class Transcript(msgspec.Struct):
     notices: list[Notice] = []
 
     def replies(self, clients: Sequence[str]) -> list[str]:
-        """Return the replies that these clients received, in the order of their commands."""
+        """Return the replies that `clients` received, in the order of their commands."""
         return [each.reply for each in self.commands if each.client in clients]
 
     def steps(self, clients: Sequence[str]) -> Iterator[tuple[Command | Notice, bool]]:
-        """Yield the notices and the commands of these clients in order. A blocked command is
-        yielded a second time, with True, where it ends."""
+        """Yield the notices and the commands of `clients` in order, each with the flag False.
+
+        A blocked command is yielded a second time, with the flag True, at the position of its
+        reply.
+        """
         at: dict[int, tuple[Command | Notice, bool]] = {
             each.position: (each, False) for each in self.notices
         }
@@ -87,8 +90,10 @@ class Transcript(msgspec.Struct):
 
     @staticmethod
     def read(folder: Path) -> Transcript:
-        """Return the transcript of a run; it is empty if the run ended before its script began.
-        Raises `HistoryError`."""
+        """Read the transcript of a run. Raises `HistoryError`.
+
+        The transcript is empty if the run ended before its script began.
+        """
         try:
             return msgspec.json.decode((folder / FILE).read_bytes(), type=Transcript)
         except FileNotFoundError:

@@ -12,10 +12,11 @@ from typing import Final, NamedTuple
 from harness.history.application_events import DriverCall
 from harness.redis.checkers.driver_effects import ACQUIRE, POP_JOB_SCRIPT, RELEASE
 
-CALLS_PER_KEY: Final = 2000  # across all callers, to keep sets and lists short
+# after this many calls in the run, callers move to new keys, so sets and lists stay short
+CALLS_PER_KEY: Final = 2000
 LEASE_MS: Final = 500
 CACHE: Final = "cache"
-CACHED_KEYS: Final = 16  # per writer
+CACHED_KEYS: Final = 16  # how many keys each writer of the `cache` workload writes
 # Calls that a driver may safely retry. They are idempotent because every set element and lock owner
 # is unique.
 REPEATABLE: Final = frozenset({"SADD", RELEASE})
@@ -25,6 +26,8 @@ class CallContext(NamedTuple):
     """The inputs from which a caller's next command is built.
 
     Attributes:
+        prefix: The prefix of the run's keys.
+        caller: The number of the caller.
         number: The call's sequence number in the run.
         before: The caller's previous call.
     """
@@ -35,7 +38,7 @@ class CallContext(NamedTuple):
     before: DriverCall | None
 
     def key(self, kind: str, shared: int = 1) -> str:
-        """Return a key that `shared` callers have in common."""
+        """Return the caller's current key. Each group of `shared` callers uses the same key."""
         return f"{self.prefix}{kind}{self.caller // shared}:{self.number // CALLS_PER_KEY}"
 
 
@@ -48,7 +51,10 @@ def _increment_command(context: CallContext) -> list[str]:
 
 
 def _push_or_pop_command(context: CallContext) -> list[str]:
-    """Push a job, or take one by a script whose argument is the unique call number."""
+    """Return a push for an even-numbered caller, and a pop for an odd-numbered caller.
+
+    The pop is a script, because LPOP itself has no argument that could make the call unique.
+    """
     jobs, number = context.key("jobs", shared=2), str(context.number)
     return (
         ["EVAL", POP_JOB_SCRIPT, "1", jobs, number]
@@ -67,9 +73,9 @@ def _lock_or_release(context: CallContext) -> list[str]:
 
 
 def _write_or_read(context: CallContext) -> list[str]:
-    """Write keys in turn (every fourth caller), or read them through the client-side cache.
+    """Return a SET for every fourth caller, and a read through the cache for the other callers.
 
-    One read in eight is a STRLEN, which the cache does not serve.
+    A writer sets its keys in turn. One read in eight is a STRLEN, which the cache does not serve.
     """
     # Knuth's multiplicative hash spreads consecutive call numbers over the keys.
     writer, mixed = context.caller // 4, context.number * 2654435761 >> 16
@@ -99,5 +105,5 @@ def key_of(command: list[str]) -> str:
 
 
 def is_cached(command: list[str]) -> bool:
-    """Return whether a call uses the client with client-side caching."""
+    """Return whether the driver should send a command through its caching client."""
     return command[0] in ("GET", "STRLEN")

@@ -1,9 +1,9 @@
-// Performs commands through ioredis or node-redis, with their own defaults, or with a cache.
+// A driver that sends commands through ioredis or node-redis, with the library's default settings
+// or with its client-side cache:
 //
 //     node harness/redis/drivers/node.mjs ioredis
 //
-// See docs/drivers.md for the lines that it reads and writes. The package is that of the present
-// folder.
+// See docs/drivers.md for the line protocol. The library is loaded from the working directory.
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -32,7 +32,8 @@ function addresses(variable) {
   });
 }
 
-// Each returns a function that performs a command, given its key and its words.
+// Each entry connects with one library, and returns a function that sends a command, given the
+// command's key and its arguments.
 const drivers = {
   ioredis({ Redis, Cluster }) {
     const login = { username: env.REDIS_USERNAME, password: env.REDIS_PASSWORD };
@@ -81,7 +82,7 @@ const drivers = {
     }
     client.on("error", (error) => console.error(String(error)));
     await client.connect();
-    // Only commands that are called by their names are cached.
+    // The cache serves only commands that are called as methods, such as get(), not sendCommand().
     return (key, words) => (cached && words[0] === "GET" ? client.get(key) : call(key, words));
   },
 };
@@ -92,7 +93,7 @@ if (!env.REDIS_URL) {
 }
 const name = process.argv[2];
 const call = await drivers[name](load(packages[name]));
-let caching; // a second client, which has a cache if the driver has any
+let caching;  // a second client, with client-side caching if the library supports it
 const lines = createInterface({ input: process.stdin });
 lines.on("line", async (line) => {
   const { id, key, command, cached } = JSON.parse(line);

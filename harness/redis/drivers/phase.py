@@ -33,17 +33,17 @@ from harness.running.context import RunContext
 
 FLAG: Final = "--driver"
 FIRST_REPLY_TIMEOUT_S: Final = 30.0
-RECOVERY_TIMEOUT_S: Final = 15.0  # for every caller to succeed again after healing
-DRAIN_TIMEOUT_S: Final = 5.0  # for the calls in flight at the end
+RECOVERY_TIMEOUT_S: Final = 15.0  # how long every caller has to succeed again after healing
+DRAIN_TIMEOUT_S: Final = 5.0  # how long to wait for the calls that are in flight at the end
 POLL_INTERVAL_S: Final = 0.1
 
 
 class _Callers:
-    """The concurrent callers of a driver.
+    """The concurrent tasks that make calls through a driver.
 
     Attributes:
-        answered: Set by the first successful call.
-        over: Set to stop the callers.
+        first_success: Set by the first successful call.
+        stop: Set to stop the callers.
         calls: All calls by number, in order.
     """
 
@@ -59,13 +59,14 @@ class _Callers:
         self.calls: dict[int, DriverCall] = {}
 
     async def run_caller(self, caller: int) -> None:
-        """Make calls one at a time, at the run's rate, until `over` is set."""
+        """Make calls one at a time, at the run's rate, until `stop` is set."""
         run, spec = self._run, self._run.spec
         pause_s = spec.concurrency / spec.rate if spec.rate else 0.0
         previous_call: DriverCall | None = None
         while not self.over.is_set():
             number, called = next(self._numbers), run.now()
             command = self._command(CallContext(self._prefix, caller, number, previous_call))
+            # Record the call before it is made, so that a call that never returns is recorded too.
             self.calls[number] = DriverCall(caller, called, command)
             reply = await self._driver.call(number, command)
             previous_call = self.calls[number] = replace(
@@ -90,7 +91,7 @@ async def run_driver_phase(run: RunContext) -> None:
     """Run the workload through the driver while faults are injected."""
     try:
         await _run_driver(run)
-    finally:  # the run owns the keys with its prefix, but no others that the driver wrote
+    finally:  # the run owns only the keys with its prefix, even if the driver wrote others
         prefix = key_prefix(run.env, run.folder.path)
         run.keys = {key: None for key in run.keys if key.startswith(prefix)}
         run.owns_keys = True
@@ -135,6 +136,7 @@ async def _run_with_faults(run: RunContext, driver: Driver, callers: _Callers) -
         await asyncio.wait(
             [first, listening], timeout=FIRST_REPLY_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED
         )
+        # The time limit and the faults start only once the driver works.
         if callers.answered.is_set():
             ends_at = run.now() + round(run.spec.time_limit_s * 1e9)
             await inject(run, schedule_faults(run.parts.plan.faults), over)

@@ -47,7 +47,7 @@ class DriverReply(msgspec.Struct):
 def parse_replies(line: bytes) -> Iterator[DriverReply]:
     """Yield the replies in a line, which has several if the driver's threads print concurrently.
 
-    Raises `MsgspecError` or `ValueError` for any other content.
+    Raises `MsgspecError` or `ValueError` if the line contains anything else.
     """
     text, at = line.decode().rstrip(), 0
     while at < len(text):
@@ -107,7 +107,7 @@ class Driver:
         return reply if hidden == text else DriverReply(reply.id, value=hidden)
 
     async def call(self, number: int, command: list[str]) -> DriverReply:
-        """Send a command to the driver and return its reply. Cancelled if the driver exits."""
+        """Send a command to the driver and return its reply; cancelled if the driver exits."""
         future: asyncio.Future[DriverReply] = asyncio.get_running_loop().create_future()
         if self.error is not None or self._input.is_closing():
             future.cancel()

@@ -14,12 +14,12 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TextIO
 
 Call = Callable[[list[str]], Awaitable[Any]]
-THREADS = 2000  # one for each possible caller
+THREADS = 2000  # one thread for each possible caller
 TLS = os.environ.get("REDIS_URL", "").startswith("rediss:")
 
 
 def addresses(variable: str) -> list[tuple[str, int]]:
-    """Return the addresses in a variable; none if it is not set."""
+    """Return the host:port addresses in an environment variable; empty if it is not set."""
     pairs = (each.rsplit(":", 1) for each in os.environ.get(variable, "").split(",") if each)
     return [(host, int(port)) for host, port in pairs]
 
@@ -50,6 +50,7 @@ async def redis_py() -> Call:
 
     async def call(command: list[str]) -> Any:
         value = await loop.run_in_executor(threads, lambda: client.execute_command(*command))
+        # redis-py converts the reply OK to True.
         return "OK" if value is True else value
 
     return call
@@ -106,7 +107,7 @@ async def main(name: str) -> None:
     if "REDIS_URL" not in os.environ:
         sys.exit("REDIS_URL is not set")
     output = os.fdopen(os.dup(1), "w")
-    os.dup2(2, 1)  # valkey-glide logs to the standard output
+    os.dup2(2, 1)  # valkey-glide logs to stdout, which must carry only replies
     try:
         call = await DRIVERS[name]()
     except ImportError as e:
@@ -116,6 +117,7 @@ async def main(name: str) -> None:
     lines = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+    # The event loop keeps only weak references to tasks.
     in_flight = set()
     async for line in lines:
         task = asyncio.create_task(handle_request(call, json.loads(line), output))

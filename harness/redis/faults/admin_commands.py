@@ -165,7 +165,10 @@ class ServerFailover(Definition):
 async def _find_sentinel(
     system: System[Environment, TakesCommands], primary: str
 ) -> tuple[str, int, str] | None:
-    """Return the address of a Sentinel that monitors a primary, and its name for that primary."""
+    """Return the address of a Sentinel that monitors a primary, and its name for that primary.
+
+    Sentinels publish both in their hello messages on the primary.
+    """
     names = str(await system.target.ask(primary, "CLIENT", "LIST"))
     if "name=sentinel-" not in names:
         return None
@@ -207,6 +210,7 @@ async def _replica_address_at_primary(
     known = [(str(host), int(port)) for host, port, _ in reply[2]]
     host, port = system.env.control_address(replica)
     same = [each for each in known if each == (host, port)]
+    # The primary may see the replica under another host address, so accept a unique port.
     of_port = [each for each in known if each[1] == port]
     if not same and len(of_port) != 1:
         raise Skipped(f"{primary} does not list {host}:{port} among its replicas: {known}")
@@ -330,7 +334,8 @@ class ConfigSet(Definition):
         if key in system.borrowed:
             raise Skipped(f"another active fault has already changed {setting} on {node}")
         system.borrowed.add(key)
-        # Servers that the harness started end with the run, and need no guard.
+        # Servers that the harness started stop with the run, so they need no guard process to
+        # restore the setting.
         guard = env.guard if isinstance(env, Guarded) and not isinstance(env, CanStart) else None
 
         async def heal() -> Effect:
@@ -354,7 +359,7 @@ class ConfigSet(Definition):
 def _restore_command(
     system: System[Environment, TakesCommands], node: str, setting: str, value: str
 ) -> list[str]:
-    """Return the command line with which the guard restores a setting."""
+    """Return the command line with which the guard process restores a setting after a crash."""
     credentials = system.target.options.credentials
     host, port = system.env.control_address(node)
     request = {
@@ -382,6 +387,7 @@ async def send_admin_command(
 
 
 def _rejection_to_skipped(error: EnvironmentFailed) -> Exception:
+    """Return `Skipped` if the server rejected the command, and otherwise the error itself."""
     if isinstance(error.__cause__, rx.ResponseError):
         return Skipped(f"the server rejected the command: {error}"[:300])
     return error

@@ -32,9 +32,8 @@ from harness.redis.faults.admin_commands import ADMIN_COMMANDS, send_admin_comma
 DELAY = "rdb-key-save-delay"
 # The delay per key is capped, because keys may be added between counting them and the fork.
 MAX_KEY_DELAY_US = 100_000
-RESYNC_START_TIMEOUT_NS = (
-    3 * 10**9
-)  # How long to wait for a replica to reconnect. It retries once a second.
+# How long to wait for a replica to reconnect. A replica retries once a second.
+RESYNC_START_TIMEOUT_NS = 3 * 10**9
 Asking = System[Environment, TakesCommands]
 DURATION = Parameter(
     integer(0, 20_000), "the approximate run time of the child; 0.5 to 3 s", uniform(500, 3000)
@@ -79,6 +78,7 @@ class Resync(Definition):
             raise Skipped(f"{node} is not a primary")
         before, _ = await _full_sync_status(system, node)
         async with _slow_background_saves(system, node, arguments["ms"]):
+            # With a new replication ID, the disconnected replicas cannot resynchronize partially.
             await send_admin_command(system, node, "DEBUG", "CHANGE-REPL-ID")
             await send_admin_command(system, node, "CLIENT", "KILL", "TYPE", "replica")
             deadline, count, forked = system.env.now() + RESYNC_START_TIMEOUT_NS, before, False
@@ -101,6 +101,7 @@ async def _full_sync_status(system: Asking, node: str) -> tuple[int, bool]:
 
 
 async def _set_save_delay(system: Asking, node: str, ms: int) -> None:
+    """Set the delay per key so that a background save takes about `ms`."""
     keys = max(1, int(await send_admin_command(system, node, "DBSIZE")))
     await send_admin_command(
         system, node, "CONFIG", "SET", DELAY, min(ms * 1000 // keys, MAX_KEY_DELAY_US)
@@ -109,6 +110,7 @@ async def _set_save_delay(system: Asking, node: str, ms: int) -> None:
 
 @contextlib.asynccontextmanager
 async def _slow_background_saves(system: Asking, node: str, ms: int) -> AsyncIterator[None]:
+    """Make each background save that starts inside the block take about `ms`."""
     try:
         await _set_save_delay(system, node, ms)
         yield

@@ -55,11 +55,11 @@ class _PrimaryPeriod(msgspec.Struct):
 
 
 class _ForeignClient(msgspec.Struct):
-    """A connection of another program.
+    """A connection of a program that is not part of the run.
 
     Attributes:
-        sent: The commands that CLIENT LIST has shown for it, as an ordered set.
-        polls: The number of polls in which it was connected.
+        sent: The commands that CLIENT LIST has shown for the connection, as an ordered set.
+        polls: The number of polls in which the connection was listed.
     """
 
     address: str
@@ -92,9 +92,7 @@ class BypassProbe:
 
     @contextlib.asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
-        """Poll the nodes now, and periodically until `foreign_activity` is called or the block
-        ends.
-        """
+        """Poll the nodes now, and periodically until `seen` is called or the block ends."""
         await self._poll()
         self._poller = asyncio.create_task(self._poll_periodically())
         try:
@@ -179,7 +177,8 @@ class BypassProbe:
 
         Args:
             executed: The number of recorded commands that each node executed.
-            unanswered: The number of recorded commands without a reply, which it may have executed.
+            unanswered: The number of recorded commands without a reply, which each node may have
+                executed.
             scripts: The source of the recorded scripts.
         """
         await self._stop()
@@ -230,7 +229,7 @@ class BypassProbe:
         return +surplus
 
     async def _write_commands(self, names: list[str]) -> set[str] | None:
-        """Return the commands that write or run scripts; None if no server reports them."""
+        """Return which of `names` write, plus the script commands; None if no server reports it."""
         for node in self._periods:
             for reply in await self._query(node, ("COMMAND", "INFO", *names, "set")):
                 if isinstance(reply, list):
@@ -249,6 +248,7 @@ def _own_addresses() -> set[str]:
                 if each.family in (socket.AF_INET, socket.AF_INET6):
                     found.add(format_server_address(each.getsockname()[:2]))
             finally:
+                # The descriptor belongs to another object, so it must not be closed.
                 each.detach()
     return found
 
@@ -271,6 +271,7 @@ def _script_may_call(
     """Return a predicate: whether a recorded script may have called a given command."""
     names = {name.decode("latin-1").lower() for _, name in recorded} & SCRIPTS
     words = {word for text in scripts for word in _WORD.findall(text.lower())}
+    # If the source of a script is unknown, as for any function, it may call every command.
     unseen = bool(names) and (not words or "fcall" in names)
     return lambda name: unseen or name in words
 

@@ -27,10 +27,15 @@ Bounds = tuple[int, int]  # lower and upper bound of a clock's offset, in ns
 
 
 class ClockProbe:
-    """Polls TIME on some nodes, and bounds the offset of each node's clock."""
+    """Polls TIME on the given nodes, and bounds the offset of each node's clock."""
 
     def __init__(self, nodes: Sequence[str], open_to: Open, now: Callable[[], int]) -> None:
-        """`open_to(node)` returns a new connection, and `now()` the harness's clock in ns."""
+        """Create the probe.
+
+        Args:
+            open_to: Returns a new connection to a node.
+            now: Returns the harness's clock, in ns.
+        """
         self._open_to = open_to
         self._now = now
         self._samples: dict[str, list[Bounds]] = {node: [] for node in nodes}
@@ -69,6 +74,7 @@ class ClockProbe:
         received = self._now()
         seconds, micros = map(int, replies.array("TIME", reply, length=2))
         server_time = seconds * 1_000_000_000 + micros * 1000
+        # The server read its clock at some instant between `sent` and `received`.
         self._samples[node].append((server_time - received, server_time - sent))
 
     def seen(self) -> ClocksSeen:

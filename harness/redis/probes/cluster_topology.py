@@ -22,7 +22,7 @@ from harness.topology import SLOTS, slot_of
 
 POLL_INTERVAL_S: Final = 0.25
 QUERY_TIMEOUT_S: Final = 2.0
-MAX_SAMPLED_KEYS: Final = 6  # queried on every node
+MAX_SAMPLED_KEYS: Final = 6  # how many of the run's keys are queried on every node
 MAX_REPORTED_PROBLEMS: Final = 10
 _QUERIES: Final = (
     ("CLUSTER", "MYID"), ("CLUSTER", "SLOTS"), ("CLUSTER", "SHARDS"), ("CLUSTER", "NODES"),
@@ -34,15 +34,16 @@ _MIGRATION_ERRORS: Final = (rx.AskError, rx.TryAgainError)
 
 
 class _NodeReport(NamedTuple):
-    """One node's replies, with exceptions for error replies.
+    """One node's replies to the topology queries, with exceptions for error replies.
 
     Attributes:
+        id: The reply to CLUSTER MYID.
         found: For each sampled key, the error that refused it, or None if the node serves it.
         read: The sampled keys that the node serves after READONLY.
     """
 
     id: str
-    views: Mapping[str, View | None]  # by command
+    views: Mapping[str, View | None]  # by the command that reported the view
     addresses: Sequence[tuple[str, tuple[str, int]]]  # (node id, address)
     role: Any
     info: Any
@@ -63,7 +64,10 @@ async def check_reported_topology(
     """Poll the nodes until their replies are correct or `AGREE_S` has passed; return any problems.
 
     Returns None if the nodes are not a cluster, or do not report their id and role to this user.
-    `keys` are the run's keys, and `now` returns nanoseconds.
+
+    Args:
+        keys: The run's keys.
+        now: Returns the current time, in ns.
     """
     began, sample = now(), keys[:: len(keys) // MAX_SAMPLED_KEYS + 1]
     # The (primaries, problems) of each poll in the second half of the timeout.
@@ -154,9 +158,11 @@ async def _serves_read(connection: RedisConnection, key: str) -> bool:
 
 
 def _topology_problems(reports: Mapping[str, _NodeReport], *, all_replied: bool) -> Iterator[str]:
-    """Yield a description of each problem.
+    """Yield a description of each error in the topology that the nodes report.
 
-    `all_replied` is false if a node is silent; that node may be the primary that the others list.
+    Args:
+        all_replied: False if a node did not reply. That node may be the primary that the others
+            list.
     """
     by_id = {report.id: node for node, report in reports.items()}
     primaries = {node for node, report in reports.items() if report.is_primary}
@@ -228,6 +234,7 @@ def _parse_nodes(reply: Any) -> View | None:
     view: View = []
     for id, _, _, _, _, _, _, _, *slots in lines:
         replicas = [line[0] for line in lines if line[3] == id and "fail" not in line[2]]
+        # An entry in brackets marks a slot that is being imported or migrated.
         ranges = (text.partition("-") for text in slots if not text.startswith("["))
         view += [(int(a), int(b or a), id, replicas) for a, _, b in ranges]
     return view
@@ -241,7 +248,7 @@ def _view_problems(
     *,
     all_replied: bool,
 ) -> Iterator[str]:
-    """Yield the problems in a view, given the actual primaries and the owners of sampled slots."""
+    """Yield the errors in one node's view of the slots, given the actual primaries and owners."""
     if view is None:
         return
     if (listed := sum(last + 1 - first for first, last, *_ in view)) != SLOTS:
@@ -268,6 +275,7 @@ def _redirection_problems(
     node_at: Mapping[tuple[str, int], str | None],
     owner: Mapping[int, str],
 ) -> Iterator[str]:
+    """Yield the redirections of a node that are malformed or do not point to the slot's owner."""
     for key, reply in report.found.items():
         slot = slot_of(key)
         if is_malformed_redirection(reply):
