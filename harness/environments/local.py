@@ -1,9 +1,9 @@
 """Runs the nodes as local processes, and routes all connections through a fault-injecting proxy.
 
-It needs neither root nor containers. Each process and client host reaches each process through its
-own port of the proxy, so that a partition can cut any pair in either direction. No process outlives
-the harness: Linux kills a node whose parent died, and when the pipe from the harness closes, the
-proxy kills the process trees that it still guards.
+This environment needs neither root nor containers. Each process and each client host reaches each
+process through a dedicated port of the proxy, so that a partition can block any pair in either
+direction. No process outlives the harness: Linux kills a node whose parent died, and when the pipe
+from the harness closes, the proxy kills the process trees that are still registered with it.
 """
 
 from __future__ import annotations
@@ -52,7 +52,11 @@ class LocalProcesses(RealTime, Preloading):
         return self._running.damage(process, part)
 
     async def _spawn(self, spec: ProcessSpec, *prefix: str) -> None:
-        """Start a process under the proxy's guard. `prefix`: a command that wraps it."""
+        """Start a process, and register it with the proxy, which kills it at exit.
+
+        Args:
+            prefix: A command that wraps the process's command line, such as nsenter.
+        """
         async with self.proxy.starting():
             spec = self.preloaded(spec, os.environ.get("LD_PRELOAD", ""))
             await self._running.start(spec, *prefix)
@@ -81,13 +85,14 @@ class LocalProcesses(RealTime, Preloading):
     async def stop(self) -> None:
         await self._running.stop_all()
         with contextlib.suppress(EnvironmentFailed):
+            # Unregister the dead processes, so that the proxy does not kill a reused pid.
             for name in self._running.names():
                 await self.proxy.guard(name, self._running.pid(name), guard=False)
         await self.close_helpers()
 
 
 class LocalEnvironment(LocalProcesses):
-    """An environment of processes on this machine, which it can kill, pause and partition."""
+    """Local processes that can be killed, paused, and partitioned by the fault proxy."""
 
     name = "local"
 
@@ -95,9 +100,11 @@ class LocalEnvironment(LocalProcesses):
         super().__init__(options)
         self._reserved = Ports()
         self._ports: dict[tuple[str, str], int] = {}  # by process and port name
-        self._survivors: dict[str, None] = {}  # killed, but their servers still listen
+        # killed processes whose port still accepts connections
+        self._survivors: dict[str, None] = {}
         self._announces = False
-        self._announced: dict[tuple[str, str], int] = {}  # the proxy's ports that all peers share
+        # The proxy's port that all peers share, by process and port name.
+        self._announced: dict[tuple[str, str], int] = {}
 
     @property
     def network(self) -> ProxyControl:
@@ -130,8 +137,11 @@ class LocalEnvironment(LocalProcesses):
                 self._ports[process, port] = self._reserved.take()
 
     async def _link_announced(self, sink: str, others: Sequence[str]) -> None:
-        """Open one proxy port that all peers share for each port of a process, and the clients'
-        own. Applications use the shared one, because the servers announce it to them."""
+        """Open the proxy ports for a server that announces its address to its peers.
+
+        All peers share one proxy port for each of the server's ports. Applications use the shared
+        port too, because the servers announce it to them. Client hosts get dedicated ports.
+        """
         for port in self._port_names:
             outside = self.client_hosts[0] if self.admits and port == CLIENT else ""
             to = self._direct_address(sink, port)
@@ -163,7 +173,8 @@ class LocalEnvironment(LocalProcesses):
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._kill_tree(process)
         if await accepts_connections(self._ports[process, CLIENT]):
-            self._survivors[process] = None  # not a descendant: a service manager started it
+            # The server is no descendant of the killed process: a service manager started it.
+            self._survivors[process] = None
             return
         await self.proxy.died(process, drop_held=drop_held)
 

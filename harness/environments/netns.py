@@ -31,12 +31,13 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
-# The number of /24 networks, from 198.18.0.0/24 on, in the range for benchmarks (RFC 2544).
+# The number of usable /24 networks, starting at 198.18.0.0/24. RFC 2544 reserves these addresses
+# for benchmarks.
 NETWORKS = 256
 
 
 class NetnsEnvironment(OnRealNetwork, LocalProcesses):
-    """An environment of processes in namespaces, which it can kill, pause and cut off."""
+    """Local processes in network namespaces, which can be killed, paused and partitioned."""
 
     name = "netns"
     shared_files = True
@@ -51,7 +52,7 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         if not options.only_listed:
             _check_requirements()
         self._number: int | None = None  # N in 198.18.N.0/24
-        self._lock: int | None = None  # the file descriptor that reserves that network
+        self._lock: int | None = None  # the file descriptor of the lock that reserves the network
         self._addresses: dict[str, str] = {}
 
     def dials_from(self, process: str) -> tuple[int, int] | None:
@@ -70,6 +71,7 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         await self.delete_data_at_exit()
         number, self._lock = await asyncio.to_thread(_reserve_network)
         self._number = number
+        # Register the removal first, so that a partly built network is removed too.
         removal = ["sh", "-c", _removal_script(number)]
         await self.guard.register("namespaces", removal)
         await asyncio.to_thread(self._build)
@@ -130,6 +132,7 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._kill_tree(process)
+        # Kill whatever else runs in the namespace, except the process that delays its packets.
         for pid in await asyncio.to_thread(_pids, self._namespace(process)):
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
                 if await asyncio.to_thread(_name_of, pid) != delay_line.PROCESS:
@@ -180,9 +183,9 @@ def _reserve_network() -> tuple[int, int]:
 
 
 def remove_abandoned() -> list[str]:
-    """Remove the namespaces that dead runs left behind, and return their names.
+    """Remove the namespaces that killed runs left behind, and return their names.
 
-    A live run holds the lock of its network.
+    A live run holds the lock of its network, so its namespaces are skipped.
     """
     removed: list[str] = []
     numbers = {
@@ -234,7 +237,7 @@ def _name_of(pid: int) -> str:
 
 
 def _pids(namespace: str) -> list[int]:
-    """Return the processes of a namespace; none if it is gone."""
+    """Return the pids in a network namespace; an empty list if the namespace is gone."""
     from pyroute2 import netns
 
     try:

@@ -6,8 +6,10 @@ from typing import Final
 
 from harness.errors import UsageError
 
-CLIENT: Final = "client"  # the port that every process has
-CLIENT_PORT_NUMBER: Final = 6379  # where a process has its own IP address, as in the simulator
+CLIENT: Final = "client"  # the name of the port on which every process serves clients
+# The client port of a process that has its own IP address, as in the simulator.
+CLIENT_PORT_NUMBER: Final = 6379
+# The first named port is 16379, as is Redis Cluster's bus port (the client port + 10000).
 NAMED_PORTS_OFFSET: Final = 10_000
 
 
@@ -17,8 +19,10 @@ def node_names(count: int) -> tuple[str, ...]:
 
 
 def on_port(process: str, port: str) -> str:
-    """Return the name of a link's end in grudges and histories: `n1` for the client port, `n1/peer`
-    for the port `peer`."""
+    """Return the name of a link's end, as it appears in grudges and histories.
+
+    The name is `n1` for the client port of n1, and `n1/peer` for its port `peer`.
+    """
     return process if port == CLIENT else f"{process}/{port}"
 
 
@@ -28,8 +32,12 @@ def link_on(pair: tuple[str, str], port: str) -> tuple[str, str]:
 
 
 def port_number(ports: tuple[str, ...], port: str) -> int:
-    """Return the number of a port of a process that has its own IP address. `ports`: all of its
-    ports, the client port first."""
+    """Return the number of a named port, for a process that has its own IP address.
+
+    Args:
+        ports: The names of all ports of the process, the client port first.
+        port: The name to look up.
+    """
     if port not in ports:
         raise undeclared_port(port)
     index = ports.index(port)

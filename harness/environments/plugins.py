@@ -1,8 +1,8 @@
-"""The knowledge of database products that environments load by entry point.
+"""Database-specific plugins that environments load by entry point.
 
 An environment is created before the database, and the fault proxy runs in another process, so a
-database object cannot supply these. None is needed to test a database on nodes that the harness
-starts.
+database object cannot supply these plugins. No plugin is needed to test a database on nodes that
+the harness starts.
 
     harness.executables   an `Executable`: where a server's program is installed
     harness.discovery     a `Discovery`: how to identify servers that are already running
@@ -24,17 +24,17 @@ from harness.inputs.credentials import Credentials
 
 EXECUTABLES = "harness.executables"
 
-SELECTION_FLAG = "--label"  # selects containers; for the messages of a discovery
+SELECTION_FLAG = "--label"  # the option that selects containers, for a `Discovery`'s messages
 
 
 class Executable(NamedTuple):
-    """A server's program.
+    """Describes how to find a server's executable and its version.
 
     Attributes:
-        name: Its name on the PATH of an image or a remote host.
+        name: The executable's name on the PATH of an image or a remote host.
         find: Returns its path on this machine, given the value of --binary. Raises `UsageError`.
-        version_in: Extracts product and version from the output of `--version`; None if the
-            program has no such option.
+        version_in: Extracts product and version from the output of `--version`; None if the program
+            has no such option.
     """
 
     name: str
@@ -64,26 +64,29 @@ class Found(NamedTuple):
 
 
 class Discovery(Protocol):
-    """Queries servers that are already running."""
+    """A plugin that identifies servers that are already running, by querying them."""
 
     def find(self, containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
-        """Return the roles of running containers. Raises `UsageError` if none is a node."""
+        """Sort running containers into nodes, failover monitors and others.
+
+        Raises `UsageError` if no container is a node.
+        """
         ...
 
     def announced_hosts(self, address: Address, credentials: Credentials) -> Sequence[str]:
-        """Return the hosts under which a server announces itself; none if it cannot be queried."""
+        """Return the host names that a server announces; empty if it cannot be queried."""
         ...
 
 
 class Rewriter(Protocol):
-    """Replaces the addresses of servers in replies by those of the fault proxy."""
+    """Replaces server addresses in replies with the corresponding fault proxy addresses."""
 
     def add(self, process: str, hosts: Iterable[str], port: int, public: Address) -> None:
-        """Map a process' port, on any of its host names and IP addresses, to `public`."""
+        """Register `public` as the replacement for a server's `port` on any of its `hosts`."""
         ...
 
     def renamed(self, process: str, reply: bytes) -> bytes:
-        """Return a reply of a process with the addresses replaced."""
+        """Return a server's reply with the registered addresses replaced."""
         ...
 
 
@@ -92,7 +95,7 @@ def executables() -> dict[str, Executable]:
 
 
 def executable(kind: str) -> Executable:
-    """Return a registered program, or else the program of that name on the PATH."""
+    """Return the `Executable` registered as `kind`, or else one that searches the PATH."""
     if kind not in registry.names(EXECUTABLES):
         return Executable(kind, partial(_on_path, kind))
     found: Executable = registry.load(EXECUTABLES, kind)
@@ -107,7 +110,10 @@ def _on_path(name: str, given: str | None) -> Path:
 
 
 def find_servers(containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
-    """Return the result of the first discovery that finds nodes. Raises `UsageError`."""
+    """Identify the containers with the first `Discovery` plugin that finds nodes.
+
+    Raises the first plugin's `UsageError` if no plugin does.
+    """
     errors = []
     for discovery in _discoveries():
         try:

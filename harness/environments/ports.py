@@ -1,9 +1,9 @@
 """Reserves ports for servers on this machine, and finds the processes that listen on a port.
 
-Reserved ports are outside the range from which the kernel assigns ports to outgoing connections, if
-possible, and a lock keeps other runs away from them for as long as this process lives. On Linux the
-lock is an abstract address of a Unix socket, which all users and containers in one network
-namespace share; elsewhere it is a file.
+If possible, reserved ports are outside the ephemeral range, from which the kernel assigns ports to
+outgoing connections. A lock keeps other runs from taking a port for as long as this process lives.
+On Linux the lock is a Unix socket bound in the abstract namespace, which all users and containers
+in one network namespace share; elsewhere it is a locked file.
 """
 
 from __future__ import annotations
@@ -31,14 +31,18 @@ _LISTEN_STATE = "0A"  # the state of a listening socket in /proc/net/tcp
 
 
 class Ports:
-    """Ports that this process has locked, until `close`."""
+    """Reserves local ports against other runs, until `close` is called."""
 
     def __init__(self) -> None:
         self._locks: dict[int, int] = {}  # file descriptors by port
 
     def take(self, port: int | None = None) -> int:
-        """Lock a port, or any free one, and return it. Raises OSError if the given port is taken,
-        `EnvironmentFailed` if none is free."""
+        """Reserve `port`, or any free port if it is None, and return the port's number.
+
+        Raises:
+            OSError: The requested port is in use.
+            EnvironmentFailed: No port is free.
+        """
         if port is not None:
             self._take(port)
             return port
@@ -46,6 +50,7 @@ class Ports:
         outside = [p for p in range(FIRST, LAST) if not low <= p <= high]
         inside = range(max(low, FIRST), min(high, LAST))
         candidate: int
+        # Ephemeral ports come last: an outgoing connection could take one while its server is down.
         for candidate in chain(outside, inside):
             if candidate in self._locks:
                 continue
@@ -128,10 +133,10 @@ def _has_cwd_in(pid: int, folder: Path) -> bool:
 
 
 def listening(port: int | None = None, among: Iterable[int] | None = None) -> list[int]:
-    """Return the pids of this user's processes that listen on a port; none without /proc.
+    """Return the pids of this user's processes that listen on a port; empty without /proc.
 
     Args:
-        port: The port; None for any.
+        port: The port; None for any port.
         among: Candidate pids, which must share a network namespace. Their order is preserved.
     """
     if among is None:

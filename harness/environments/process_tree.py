@@ -21,15 +21,22 @@ import sys
 from pathlib import Path
 from typing import Final, NamedTuple
 
-RLIMIT_LOCKS: Final = 10  # the module `resource` has no name for it
+RLIMIT_LOCKS: Final = 10  # Python's `resource` module does not define this constant
+# The states in /proc/PID/stat of a process that a signal or a tracer has stopped.
 STOPPED: Final = ("T", "t")
 MAX_SCANS: Final = 100  # bounds the race with a process that keeps forking
 _HAS_PROC: Final = sys.platform == "linux" and os.path.exists("/proc/self/stat")
 
 
 class Status(NamedTuple):
-    """A living process. `state`: the kernel's letter, such as R, S or T. `started`: in clock ticks
-    since boot."""
+    """The kernel's status of a live process.
+
+    Attributes:
+        state: The state letter, such as R, S or T.
+        parent: The parent's pid.
+        session: The session id.
+        started: The start time, in clock ticks since boot.
+    """
 
     state: str
     parent: int = 0
@@ -38,19 +45,25 @@ class Status(NamedTuple):
 
 
 def new_marker() -> int:
-    """Return a marker that fits a 32-bit limit and is far above any real number of locks."""
+    """Return a random RLIMIT_LOCKS value with which to mark a server's processes.
+
+    The value fits in 32 bits and is far above any real number of locks.
+    """
     return 2**30 + secrets.randbelow(2**30 - 1)
 
 
 def set_marker(marker: int) -> None:
-    """Mark the calling process and its future descendants, if the hard limit allows it."""
+    """Set RLIMIT_LOCKS to `marker` for this process and its future descendants.
+
+    Does nothing if the hard limit is too low.
+    """
     if sys.platform == "linux":
         with contextlib.suppress(OSError, ValueError):
             resource.setrlimit(RLIMIT_LOCKS, (marker, resource.getrlimit(RLIMIT_LOCKS)[1]))
 
 
 class ProcessTree:
-    """A session leader and its descendants, including those that outlive it."""
+    """A session leader and its descendants, including descendants that outlive it."""
 
     def __init__(self, leader: int, marker: int | None = None) -> None:
         self.leader = leader
@@ -59,20 +72,22 @@ class ProcessTree:
         self._started = None if found is None else found.started
 
     def members(self) -> dict[int, Status]:
-        """Return the living members by pid, parents before their children."""
+        """Return the tree's live processes by pid, parents before their children."""
         if not _HAS_PROC:
             found = status(self.leader)
             return {} if found is None else {self.leader: found}
         pids = (int(name) for name in os.listdir("/proc") if name.isdecimal())
         living = {pid: found for pid in pids if (found := status(pid)) is not None}
         reused = self.leader in living and living[self.leader].started != self._started
-        session = None if reused else self.leader  # the pid of a launcher is free once it exits
+        session = None if reused else self.leader  # a launcher's pid can be reused after it exits
         known = {p for p, s in living.items() if s.session == session or self._is_marked(p)}
         children: dict[int, list[int]] = {}
         for pid, each in living.items():
             children.setdefault(each.parent, []).append(pid)
         order = [pid for pid in sorted(known) if living[pid].parent not in known]
-        for pid in order:  # grows; `su` and `sudo` may reset the limits of a child
+        # Breadth-first search: `order` grows during the loop. Unmarked children count too, because
+        # `su` and `sudo` may reset the limit that holds the marker.
+        for pid in order:
             order += children.pop(pid, ())
         return {pid: living[pid] for pid in order}
 
@@ -81,14 +96,14 @@ class ProcessTree:
             return False
         try:
             return resource.prlimit(pid, RLIMIT_LOCKS)[0] == self.marker
-        except OSError:  # it has exited, or belongs to another user and can't be signalled
+        except OSError:  # the process has exited, or is another user's and cannot be signalled
             return False
 
     def signal(self, number: signal.Signals) -> list[int]:
-        """Signal every member, also those forked meanwhile, and return their pids.
+        """Signal all processes of the tree, even newly forked ones, and return their pids.
 
         Parents are stopped and killed first and continued last, so that a launcher never reacts to
-        the signal that its child got.
+        the signal that its child received.
         """
         signalled: dict[int, None] = {}
         for _ in range(MAX_SCANS if _HAS_PROC else 0):
@@ -105,7 +120,10 @@ class ProcessTree:
         return list(signalled)
 
     def is_stopped(self) -> bool:
-        """Return whether no member can run. One in uninterruptible sleep stops when it wakes."""
+        """Return whether the whole tree is stopped.
+
+        A process in uninterruptible sleep counts as stopped, because it stops as soon as it wakes.
+        """
         states = [each.state for each in self.members().values()]
         return any(s in STOPPED for s in states) and all(s in (*STOPPED, "D") for s in states)
 
@@ -117,11 +135,12 @@ def status(pid: int) -> Status | None:
         state = subprocess.run(ps, capture_output=True, text=True, check=False).stdout.strip()[:1]
         return None if state in ("", "Z") else Status(state)
     try:
+        # The command name is in parentheses, and may itself contain spaces and parentheses.
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
         state, threads = fields[0].decode(), int(fields[17])
     except (OSError, IndexError):  # it exited before or during the read
         return None
-    # The main thread is a zombie while other threads still hold the files and ports.
+    # A zombie main thread counts as alive while other threads still hold the files and ports.
     if state in ("Z", "X") and threads <= 1:
         return None
     return Status(state, parent=int(fields[1]), session=int(fields[3]), started=int(fields[19]))

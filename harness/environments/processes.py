@@ -2,7 +2,7 @@
 
 Signals go to all descendants of a process, see `harness.environments.process_tree`. When a server
 exits, its remaining descendants are killed, as systemd does: they may hold its port or write to its
-files. Linux kills the processes when the harness ends, however it does.
+files. Linux kills the processes when the harness exits for any reason.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ from harness.errors import EnvironmentFailed
 
 _PR_SET_PDEATHSIG = 1
 POLL_S = 0.02
-DAEMON_START_S = 10.0  # from the exit of a launcher until its daemon listens
+DAEMON_START_S = 10.0  # the longest wait for a daemon to listen after its launcher exits
 KILL_TIMEOUT_S = 10.0
-LOG_FLUSH_S = 0.05  # for a descendant that copies the output of a server, such as `tee`
+LOG_FLUSH_S = 0.05  # time for a descendant such as `tee` to copy a dead server's last output
 
 
 def _prepare_child(parent: int, marker: int) -> Callable[[], None]:
-    """Return the function that a child runs before exec.
+    """Return the function that a child process runs between fork and exec.
 
-    It sets the marker, asks Linux to kill the child when the harness (`parent`) exits, and exits if
-    the harness already has.
+    The function sets the `ProcessTree` marker, asks Linux to kill the child when the harness
+    (`parent`) exits, and exits if the harness already has.
     """
 
     def prepare() -> None:
@@ -52,12 +52,14 @@ def _prepare_child(parent: int, marker: int) -> Callable[[], None]:
 
 
 class _Running:
-    """One start of a server.
+    """A server's processes, from one start until the last descendant has exited.
 
     Attributes:
-        server_pid: The started process, or the daemon that it launched; None until that listens.
-        exited: The exit of the server is recorded.
-        gone: No descendant is left, so the pids may be reused.
+        server_pid: The started process, or the daemon that it launched; None while waiting for a
+            daemon to listen.
+        exited: Whether the server's exit has been recorded.
+        gone: Whether all descendants have exited, so that their pids may be reused.
+        killed: Whether the harness killed the server.
     """
 
     def __init__(self, spec: ProcessSpec, process: asyncio.subprocess.Process, marker: int) -> None:
@@ -71,7 +73,12 @@ class _Running:
 
 
 class Processes:
-    """The local processes of a run. `now` returns the run's time in nanoseconds."""
+    """Starts and signals the local processes of a run, and reads their logs.
+
+    Args:
+        exits: The list to which process exits are appended.
+        now: Returns the nanoseconds since the start of the run.
+    """
 
     def __init__(self, run_dir: Path, exits: list[Exit], now: Callable[[], int]) -> None:
         self._run_dir = run_dir
@@ -101,7 +108,7 @@ class Processes:
         shutil.rmtree(self._run_dir / "data" / process, ignore_errors=True)
 
     def damage(self, process: str, part: float) -> str | None:
-        """Flip a bit of the data of a dead process, see `CanDamage`."""
+        """Flip a bit in a data file of a dead process; see `CanCorruptFiles`."""
         found = (self._run_dir / "data" / process).rglob("*")
         files = [p for p in found if p.is_file() and "damaged-" not in p.name]
         files = [p for p in files if STATE_DIR not in p.relative_to(self._run_dir).parts]
@@ -118,8 +125,8 @@ class Processes:
             (byte,) = file.read(1)
             file.seek(offset)
             file.write(bytes([byte ^ bit]))
-        # Bit rot does not change mtime, and a new mtime would look like a bypass of the disk
-        # library.
+        # Restore the mtime. Bit rot does not change it, and a new mtime would look like a write
+        # that bypassed the disk fault library.
         os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
         return path.name
 
@@ -129,7 +136,8 @@ class Processes:
             raise EnvironmentFailed(
                 f"{spec.name} has no command line, so it cannot run as a real process"
             )
-        await self._await_exit_recorded(spec.name)  # before the log grows
+        # The previous exit must record the log's length before the new process appends to it.
+        await self._await_exit_recorded(spec.name)
         marker = new_marker()
         logs = self._run_dir / "logs" / spec.node
         logs.mkdir(parents=True, exist_ok=True)
@@ -164,10 +172,12 @@ class Processes:
         exit = self._exit(running, code, expected=running.killed and was_killed(code))
         self._exits.append(exit)
         if code == 0 and await _find_daemon(running):
+            # The process only launched a daemon, so withdraw its exit and watch the daemon.
             launcher = exit.process, exit.time
             self._exits[:] = [e for e in self._exits if (e.process, e.time) != launcher]
             assert running.server_pid is not None
             await _await_exit(running.server_pid, math.inf, POLL_S)
+            # The daemon is not a child of the harness, so its exit code is unavailable.
             exit = self._exit(running, -signal.SIGKILL, expected=running.killed)
             self._exits.append(replace(exit, code_known=running.killed))
         running.server_pid, running.exited = running.process.pid, True
@@ -194,7 +204,7 @@ class Processes:
         return tail(self.log(process) or "", lines)
 
     async def logs(self) -> dict[str, str | None]:
-        """Return all logs, once all exits so far are recorded."""
+        """Return the log of each process, after waiting for pending exits to be recorded."""
         for process in self.names():
             await self._await_exit_recorded(process)
         return {process: self.log(process) for process in self.names()}
@@ -225,6 +235,7 @@ class Processes:
     async def _kill(self, running: _Running) -> None:
         if running.gone:
             return
+        # A server that has already crashed must not count as killed by the harness.
         if running.server_pid is None or status(running.server_pid) is not None:
             running.killed = True
         await _kill(running.tree)
@@ -233,7 +244,7 @@ class Processes:
 
     async def pause(self, process: str) -> None:
         self._signal(process, signal.SIGSTOP)
-        for _ in range(200):  # a stop takes effect with a short delay
+        for _ in range(200):  # SIGSTOP is asynchronous, so poll for up to a second
             if self.state(process) != "running":
                 return
             await asyncio.sleep(0.005)
@@ -254,7 +265,8 @@ class Processes:
             return "paused" if running.tree.is_stopped() else "running"
         server = status(running.server_pid)
         if server is None:
-            # Until the watcher has the exit code, this may be a launcher that left a daemon.
+            # Until the watcher has the exit code, the dead process may be a launcher whose daemon
+            # is still running.
             undecided = not running.killed and not running.exited
             return "running" if undecided and running.tree.members() else "dead"
         return "paused" if server.state in STOPPED and running.tree.is_stopped() else "running"
@@ -272,7 +284,10 @@ async def _kill(tree: ProcessTree) -> None:
 
 
 async def _await_exit(pid: int, deadline: float, poll_s: float) -> None:
-    """Poll a process, which need not be a child, until it exits or the monotonic deadline."""
+    """Poll until a process exits or `time.monotonic()` reaches `deadline`.
+
+    The process need not be a child of the harness.
+    """
     while time.monotonic() < deadline:
         if status(pid) is None:
             return
@@ -280,8 +295,11 @@ async def _await_exit(pid: int, deadline: float, poll_s: float) -> None:
 
 
 async def _find_daemon(running: _Running) -> bool:
-    """After a launcher has exited, wait for a descendant that listens on a port, and make it the
-    server. Return whether there is one: a server that shuts down may leave other descendants."""
+    """Wait for a descendant of an exited launcher to listen, and treat it as the server.
+
+    Returns whether such a daemon was found. Other descendants do not count, because a server that
+    shuts down may leave some behind.
+    """
     running.server_pid = None
     deadline = time.monotonic() + DAEMON_START_S
     while (members := running.tree.members()) and time.monotonic() < deadline:
@@ -293,8 +311,10 @@ async def _find_daemon(running: _Running) -> bool:
 
 
 def was_killed(code: int) -> bool:
-    """Return whether an exit code is that of SIGKILL, as the kernel or a shell reports it. With any
-    other code, a process that the harness tried to kill had already exited."""
+    """Return whether an exit code means SIGKILL, as the kernel or a shell reports it.
+
+    With any other code, a process that the harness tried to kill had already exited.
+    """
     return code in (-9, 128 + 9)
 
 

@@ -1,11 +1,11 @@
-"""The interface of an environment, the place where the processes of a run live.
+"""The interface of an environment, which runs the processes of the system under test.
 
-`Environment` is the part that all environments implement. Optional capabilities are protocols of
-their own, such as `CanKill`: a fault declares the one that it needs, and gets an environment of
-that type. Methods that may touch another machine are asynchronous.
+`Environment` is the part that all environments implement. Each optional capability is a separate
+protocol, such as `CanKill`: a fault declares the capability that it needs, and receives an
+environment of that type. Methods that may touch another machine are asynchronous.
 
-An environment is a class that takes `EnvironmentOptions`, registered by an entry point in the
-group `harness.environments`, or given as `module:Class`.
+An environment is a class that takes `EnvironmentOptions`, registered by an entry point in the group
+`harness.environments`, or passed as `module:Class`.
 """
 
 from __future__ import annotations
@@ -31,13 +31,15 @@ Main = Callable[[Host], Coroutine[Any, Any, None]]
 
 @dataclass(frozen=True, kw_only=True)
 class EnvironmentOptions:
-    """The arguments of an environment, which raises `UsageError` for those that it cannot use.
+    """The constructor arguments of an environment.
+
+    An environment raises `UsageError` for options that it does not support.
 
     Attributes:
         nodes: The number of nodes.
         run_dir: The run's local directory, in which logs are collected.
         addresses: The addresses of servers that are already running, as host:port,….
-        first_port: The port of the first node; the others follow.
+        first_port: The port of the first node; the other nodes use the following ports.
         faults: Whether the run injects any fault.
         place: The values of the deployment options, which environments declare as an `Option`.
         world: The simulator's configuration.
@@ -45,8 +47,8 @@ class EnvironmentOptions:
         credentials: The credentials of servers that are already running.
         only_listed: The environment is created only to list its capabilities. It will not be
             opened, and must not inspect this machine.
-        own: The values of the options that the class declares in `options`, a mapping from name to
-            help text.
+        own: The values of `--env-option`. The environment's class declares these options in
+            `options`, a mapping from name to help text.
     """
 
     nodes: int
@@ -71,9 +73,11 @@ class EnvironmentOptions:
             )
 
     def refuse_place(self, name: str, *takes: str) -> None:
-        """Raise `UsageError` for deployment options that do not apply to the environment `name`.
+        """Raise `UsageError` for deployment options that do not apply to an environment.
 
-        `takes` lists the flags of other environments that this one also accepts.
+        Args:
+            name: The environment's name.
+            takes: Flags of other environments that this environment also accepts.
         """
         for option in options_set_in(self.place):
             if name not in option.environments and option.flag not in takes:
@@ -101,7 +105,7 @@ class ProcessSpec:
     files: Mapping[str, bytes] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Raise TypeError now, so that the traceback points to the target's code."""
+        """Check the types early, so that a TypeError's traceback shows the target's code."""
         for value in (*self.argv, *self.env.values()):
             if not isinstance(value, str | PathLike):
                 raise TypeError(
@@ -112,16 +116,16 @@ class ProcessSpec:
 
 @dataclass(frozen=True, kw_only=True)
 class Exit:
-    """The exit of a process.
+    """Records when and how a process exited.
 
     Attributes:
-        code: Its exit code, negative for a signal.
+        code: The exit code, negative for a signal.
         time: Nanoseconds since the start of the run.
-        expected: Whether the harness killed it.
+        expected: Whether the harness killed the process.
         code_known: False if `code` is meaningless, as for a daemon that is not a child of the
             harness.
-        log_lines: The number of lines in its log at the exit, including those of earlier starts;
-            None if unknown.
+        log_lines: The number of lines in the process's log at the exit, including the lines of
+            earlier starts; None if unknown.
     """
 
     process: str
@@ -134,7 +138,7 @@ class Exit:
 
 @runtime_checkable
 class Environment(Protocol):
-    """The place where the nodes of a run live.
+    """Runs the nodes under test, and provides their addresses, states and logs.
 
     Attributes:
         simulated: Whether time, network and disks are simulated, and processes are coroutines that
@@ -223,11 +227,14 @@ class LooksAtHosts(Protocol):
 
 @runtime_checkable
 class CanStart(Environment, Protocol):
-    """Starts the target's processes, unlike an environment of servers that already run."""
+    """An environment that starts the target's processes, rather than using running servers."""
 
     def declare(self, process: str, host: str) -> None:
-        """Announce a process that is not a node, on the host of a node or on a host of its own.
-        Call it before `open`."""
+        """Declare an auxiliary process. Call this before `open`.
+
+        Args:
+            host: The node whose host the process shares, or the name of a separate host.
+        """
         ...
 
     def data_dir(self, process: str) -> str:
@@ -241,8 +248,10 @@ class CanStart(Environment, Protocol):
 
 @runtime_checkable
 class HasNamedPorts(CanStart, Protocol):
-    """Gives each process several ports, such as `client` and `peer`. A fault on the link between
-    two processes affects all ports."""
+    """An environment that gives each process several ports, such as `client` and `peer`.
+
+    A fault on the link between two processes affects all ports.
+    """
 
     def declare_ports(self, names: Sequence[str]) -> None:
         """Give every process these ports, in addition to `client`. Call it before `open`."""
@@ -253,24 +262,35 @@ class HasNamedPorts(CanStart, Protocol):
         ...
 
     def control_address(self, process: str, port: str = CLIENT) -> Address:
-        """Return the address on which a process must listen, and which is free of link faults."""
+        """Return the address on which a process must listen. Link faults do not affect it."""
         ...
 
 
 @runtime_checkable
 class CanAnnounce(CanStart, Protocol):
-    """Supports servers that send their own address to their peers, who pass it on. Such an
-    environment can also partition one named port alone, see `nodes.on_port`."""
+    """An environment for servers that announce their own address to their peers.
+
+    Peers pass the address on, so it must be valid for all of them. Such an environment can also
+    partition a single named port, see `nodes.link_end_name`.
+    """
 
     def announce(self) -> None:
-        """Make `address` return the same address of a process for all processes, including itself.
-        Raises `UsageError` if that is not possible. Call it before `open`."""
+        """Give each process one address that all processes use, including the process itself.
+
+        `address` then returns it. Raises `UsageError` if this is not possible. Call this before
+        `open`.
+        """
         ...
 
 
 def prepare_ports(env: Environment, ports: Sequence[str], *, announce: bool = False) -> None:
-    """Ask an environment for a database's named ports and, with `announce`, for one address for all
-    peers. Servers that already run need neither. Raises `UsageError`."""
+    """Request a database's named ports from an environment. Raises `UsageError`.
+
+    Servers that are already running need no preparation.
+
+    Args:
+        announce: Also request one address for each process that all its peers share.
+    """
     if named := [port for port in ports if port != CLIENT]:
         if isinstance(env, HasNamedPorts):
             env.declare_ports(named)
@@ -279,16 +299,18 @@ def prepare_ports(env: Environment, ports: Sequence[str], *, announce: bool = Fa
                 f"--env {env.name} gives each node only one port, but the database also needs: "
                 f"{', '.join(named)}"
             )
-    if announce and isinstance(env, CanAnnounce):  # the others have one address for each process
+    # Environments without `CanAnnounce` have only one address for each process anyway.
+    if announce and isinstance(env, CanAnnounce):
         env.announce()
 
 
 @runtime_checkable
 class Remote(CanStart, Protocol):
-    """Starts processes outside the loopback interface: in namespaces, in containers or on hosts.
+    """An environment that starts processes in namespaces, in containers or on other hosts.
 
-    Others may be able to reach their addresses, so targets set a password. Paths of programs and
-    files refer to the place where the process runs.
+    These processes are not on the loopback interface, so third parties may be able to reach them,
+    and targets set a password. Paths of programs and files refer to the machine on which the
+    process runs.
 
     Attributes:
         shared_files: Whether all processes and the harness see the same file system.
@@ -297,7 +319,7 @@ class Remote(CanStart, Protocol):
     shared_files: bool
 
     def program(self, kind: str, given: str | None) -> str:
-        """Return the path of a server's program there. Raises `UsageError`.
+        """Return a program's path on the machines that run the nodes. Raises `UsageError`.
 
         Args:
             kind: A name in the entry point group `harness.executables`, the name of any other
@@ -309,7 +331,8 @@ class Remote(CanStart, Protocol):
     def dials_from(self, process: str) -> tuple[int, int] | None:
         """Return the first and last source port for a process's connections; None for any.
 
-        A process that can choose its source ports should use these, because it shares its address.
+        A process that can choose its source ports should use this range, because it shares its IP
+        address with other processes.
         """
         ...
 
@@ -334,7 +357,7 @@ class CanRevive(Environment, Protocol):
 
 @runtime_checkable
 class CanAdopt(CanRevive, Protocol):
-    """Can add running processes other than the nodes to the target."""
+    """An environment that can add running auxiliary processes to the system under test."""
 
     def adopt(self, process: str) -> None:
         """Add a running process to the target. Call it before `open`.
@@ -346,7 +369,7 @@ class CanAdopt(CanRevive, Protocol):
 
 @runtime_checkable
 class HasMonitors(CanAdopt, Protocol):
-    """Has found auxiliary processes that monitor the nodes and start failovers.
+    """An environment that has discovered failover monitors, such as Sentinels.
 
     Attributes:
         monitors: The names by which a database may adopt these processes; empty if there are none.
@@ -361,10 +384,14 @@ class HasMonitors(CanAdopt, Protocol):
 
 @runtime_checkable
 class CanKill(Environment, Protocol):
-    """Kills processes; it is also `CanStart`, or else `CanRevive`."""
+    """An environment that can kill processes. `CanStart` or `CanRevive` restarts them."""
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        """SIGKILL a process and its descendants; with `drop_held`, also drop its held bytes."""
+        """SIGKILL a process and its descendants.
+
+        Args:
+            drop_held: Also discard the bytes that the process sent and a partition is holding back.
+        """
         ...
 
 
@@ -388,18 +415,22 @@ class CanDamage(CanKill, CanStart, Protocol):
         ...
 
 
-TAIL_BYTES = 256  # one to three small records of a log
+TAIL_BYTES = 256  # the size of a file's tail for `CanCorruptFiles`: one to three small log records
 
 
 def newest_segment(name: str, names: Iterable[str]) -> str:
-    """Return the last of the `names` that differ from `name` only in their trailing number."""
+    """Return the highest-numbered file of the series to which `name` belongs.
+
+    A series consists of the `names` that differ only in a trailing number, such as `log9` and
+    `log10`.
+    """
     stem = name.rstrip("0123456789")
     series = [other for other in names if other.rstrip("0123456789") == stem]
     return max(series, key=lambda other: (len(other), other), default=name)
 
 
 def damaged_bit(size: int, part: float) -> tuple[int, int]:
-    """Return the byte offset and the bit mask that `CanDamage` flips in a file of `size` bytes."""
+    """Return the byte offset and bit mask to flip in a file; see `CanCorruptFiles.damage`."""
     if part < 0:
         place, bit = divmod(int(8 * (size + part * min(size, TAIL_BYTES))), 8)
         return place, 1 << bit
@@ -449,15 +480,15 @@ class CanWatchPoints(Environment, Protocol):
     async def next_point(
         self, is_chosen: Callable[[int], bool], named: str | None = None
     ) -> tuple[str, str]:
-        """Wait until a process reaches a failpoint (`harness.points`); return the process and
-        point.
+        """Wait until a process reaches a failpoint, and return the names of both.
 
-        No simulated time passes between the failpoint and the return.
+        Failpoints are defined with `harness.points`. No simulated time passes between the failpoint
+        and the return.
 
         Args:
-            is_chosen: Decides whether a hit counts, given how often the run reached the point
+            is_chosen: Decides whether a hit counts, given how often the run reached the failpoint
                 before.
-            named: If set, only this point counts.
+            named: If set, only this failpoint counts.
         """
         ...
 
@@ -474,15 +505,20 @@ class CanPause(Environment, Protocol):
 
 
 class Network(Protocol):
-    """The links between processes; the clients of one client host are treated as one process."""
+    """Injects faults into the links between processes.
+
+    All clients on one client host count as one process.
+    """
 
     async def apply(self, grudge: Grudge) -> None:
-        """Replace the current grudge: drop exactly the packets that the new one names (or hold
-        them, where the environment simulates or proxies links)."""
+        """Partition the network as `grudge` specifies, replacing the current partition.
+
+        The packets are dropped, or held back if the environment simulates or proxies its links.
+        """
         ...
 
     async def heal(self) -> None:
-        """Remove the grudge and all shaping."""
+        """Heal all partitions, and remove all delays and bandwidth limits."""
         ...
 
     async def shape(
@@ -494,7 +530,7 @@ class Network(Protocol):
         jitter_s: float = 0.0,
         bytes_per_s: float = 0.0,
     ) -> None:
-        """Slow down the traffic from one process to another; without arguments, undo that."""
+        """Delay or throttle the traffic from `source` to `sink`. The defaults restore it."""
         ...
 
     async def reset(self, source: str, sink: str) -> int:
@@ -523,7 +559,7 @@ class SlowsClientsOnly(Protocol):
 
 @runtime_checkable
 class CanCutClients(Environment, Protocol):
-    """Cuts and delays only the links between clients and servers."""
+    """An environment that can partition and delay only the links from clients to servers."""
 
     @property
     def client_network(self) -> Network: ...
@@ -531,7 +567,7 @@ class CanCutClients(Environment, Protocol):
 
 @runtime_checkable
 class CanPartition(Environment, Protocol):
-    """Cuts and slows down links, each direction of each pair separately."""
+    """An environment that can block and delay each direction of each link separately."""
 
     @property
     def network(self) -> Network: ...
@@ -540,7 +576,7 @@ class CanPartition(Environment, Protocol):
 @runtime_checkable
 class CanLose(CanPartition, Protocol):
     async def lose(self, source: str, sink: str, share: float) -> None:
-        """Lose a share (0 to 1) of the segments from one process to another; TCP retransmits."""
+        """Drop a fraction (0 to 1) of the segments from `source` to `sink`; TCP retransmits."""
         ...
 
 
@@ -558,7 +594,8 @@ class Silences(Protocol):
     async def silence(self, pairs: Sequence[tuple[str, str]], *, silent: bool) -> None:
         """Blackhole the existing connections from each source to its sink, or heal them.
 
-        Neither end is notified, and new connections work normally. The bytes count as held.
+        Neither end is notified, and new connections work normally. `Network.stats` counts the
+        blocked bytes as held.
         """
         ...
 
@@ -571,7 +608,7 @@ class Heard(NamedTuple):
     writes: int = 0
 
 
-PRIMARY: Final = "primary"  # a pseudo process whose address always leads to the primary
+PRIMARY: Final = "primary"  # a pseudo process name whose address follows the current primary
 
 
 @runtime_checkable
@@ -599,7 +636,7 @@ class ServesApplications(Environment, Protocol):
         ...
 
     async def follow(self, primary: str) -> None:
-        """Point the public address of `PRIMARY` at a process."""
+        """Forward the applications' address for `PRIMARY` to the process `primary`."""
         ...
 
     async def heard(self) -> Heard:
@@ -621,11 +658,13 @@ class ServesApplications(Environment, Protocol):
 
 @runtime_checkable
 class ReachesOthers(ServesApplications, Protocol):
-    """Also forwards applications to servers other than the nodes."""
+    """An environment that also proxies applications to servers other than the nodes."""
 
     def reach(self, process: str, address: Address) -> None:
-        """Let applications reach a server, such as a failover monitor, that is not a process of the
-        run. Call it before `open`."""
+        """Let applications reach a server that the run does not manage, such as a Sentinel.
+
+        Call this before `open`.
+        """
         ...
 
 
@@ -699,10 +738,10 @@ class CanCutPower(Environment, Protocol):
 
 @runtime_checkable
 class CanReplay(Environment, Protocol):
-    """The same seed gives the same run, which the hash of a trace verifies."""
+    """A deterministic environment: the same seed gives the same run and trace hash."""
 
     def note(self, text: str) -> None:
-        """Add a line to the trace."""
+        """Add a line to the simulator's trace, whose hash verifies a replay."""
         ...
 
     def trace_digest(self) -> tuple[str, int]:

@@ -33,6 +33,7 @@ class RealTime:
     """The base class of environments that run in real time.
 
     Attributes:
+        given: The options with which the environment was created.
         proxy: The fault proxy. Each client host reaches each process through its own port.
         guard: Cleans up if the harness is killed.
     """
@@ -56,7 +57,7 @@ class RealTime:
         self.admits = False  # whether applications may connect
         self.trusted: Path | None = None
         self._record: Path | None = None
-        self._public: dict[str, int] = {}  # the port for applications, by process
+        self._public: dict[str, int] = {}  # the proxy's port for applications, by process
 
     def now(self) -> int:
         return time.monotonic_ns() - self._started
@@ -76,6 +77,7 @@ class RealTime:
         raise NotImplementedError
 
     def _direct_address(self, process: str, port: str) -> Address:
+        """Return the address of a process's port that bypasses the fault proxy."""
         # A user's subclass may override `control_address` without the parameter `port`.
         if port == CLIENT:
             return self.control_address(process)
@@ -92,11 +94,12 @@ class RealTime:
     def admit(self, record: Path | None, *, tls: bool = False) -> None:
         self.admits, self._record = True, record
         self.trusted = self._logs.parent.absolute() / "tls" if tls else None
-        # Applications share one client host, so that no fault hits an unused one.
+        # Applications all use the first client host. Drop the others, so that no fault is wasted on
+        # an unused host.
         self.client_hosts = self.client_hosts[:1]
 
     def public_address(self, process: str) -> Address:
-        """Return a process's address for applications; its own if applications are not admitted."""
+        """Return the proxy's address for applications, or else the process's direct address."""
         port = self._public.get(process)
         return self.control_address(process) if port is None else (LOOPBACK, port)
 
@@ -113,7 +116,7 @@ class RealTime:
         await self.proxy.end_recording()
 
     async def guard_group(self, pid: int, *, guard: bool) -> None:
-        # Unnamed, so that its connections count as an application's.
+        # The group has no process name, so the proxy treats its connections as an application's.
         await self.proxy.guard("", pid, guard=guard)
 
     async def open_helpers(self) -> None:
@@ -129,17 +132,18 @@ class RealTime:
             await self.proxy.record(self._record.absolute())
 
     async def delete_data_at_exit(self) -> None:
-        """Have the guard delete the data directories on this machine, however the run ends."""
+        """Have the guard delete the local data directories when the harness exits or is killed."""
         await self.guard.register("data", ["rm", "-rf", "--", str(self._run_dir / "data")])
 
     async def link(self, process: str, *, sources: Sequence[str] = CLIENT_HOSTS) -> None:
-        """Open the ports on which clients, or other sources, reach a process."""
+        """Open the proxy ports through which `sources` and applications reach a process."""
         for source, port in product(sources, self._port_names):
             number = await self.proxy.link(
                 source, process, self._direct_address(process, port), port
             )
             self._links[link_on((source, process), port)] = number
         if self.admits and process not in self._public:
+            # Collect all names of the server, so that the proxy can rewrite them in replies.
             hosts = [self.control_address(process)[0]]
             if isinstance(self, HasMonitors):
                 hosts += self.known_as(process)
@@ -167,7 +171,11 @@ class RealTime:
 
 
 class OnRealNetwork(RealTime):
-    """An environment whose nodes have real IP addresses. `table` names its nftables table."""
+    """The base class of environments whose nodes have their own IP addresses.
+
+    Args:
+        table: The name of the nftables table for the run's firewall rules.
+    """
 
     def __init__(self, options: EnvironmentOptions, table: str) -> None:
         super().__init__(options)
@@ -178,7 +186,7 @@ class OnRealNetwork(RealTime):
         return self._network
 
     def announce(self) -> None:
-        """Nothing to do: nodes have real addresses."""
+        """Do nothing, because each node already has one IP address for all its peers."""
 
     async def lose(self, source: str, sink: str, share: float) -> None:
         await self._network.lose(source, sink, share)
