@@ -43,7 +43,8 @@ MAX_KINDS_PER_CYCLE = 3  # with `--nemesis all`
 # With `--nemesis all` on real servers, the interval between faults is at most the time limit
 # divided by this.
 MIN_INTERVALS_PER_RUN = 40
-# In a fast cycle, the wait after a fault with the trait `widens` is the interval divided by this.
+# Some faults only keep work in flight for longer (the trait `widens`). In a fast cycle, the next
+# fault follows such a fault after the interval divided by this.
 WIDENING_DIVISOR = 4
 STRENGTH_PERCENTS = (25, 50, 100, 200, 400)
 # Faults last this many leases, so that another node has time to become the primary.
