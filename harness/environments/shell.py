@@ -43,7 +43,7 @@ class LocalShell:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
-                start_new_session=True,  # Ctrl-C is for the harness
+                start_new_session=True,  # so that Ctrl-C does not interrupt the script
             )
         except OSError as e:
             raise EnvironmentFailed(f"cannot run {argv[0]}: {e.strerror}") from e
@@ -56,7 +56,7 @@ class LocalShell:
             ) from e
         finally:
             if process.returncode is None:
-                # The process belongs to root under sudo.
+                # Under sudo the process belongs to root, and cannot be killed.
                 with contextlib.suppress(PermissionError):
                     process.kill()
                     await process.wait()

@@ -8,7 +8,7 @@ from typing import Any
 
 
 async def shielded(step: Coroutine[Any, Any, None]) -> None:
-    """Run `step` to completion. If the caller is cancelled meanwhile, raise that afterwards."""
+    """Run `step` to completion. If the caller is cancelled, defer the cancellation."""
     task = asyncio.ensure_future(step)
     try:
         await asyncio.shield(task)

@@ -1,8 +1,9 @@
 """Runs the nodes in a deterministic simulation with virtual time, reproducible from the seed.
 
 The runner, the clients and the nemesis share the simulated event loop, but run on none of the
-machines. Clients connect from client hosts (`n1@c2`). The harness itself connects as the operator,
-through links that are never cut.
+simulated machines. An address names both ends of a link: `n1@c2` is the node n1, reached from the
+client host c2. The harness itself connects from the host `OPERATOR`, whose links are never
+partitioned.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ _MAX_LOSS_RATE = 0.9
 
 
 class SimulatedLinks:
-    """Implements `Network` with the links of a simulated world."""
+    """Implements the `Network` protocol on the simulator's links."""
 
     def __init__(self, world: SimulatedWorld) -> None:
         self._world = world
@@ -81,10 +82,10 @@ class SimulatedLinks:
 
 
 class SimulatedEnvironment:
-    """An environment of one simulated world; it implements every capability.
+    """Runs nodes as coroutines on simulated machines, with simulated faults.
 
-    Options that say where containers or hosts are do not matter to it, so a command that has them
-    can be tried in it first.
+    Options that locate containers or hosts are ignored, so a command line that has them can be
+    tried in the simulator first.
     """
 
     name = "simulated"
@@ -270,7 +271,7 @@ class SimulatedEnvironment:
     def describe(self) -> EnvironmentInfo:
         return EnvironmentInfo(environment=self.name, simulated=True)
 
-    # --- clocks, power, loss
+    # --- clock skew, power loss, packet loss
 
     async def drift_clock(self, node: str, ppm: int) -> None:
         self.world.drift(self.world.machines[node], ppm)
@@ -293,7 +294,7 @@ class SimulatedEnvironment:
             min(share, _MAX_LOSS_RATE) * 1024
         )
 
-    # --- points
+    # --- failpoints
 
     async def next_point(
         self, is_chosen: Callable[[int], bool], named: str | None = None

@@ -45,11 +45,13 @@ from harness.inputs.credentials import Credentials
 
 
 class AttachedContainers(ContainerEnvironment):
-    """An environment of containers that are already running. `plugins.Discovery` decides which of
-    them are nodes, and which are failover monitors."""
+    """An environment of containers that are already running.
+
+    A `plugins.Discovery` decides which containers are nodes, and which are failover monitors.
+    """
 
     name = "docker-attached"
-    by_address = True  # clients connect by IP address, which no certificate names
+    by_address = True  # clients connect by IP address, which TLS certificates do not name
 
     def __init__(self, options: EnvironmentOptions) -> None:
         super().__init__(options)
@@ -70,8 +72,9 @@ class AttachedContainers(ContainerEnvironment):
             self._discover(labels, options.first_port, options.credentials)
         self._readable_logs: dict[str, None] = {}  # processes whose logs the engine can read
         self._since = 0
-        self._exited_at: dict[int, float] = {}  # Unix time by index in `exits`, until it is used
-        # Saved network settings, by disconnected node.
+        # The Unix time of each exit whose log length is not yet known, by index in `exits`.
+        self._exited_at: dict[int, float] = {}
+        # The settings with which to reconnect each disconnected node.
         self._network_settings: dict[str, dict[str, Any]] = {}
         self._exit_watcher = ExitWatcher(self._client, labels[0], self._on_exit)
 
@@ -119,6 +122,7 @@ class AttachedContainers(ContainerEnvironment):
     def preload(self) -> None:
         super().preload()
         for process in self._containers:
+            # raises UsageError if the container lacks the library
             self.machine(process)
 
     def known_as(self, process: str) -> Collection[str]:
@@ -142,9 +146,11 @@ class AttachedContainers(ContainerEnvironment):
         await self.guard.register("containers", clean)
         await self.network.examine(LocalShell(*as_root()), sys.executable)
         for node in self.processes if self._preloads else ():
+            # The command `calm` turns off the library's disk and clock faults.
             reset = [*as_root(), "sh", "-c", self.machine(node).script("calm")]
             await self.guard.register(f"disk and clocks of {node}", reset)
-            await self.machine(node).order("begin")  # others may have written to the directory
+            # Start a new journal, because other programs may have written to the directory.
+            await self.machine(node).order("begin")
         for node in self.processes:
             await self.link(node)
             await self._refresh_location(node)
@@ -223,10 +229,11 @@ class AttachedContainers(ContainerEnvironment):
         for node in self._readable_logs:
             try:
                 text = found[node] = await self._read_log(node)
-            except EnvironmentFailed:  # its owner removed it
+            except EnvironmentFailed:  # the container was removed
                 found[node] = None
                 continue
             (self._run_dir / "logs" / f"{node}.log").write_text(text)
+        # Count the lines that each container had logged when it exited.
         while self._exited_at:
             i, until = self._exited_at.popitem()
             if found.get(process := self.exits[i].process) is not None:

@@ -1,4 +1,4 @@
-"""The operations that are the same for new and for existing containers."""
+"""The base class of the environments for new and for existing Docker containers."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
         container = self._containers[process]
         self._killed[container.id] = None
         await self.network.leaving(process)
-        with contextlib.suppress(EnvironmentFailed):  # it has already exited
+        with contextlib.suppress(EnvironmentFailed):  # the container has already exited
             await in_thread(container.kill)
         await in_thread(container.wait, timeout=10)
         await self.proxy.died(process, drop_held=drop_held)

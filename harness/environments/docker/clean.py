@@ -67,7 +67,7 @@ def restore(client: Any, table: str, state: Mapping[str, Mapping[str, Any]]) -> 
     for name, networks in state.items():
         try:
             _restore_one(client, client.containers.get(name), table, networks)
-        except NotFound:  # its owner removed it
+        except NotFound:  # the container was removed
             continue
         except (DockerException, OSError, subprocess.SubprocessError) as e:
             failed.append(f"container {name[:12]}: {e}")
@@ -87,7 +87,7 @@ def _restore_one(client: Any, container: Any, table: str, networks: Mapping[str,
             connect_again(client, network, container, settings)
     container.reload()
     pid = container.attrs["State"]["Pid"]
-    if not pid:  # it exited immediately, so it has no namespace to clean
+    if not pid:  # the container exited immediately, so it has no namespace to clean
         return
     script = f"nft delete table inet {table} 2>/dev/null\n{stop_script(table)}"
     enter = [*as_root(), "nsenter", "-t", str(pid), "-n", "sh", "-s"]

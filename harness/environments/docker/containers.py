@@ -28,7 +28,7 @@ def containers_with_labels(client: Any, labels: Sequence[str]) -> list[Any]:
 
 
 def networks_of(container: Any) -> Mapping[str, Any]:
-    """Return the settings of a container's connections by the name of the network."""
+    """Return a container's settings for each network that it is connected to, by name."""
     networks: Mapping[str, Any] = container.attrs["NetworkSettings"]["Networks"]
     return networks
 
@@ -61,7 +61,10 @@ def common_network(containers: Sequence[Any]) -> str:
 
 
 def candidate_ports(container: Any) -> list[int]:
-    """Return the ports to probe: those in the command line, the exposed ones, and the default."""
+    """Return the ports on which a container's server may listen, the most likely first.
+
+    These are the ports in its command line, its exposed ports, and the default port.
+    """
     command = [*(container.attrs["Args"] or [])]
     named = [
         int(value.rpartition(":")[2])

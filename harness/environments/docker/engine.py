@@ -19,13 +19,14 @@ from harness.inputs.search_path import python_command
 
 T = TypeVar("T")
 
-RUN_LABEL = "harness.run"  # label: the id of the run
-PROCESS_LABEL = "harness.process"  # label: the name of the process
-OWNER_LABEL = "harness.owner"  # label: the machine and user whose guard cleans up
+RUN_LABEL = "harness.run"  # the Docker label that holds the run's id
+PROCESS_LABEL = "harness.process"  # the Docker label that holds the process's name
+OWNER_LABEL = "harness.owner"  # the Docker label for the machine and user who must clean up
 CALL_TIMEOUT_S = 30
 CLEAN_MODULE = "harness.environments.docker.clean"  # the module that cleans up after a run
-# Runs the harness from the project's image on the engine's machine, sharing its processes and
-# network. /tmp is a persistent volume, so that the next run can clean up after a killed one.
+# The command that runs the harness's own image on the Docker engine's machine, with access to that
+# machine's processes and network. /tmp is a persistent volume, so that the next run can clean up
+# after a killed run.
 RUN_ON_ENGINE_HOST = (
     "docker run --rm --pid host --network host "
     "--cap-add NET_ADMIN --cap-add SYS_ADMIN --cap-add SYS_PTRACE "
@@ -35,7 +36,7 @@ RUN_ON_ENGINE_HOST = (
 
 
 def owner() -> str:
-    """Return a label that distinguishes this user and machine from other users of the engine."""
+    """Return a value that distinguishes this user and machine on a shared Docker engine."""
     return f"{platform.node()}:{journals()}"
 
 
@@ -75,11 +76,12 @@ def remote_engine_error(reason: str) -> UsageError:
 
 
 def has_local_gateway(gateways: Iterable[str]) -> bool:
-    """Return whether this machine has one of the gateway addresses, or there are no gateways."""
+    """Return whether a Docker network's gateway is on this machine; True without gateways."""
     addresses = [each for each in gateways if each]
     for gateway in addresses:
         family = socket.AF_INET6 if ":" in gateway else socket.AF_INET
         with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+            # succeeds only for an address of this machine
             probe.bind((gateway, 0))
             return True
     return not addresses
@@ -99,7 +101,7 @@ def require_tools() -> None:
 
 
 async def in_thread(call: Callable[..., T], *args: Any, **kwargs: Any) -> T:
-    """Call the SDK in a thread. Raises `EnvironmentFailed`."""
+    """Run a blocking Docker SDK call in a thread. Raises `EnvironmentFailed`."""
     from docker.errors import DockerException
 
     running = asyncio.ensure_future(asyncio.to_thread(call, *args, **kwargs))
@@ -117,7 +119,7 @@ def _first_line(e: Exception) -> str:
 
 
 async def state_of(container: Any) -> str:
-    """Return `running`, `paused` or `dead`."""
+    """Return a container's state: `running`, `paused` or `dead`."""
     await in_thread(container.reload)
     status = container.attrs["State"]["Status"]
     return {"running": "running", "paused": "paused"}.get(status, "dead")
@@ -149,6 +151,8 @@ async def shell_of(container: Any, address: str) -> ContainerShell:
         raise EnvironmentFailed(
             f"cannot enter the network namespace of container {container.name}: {e}"
         ) from e
+    # The pid is from the engine's machine. If that is another machine, the local namespace with
+    # that pid lacks the container's address.
     if f" {address}/" not in interfaces:
         raise remote_engine_error(
             f"the process of container {container.name} is not on this machine"
@@ -178,6 +182,7 @@ class ExitWatcher:
             try:
                 for event in self._stream:
                     code = int(event["Actor"]["Attributes"].get("exitCode", -1))
+                    # Docker reports death by signal N as 128 + N; convert it to -N.
                     number = 128 - code if code > 128 else code
                     loop.call_soon_threadsafe(self._on_exit, event["Actor"]["ID"], number)
             except Exception:  # the stream, the engine or the event loop was closed

@@ -19,7 +19,13 @@ REPOSITORY = "harness-image"
 
 
 def ensure(client: Any, files: Files, changes: Iterable[str] = ()) -> str:
-    """Return the id of an image with these files, building it unless the engine has it already."""
+    """Return the id of an image with these files, building the image if it does not exist.
+
+    The image's tag is a hash of `changes` and of the files' names, sizes and modification times.
+
+    Args:
+        changes: Dockerfile instructions to apply, such as `ENV NAME=value`.
+    """
     from docker.errors import ImageNotFound
 
     changes = list(changes)
@@ -72,6 +78,7 @@ def resolve(client: Any, name: str) -> str:
 
 def _from_tar(client: Any, path: Path) -> str:
     with tarfile.open(path) as tar:
+        # An archive from `docker save` has a manifest; `docker export` writes only a file system.
         saved = any(member.name == "manifest.json" for member in tar)
     if saved:
         with path.open("rb") as file:

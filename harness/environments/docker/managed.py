@@ -40,7 +40,7 @@ NETWORK_ATTEMPTS = 5  # a concurrent run may take the subnet first
 
 
 class DockerEnvironment(ContainerEnvironment):
-    """An environment of containers, which it can kill, pause and cut off."""
+    """Nodes in new Docker containers, which can be killed, paused and partitioned."""
 
     name = "docker"
     shared_files = True
@@ -57,9 +57,10 @@ class DockerEnvironment(ContainerEnvironment):
             self._client = connect()
         self._tag = secrets.token_hex(5)
         self._user_image = options.place.image
-        self._server: Path | None = None  # the server to put in the image; None: this package
+        # The server executable to put in the image; None to put this Python package in it.
+        self._server: Path | None = None
         self._image = ""
-        self._names: dict[str, str] = {}  # process by container id
+        self._names: dict[str, str] = {}  # by container id
         self._earlier_logs: dict[str, str] = {}  # logs of earlier containers, by process
         self._exit_index: dict[str, int] = {}  # index in `exits`, by container id
         self._log_lines: dict[str, int] = {}  # log length at the last read, by container id
@@ -87,7 +88,7 @@ class DockerEnvironment(ContainerEnvironment):
         self._image = await in_thread(self._ensure_image)
         subnet = await in_thread(self._create_network)
         hosts = iter(ipaddress.ip_network(subnet).hosts())
-        next(hosts)  # the gateway
+        next(hosts)  # skip the gateway's address
         self._addresses = {process: str(next(hosts)) for process in self.processes}
         await self.network.examine(LocalShell(*as_root()), sys.executable)
         for process in self.processes:
@@ -179,6 +180,7 @@ class DockerEnvironment(ContainerEnvironment):
             hostname=spec.name,
             labels={RUN_LABEL: self._tag, OWNER_LABEL: owner(), PROCESS_LABEL: spec.name},
             environment=dict(spec.env),
+            # Run as this user, so that the harness can delete the files in the data directory.
             user=f"{os.getuid()}:{os.getgid()}",
             working_dir=self.data_dir(spec.name),
             volumes={data: {"bind": data, "mode": "rw"}},

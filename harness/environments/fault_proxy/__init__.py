@@ -10,7 +10,7 @@ tls            terminates TLS for those programs, with a CA from `certificates`
 
 from typing import Final
 
-# The files by which programs trust a run's CA. They are not defined in `certificates`, whose
-# imports take 0.1 s of CPU and are needed only for TLS.
+# The names of the files through which applications trust a run's CA. They are not defined in
+# `certificates`, whose imports take 0.1 s of CPU and are needed only for TLS.
 CA: Final = "ca.pem"
 BUNDLE: Final = "bundle.pem"  # the CA and the system's trusted certificates

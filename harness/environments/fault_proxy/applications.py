@@ -24,9 +24,14 @@ MAX_RECORDED_BYTES: Final = 8 << 30
 
 
 class ApplicationPorts:
-    """The proxy commands that serve applications.
+    """Implements the fault proxy's commands for applications under test.
 
     Applications connect through the links of a client host, so they are subject to its faults.
+
+    Args:
+        traffic: The native core, which forwards and records the bytes.
+        links: The proxy's links, by source and sink.
+        port: Opens a port for connections to a process, and returns its number.
     """
 
     def __init__(
@@ -35,7 +40,6 @@ class ApplicationPorts:
         links: Mapping[Pair, Link],
         port: Callable[[str, Accepted], Awaitable[int]],
     ) -> None:
-        """`port` opens a port for connections to a process, and returns its number."""
         self._traffic = traffic
         self._links = links
         self._port = port
@@ -55,7 +59,8 @@ class ApplicationPorts:
         port = await self._port(sink, partial(self._accept, (source, sink)))
         if not self._rewriters:
             self._rewriters = rewriters()
-            # Not a bound method: the collector cannot free a cycle through the native object.
+            # Avoid a bound method: the garbage collector cannot free a reference cycle through the
+            # native object.
             self._traffic.rename(partial(_rewritten, self._rewriters))
         known = {each: None for host in hosts for each in (host, *await resolve_host(host))}
         for rewriter in self._rewriters:
@@ -63,7 +68,7 @@ class ApplicationPorts:
         return port
 
     async def do_follow(self, source: str, sink: str) -> int:
-        """Point the primary's port at `sink`, and return the port.
+        """Forward the port that follows the primary to `sink`, and return the port's number.
 
         Connections to the former primary are reset, as by a managed database with one endpoint.
         """

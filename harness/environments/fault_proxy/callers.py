@@ -35,10 +35,11 @@ def caller(
     socket_link = f"socket:[{inode}]"
     if (leader := next((pid for pid in groups if _has_open(pid, socket_link)), None)) is not None:
         return groups[leader]
-    for pid, group in _group_members(groups):  # a launcher may have started the server
+    # The server may be a child of the group leader, if that is a launcher.
+    for pid, group in _group_members(groups):
         if _has_open(pid, socket_link):
             return groups[group]
-    for tree in trees:  # or daemonized it
+    for tree in trees:  # The server may be a daemon that has left the process group.
         if any(_has_open(pid, socket_link) for pid in tree.members()):
             return groups[tree.leader]
     return None
@@ -50,10 +51,10 @@ def _inode(local: Address, remote: Address) -> int | None:
 
 
 def _inode_from_sock_diag(local: Address, remote: Address) -> int | None:
-    """Look up one socket with sock_diag(7); None if the kernel does not report it.
+    """Return a socket's inode from sock_diag(7); None if the kernel does not report it.
 
-    Reading the table of all sockets takes a thousand times as long after thousands of connections
-    were closed.
+    Reading all of /proc/net/tcp takes a thousand times as long after thousands of connections were
+    closed.
     """
     ends = struct.pack(
         "!HH16s16s", local[1], remote[1], socket.inet_aton(local[0]), socket.inet_aton(remote[0])

@@ -48,7 +48,7 @@ def create_server_context(folder: Path) -> ssl.SSLContext:
     text = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, plain
     ) + _pem(certificate)
-    # OpenSSL needs a file; only this user can read it.
+    # `load_cert_chain` accepts only files. The temporary file is readable only by this user.
     with tempfile.NamedTemporaryFile() as file:
         file.write(text)
         file.flush()
