@@ -18,7 +18,8 @@ from typing import Final
 
 CHUNK_BYTES: Final = 1 << 16
 MAX_CHAR_BYTES: Final = 12  # the longest encoding of one character
-DRAIN_TIMEOUT_S: Final = 1.0  # a surviving process may keep the pipe open
+# limits the wait for the pipe to close, since a surviving process may keep it open
+DRAIN_TIMEOUT_S: Final = 1.0
 
 
 class Redactor:
@@ -60,7 +61,7 @@ class Redactor:
             await asyncio.to_thread(copying.join, DRAIN_TIMEOUT_S)
 
     def _copy(self, source: int, file: Path) -> None:
-        """Copy and redact until the pipe closes.
+        """Copy from the pipe `source` to `file`, redacting the password, until the pipe closes.
 
         The end of an unfinished line is held back, because it may be the start of the password.
         """
@@ -78,7 +79,8 @@ class Redactor:
 def _character_pattern(character: str, backslash: bytes) -> bytes:
     """Return a regex for a character in verbatim, URL-encoded and JSON-escaped form.
 
-    `backslash` is how a backslash is printed, single or doubled, throughout the text.
+    Args:
+        backslash: How a backslash is printed throughout the text: single or doubled.
     """
     plain = os.fsencode(character)
     units = character.encode("utf-16-be", "surrogatepass")

@@ -39,14 +39,14 @@ MODELS, BINDINGS, WORKERS = "harness.models", "harness.bindings", "harness.worke
 
 @dataclass(frozen=True, kw_only=True)
 class Resolved:
-    """The objects that a spec names.
+    """The classes and objects that the names in a spec refer to.
 
     Attributes:
         spec: The spec, with its number of nodes and any generated simulator configuration.
         environment: The environment's class.
         target: The target's class.
         workload: The workload's class.
-        protocol: See `ResolvedSpec`.
+        protocol: The plug-in that performs the operations; empty if the target's own `Client` does.
         faults: One instance of each requested kind of fault, by name.
         concern: The acknowledgements required for each write.
     """
@@ -62,7 +62,7 @@ class Resolved:
     concern: WriteConcern | None
 
     def with_sentinels(self) -> Resolved:
-        """Return a copy with the target for servers whose failovers Sentinels manage."""
+        """Return a copy that uses the target's variant for servers that Sentinels manage."""
         name = features_of(self.target).by_sentinels
         if name is None:
             return self
@@ -91,9 +91,12 @@ def _with_defaults(spec: Spec, target: Any, environment: Any) -> Spec:
 def resolve(
     spec: Spec, password: str | None = None, plan: Sequence[PlannedFault] | None = None
 ) -> Resolved:
-    """Resolve a spec. Raises `UsageError` for unknown names and unsupported options.
+    """Look up the classes and faults that a spec names.
 
-    `plan` replaces the faults that the spec names.
+    Raises `UsageError` for unknown names and unsupported options.
+
+    Args:
+        plan: Planned faults, which replace the faults that the spec names.
     """
     target, environment = load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment)
     protocol = _protocol(spec, target)
@@ -164,7 +167,7 @@ def _target_class(spec: Spec, kind: Any) -> Any:
 
 
 def protocols_of(target: str, workloads: Iterable[str]) -> dict[str, str]:
-    """Return the protocol of each of the workloads that the target supports, see `_protocol`."""
+    """Return the protocol for each workload that the target supports; see `_choose_protocol`."""
     kind, supported = load(TARGETS, target), {}
     for name in workloads:
         with contextlib.suppress(UsageError):
@@ -182,6 +185,7 @@ def _protocol(spec: Spec, target: type[Database]) -> str:
     if spec.driver is not None and protocol:
         return protocol
     kind = load(WORKLOADS, spec.workload)
+    # A workload that does not override `apply` sends no commands itself, so it suits any database.
     neutral = kind.apply is Workload.apply
     if neutral and kind.name in clients and not spec.is_recorded:
         unsupported = {"--keys": spec.keys, "--value-size": spec.value_size}
@@ -206,8 +210,11 @@ def workload_class(name: str, protocol: str) -> Any:
 
 
 def with_protocol_binding(kind: Any, protocol: str) -> Any:
-    """Return a workload class with its binding to a protocol, if it has one. A user's subclass of a
-    database-neutral workload inherits the binding."""
+    """Return the workload's subclass that sends a protocol's commands, or else `kind` itself.
+
+    If `kind` is a user's subclass of a database-neutral workload, the result combines it with the
+    binding of its base class.
+    """
     for base in kind.__mro__:
         entry = f"{protocol}.{vars(base).get('name')}"
         if entry in names(BINDINGS) and issubclass(binding := load(BINDINGS, entry), base):
@@ -216,7 +223,8 @@ def with_protocol_binding(kind: Any, protocol: str) -> Any:
             if not issubclass(kind, binding):
                 compat().adapt_base(base, binding)
                 members = {"__module__": kind.__module__}
-                # A subclass that extends its parent's `forms` has not seen those of the binding.
+                # The subclass may have extended its parent's `forms`, which lack the binding's
+                # forms. Merge both.
                 if isinstance(kind.forms, Mapping) and isinstance(binding.forms, Mapping):
                     members["forms"] = {**binding.forms, **kind.forms}
                 return type(kind.__name__, (kind, binding), members)
@@ -263,7 +271,10 @@ def _check_env_options(spec: Spec, declared: Mapping[str, str]) -> None:
 
 
 def recorded_guarantees(record: RunRecord) -> frozenset[str]:
-    """Return the target's recorded guarantees, or else those of its class. Raises `UsageError`."""
+    """Return the guarantees of a stored run's target. Raises `UsageError`.
+
+    If the record does not list them, they are taken from the target's current class.
+    """
     asked = record.asked
     if asked is not None and asked.promises is not None:
         return frozenset(asked.promises)
@@ -271,9 +282,9 @@ def recorded_guarantees(record: RunRecord) -> frozenset[str]:
 
 
 def complete_record(record: RunRecord) -> RunRecord:
-    """Return a record with the fields that earlier releases omitted, taken from today's classes.
+    """Return the record with the fields that earlier releases omitted filled in.
 
-    Raises `UsageError` if a class no longer exists.
+    The values come from the current classes. Raises `UsageError` if a class no longer exists.
     """
     asked = record.asked or ResolvedSpec()
     harms = dict(asked.harms)
@@ -310,9 +321,12 @@ def make_workload(
 ) -> Workload:
     """Create the workload of a spec. Raises `UsageError` for an unknown workload.
 
-    `info` describes the target, and `kind` is the workload's class if it is already resolved.
-    `promises` and `protocol` default to those of the target's class. For the other arguments, see
-    `WorkloadOptions`.
+    Arguments that are not listed here are described in `WorkloadOptions`.
+
+    Args:
+        info: The description of the target.
+        kind: The workload's class, if it is already resolved.
+        promises, protocol: By default, they are taken from the target's class.
     """
     if promises is None:
         promises = features_of(load(TARGETS, spec.target)).promises

@@ -31,7 +31,12 @@ class Runner:
         listeners: Sequence[Listener] = (),
         phases: Sequence[Phase] | None = None,
     ) -> None:
-        """`say` displays the progress line. `phases` defaults to those of the workload."""
+        """Prepare a run without starting it.
+
+        Args:
+            say: Displays the progress line.
+            phases: The phases to execute; by default, those that the workload needs.
+        """
         progress = Progress(say, parts.spec.time_limit_s)
         self._context = RunContext(parts, run, [progress, *listeners])
         self._phases = phases_of(parts) if phases is None else phases
@@ -41,7 +46,7 @@ class Runner:
         return build_run_record(self._context)
 
     async def execute(self) -> None:
-        """Execute the run; raises `HarnessError`. In any case, stop everything that was started."""
+        """Execute the run, and always stop everything that it started. Raises `HarnessError`."""
         async with self._context.undo:
             failure = None
             with StopOnBrokenInvariant(self._context) as run:
@@ -63,7 +68,8 @@ class Runner:
             for phase in self._phases:
                 await phase(self._context)
         except (EnvironmentFailed, UsageError) as e:
-            opened = self._context.folder.test.exists()  # written once the environment is open
+            # test.json is written as soon as the environment is open
+            opened = self._context.folder.test.exists()
             if not opened or not await has_crashed(self._context):
                 raise
             return str(e)[:300]

@@ -18,6 +18,8 @@ NODES = (2, 3, 3, 3, 4, 5, 6)
 def with_random_simulator_config(spec: Spec) -> Spec:
     """Return the spec with a random simulator configuration, and a random node count if unset."""
     rng = stream(spec.seed, "world")
+    # Sample the node count even if the spec sets it, so that the later values depend only on the
+    # seed.
     nodes = rng.choice(NODES)
     low = rng.choice((20_000, 50_000, 200_000, 1_000_000))
     world = SimulatorConfig(

@@ -25,8 +25,8 @@ from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowT
 from harness.nemesis.system import System
 from harness.spec import Spec
 
-# In thousandths of the interval; each wait is stretched by up to a factor of 2. The mean is about
-# 0.4 intervals.
+# The possible waits between steps, in thousandths of the fault interval. Each wait is stretched by
+# a random factor of up to 2. The mean is about 0.4 intervals.
 WAITS_PER_MILLE: Final = (8, 16, 32, 64, 125, 250, 500, 1000)
 STRENGTH_PERCENTS: Final = (50, 100, 100, 200, 400)  # used only in simulations
 
@@ -37,7 +37,8 @@ def generate_storm_plan(
     """Generate a plan in which faults of different kinds overlap arbitrarily."""
     limit_ms, interval_ms = round(spec.time_limit_s * 1000), round(spec.fault_interval_s * 1000)
     planned: list[PlannedFault] = []
-    # By name, since a fault may be unhashable.
+    # The active faults with their start times and arguments. Keyed by name, since a fault may be
+    # unhashable.
     lasting: dict[str, tuple[Fault, int, Arguments]] = {}
 
     def active() -> list[Fault]:
@@ -76,7 +77,7 @@ def generate_storm_plan(
 
 
 def _is_exclusive(fault: Fault) -> bool:
-    """Return whether a process fault does more than stop a process."""
+    """Return whether a fault excludes other process faults: it does more than stop a process."""
     return fault.traits.layer is Layer.PROCESSES and fault.traits.disturbs != {"processes"}
 
 

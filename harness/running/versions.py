@@ -28,7 +28,7 @@ def versions(target: type) -> dict[str, str]:
 
 @functools.cache  # loaded code does not change, and one process may run thousands of tests
 def code_hash(target: type) -> str:
-    """Hash the sources that determine what a seed produces: the harness' and the target's."""
+    """Hash the source files of the harness and the target, which determine what a seed produces."""
     files = set(Path(__file__).parents[1].rglob("*.py"))
     source = None
     with contextlib.suppress(TypeError):  # a class defined interactively has no source file

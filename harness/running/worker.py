@@ -29,8 +29,9 @@ from harness.points import sometimes
 from harness.topology import Shard, Topology, slot_of
 from harness.workloads.base import Workload
 
-MAX_CONNECTING: Final = 16  # per node
-BACKOFF_S: Final = 0.02  # without it, a dead node would fill the history with failures
+MAX_CONNECTING: Final = 16  # limits the concurrent connection attempts per node
+# pause after an error; otherwise a dead node would fill the history with failures
+BACKOFF_S: Final = 0.02
 
 
 class ConnectLimit:
@@ -91,10 +92,11 @@ class WorkerOptions:
 
 
 class Worker:
-    """Performs one operation at a time, with at most one client per node and value of `readonly`.
+    """Routes and performs one operation at a time, and keeps the connections to the nodes.
 
     An operation goes to its `node`, if the workload set one, or else to the primary of the shard
-    that owns its keys. While that shard has no primary, the worker uses the last known primary.
+    that owns its keys. While that shard has no primary, the worker uses the last known primary. It
+    keeps at most two clients per node: one read-only and one read-write.
 
     A protocol plug-in registers a subclass in the entry point group `harness.workers`.
     """
@@ -105,7 +107,7 @@ class Worker:
         self._options = options
         self._clients: dict[tuple[str, bool], Client] = {}  # by node and readonly
         self._primaries: dict[str, str] = {}  # the last known primary of each shard
-        self._owners: dict[int, str] = {}  # the last known shard of each slot, if sticky
+        self._owners: dict[int, str] = {}  # for a sticky worker, the last known shard of each slot
 
     async def connect(self) -> None:
         """Connect ahead of the first operation. Errors are left for the operations to report."""
@@ -140,6 +142,7 @@ class Worker:
             return await self._complete_after_error(op, node, client, e)
         done = self._validate_completion(op, done)
         done.node = node
+        # The reply cannot be recorded, so a write becomes indeterminate. A read had no effect.
         if len(encode(done)) > LINE_BYTES_MAX - 64:
             type: OpType = "fail" if op.f in self._workload.reads else "info"
             return op.completed(type, error="reply too long for a history line", node=node)
@@ -201,7 +204,11 @@ class Worker:
         return topology.shard_named(known) or shard
 
     def _stale_primary(self, shard: Shard, op: Op) -> str | None:
-        """Return the second node that claims to be the primary, if the operation goes there."""
+        """Return the stale primary if this operation should be sent to it, otherwise None.
+
+        A stale primary is a second node that claims the primary role. Only sticky workers read from
+        it.
+        """
         return shard.rival if self._options.sticky and op.f in self._workload.reads else None
 
     def _leaderless_node(self, shard: Shard) -> str | None:
@@ -215,15 +222,17 @@ class Worker:
         return shard.nodes[self._options.number % len(shard.nodes)]
 
     def _forget_route(self, op: Op, node: str | None) -> None:
-        """After a failure at `node`, make a sticky worker look up the route again."""
-        topology = self._database.topology()  # even if unused: it may trigger a refresh
+        """After a failure at `node`, make a sticky worker look up the primary and the shard
+        again."""
+        # called for every worker, because the call may trigger a refresh
+        topology = self._database.topology()
         shard = self._shard(topology, op) if self._options.sticky else None
         if shard is not None and op.node is None and self._stale_primary(shard, op) is None:
             self._primaries.pop(shard.name, None)
         for key in self._options.keys_of(op)[:1] if self._owners else ():
             self._owners.pop(slot_of(key), None)
 
-    # --- what a protocol plug-in replaces
+    # --- methods that a protocol plug-in overrides
 
     @staticmethod
     def parse_concern(text: str) -> WriteConcern | None:
@@ -320,7 +329,9 @@ class _GuardedClient(Client):
     def __init__(self, kind: type[Client], address: Address, options: ClientOptions) -> None:
         super().__init__(address, options)
         self._kind = kind
-        self._inner = Client(address, options)  # until `open`, where the constructor may fail
+        # A placeholder. `open` creates the user's client, so that errors of its constructor are
+        # caught.
+        self._inner = Client(address, options)
 
     async def open(self) -> None:
         try:
@@ -347,7 +358,9 @@ class _GuardedClient(Client):
                 await self._inner.close()
 
     def is_definite(self, error: Exception, /) -> bool:
-        if inspect.iscoroutinefunction(self._inner.is_definite):  # a coroutine would count as True
+        # An async method would return a coroutine, which is truthy, so every error would count as
+        # definite.
+        if inspect.iscoroutinefunction(self._inner.is_definite):
             raise TypeError(f"{self._kind.__name__}.is_definite() must not be async")
         return not isinstance(error, TimeoutError | WrongReply) and self._inner.is_definite(error)
 

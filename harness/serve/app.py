@@ -33,7 +33,7 @@ from harness.serve.live import update_since
 from harness.serve.reports import Reports
 from harness.serve.runs import FILTERS, Query, list_page
 
-CHUNK_BYTES = 1 << 18  # when streaming an archive
+CHUNK_BYTES = 1 << 18  # the size of the chunks in which an archive is streamed
 REPORT = "report.html"
 
 
@@ -100,9 +100,9 @@ class Pages:
         )  # fmt: skip
 
     def live(self, request: Request) -> Response:
-        """Return a run's updates since history index `since`.
+        """Return a running test's updates from the history index in the parameter `since`.
 
-        Without it, redirect to the report.
+        If that parameter is missing or invalid, redirect to the run's report.
         """
         path, since = str(request.path_params["path"]), request.query_params.get("since", "")
         folder = self._run_folder(path)
@@ -117,7 +117,11 @@ class Pages:
         )
 
     def _run_folder(self, path: str) -> Path:
-        """Return the folder of a run. This bypasses the index, as it is called every second."""
+        """Return the folder of a run, or raise a 404 error.
+
+        Live pages poll every second, so this method checks the path directly instead of scanning
+        the index.
+        """
         with contextlib.suppress(OSError, ValueError):  # not a valid file name
             folder = (self._folder / path).resolve()
             if folder.is_relative_to(self._folder) and (folder / "test.json").is_file():
@@ -172,7 +176,9 @@ def _page(template: str, **data: Any) -> HTMLResponse:
 def application(folder: Path, hosts: Sequence[str]) -> Starlette:
     """Return the ASGI application for a results folder.
 
-    `hosts` are the accepted Host headers, which protects against DNS rebinding.
+    Args:
+        hosts: The accepted values of the Host header. The restriction protects against DNS
+            rebinding.
     """
     pages = Pages(folder)
     return Starlette(

@@ -18,7 +18,11 @@ FORMAT = 3  # version 1 had no format field
 
 
 class _CachedEntry(msgspec.Struct, frozen=True):
-    """A cached entry. `written` is the mtime of its results.json in ns, or 0 without one."""
+    """The cached summary of a run.
+
+    Attributes:
+        written: The mtime of the run's results.json in ns, or 0 if that file does not exist.
+    """
 
     written: int
     entry: Entry
@@ -38,7 +42,7 @@ class _CacheFile(msgspec.Struct, frozen=True):
 
 
 class Index:
-    """Reads each run once, and again when its verdict changes."""
+    """Caches the summaries of a folder's runs, and rereads a run when its verdict changes."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder

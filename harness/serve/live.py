@@ -30,6 +30,7 @@ from harness.results import Run
 from harness.running.resolving import complete_record, workload_of
 from harness.verdicts import UNKNOWN
 
+# the part of a history that is read to find its last line
 TAIL_BYTES: Final = 1 << 16
 IDLE_AFTER_S: Final = 5.0  # without new operations for this long, a run may have finished
 ABANDONED_AFTER_S: Final = 60.0  # without new operations for this long, a run counts as abandoned
@@ -87,6 +88,8 @@ class LiveUpdate(msgspec.Struct, kw_only=True):
 
 
 class _Line(msgspec.Struct):
+    """The index and time of a history line, which can be decoded without the other fields."""
+
     index: int
     time: int
 
@@ -122,7 +125,8 @@ def page(path: Path) -> str:
 def update_since(path: Path, since: int) -> LiveUpdate:
     """Return a run's updates from history index `since` on. Raises `HarnessError`.
 
-    `since` is the index of the first operation whose completion the page has not received.
+    Args:
+        since: The index of the first operation whose completion the page has not received.
     """
     run = Run(path)
     record = run.read_record()
@@ -139,6 +143,7 @@ def update_since(path: Path, since: int) -> LiveUpdate:
 
 
 def _document(record: RunRecord, recorded: Recorded, path: Path) -> Document:
+    """Build the report document of a run that has no verdict yet."""
     coverage = Verdict(valid=UNKNOWN, why="", judged=False)
     current = progress(path)
     results = Results(
@@ -193,6 +198,8 @@ def _lines(path: Path, since: int) -> Iterator[bytes]:
                 begin, stop = line(at)
                 return _line.decode(text[begin:stop]).index if begin < end else since
 
+            # History indices increase along the file, so binary search over byte offsets finds the
+            # first line. Earlier lines are not decoded, only scanned for events.
             start = line(bisect_left(range(end), since, key=index))[0]
             at = text.find(EVENT_MARKER, 0, start)
             while at >= 0:

@@ -19,7 +19,7 @@ from harness.results import Run
 from harness.serve import live
 
 MAX_CACHED_PAGES: Final = 4  # a page can take tens of megabytes
-HEAD_BYTES: Final = 4096  # the policy is within this prefix of a page
+HEAD_BYTES: Final = 4096  # the Content Security Policy is within this prefix of a page
 
 
 class Reports:
