@@ -19,7 +19,7 @@ from harness.inputs.search_path import python_command
 
 
 class ProxyControl:
-    """Runs the proxy process, and implements `Network` with its commands."""
+    """Starts the fault proxy's process, and implements `Network` by sending it commands."""
 
     def __init__(self, log: Path, seed: int) -> None:
         self._log = log
@@ -29,7 +29,7 @@ class ProxyControl:
         self._reader: asyncio.Task[None] | None = None
         self._last_id = 0
         self._shaped: set[tuple[str, str]] = set()
-        self.ended = False  # whether the proxy's output has ended
+        self.ended = False  # set when the proxy closes its stdout
 
     async def open(self) -> None:
         with self._log.open("wb") as log:
@@ -38,7 +38,7 @@ class ProxyControl:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
-                start_new_session=True,  # it outlives the harness, to kill the nodes
+                start_new_session=True,  # the proxy must outlive the harness to kill the nodes
                 limit=1 << 20,
             )
         self._reader = asyncio.create_task(self._read())
@@ -86,7 +86,7 @@ class ProxyControl:
             raise EnvironmentFailed(f"the fault proxy did not respond; see {self._log}") from e
 
     async def link(self, source: str, sink: str, to: Address, port_name: str = CLIENT) -> int:
-        """Open a port of this machine on which `source` reaches `sink`, and return it."""
+        """Open a proxy port that forwards from `source` to `sink` at `to`; return its number."""
         destination = {"host": to[0], "port": to[1], "port_name": port_name}
         return int(await self.ask("link", source=source, sink=sink, **destination))
 
@@ -98,10 +98,13 @@ class ProxyControl:
         port_name: str = CLIENT,
         outside: str = "",
     ) -> int:
-        """Open a local port that all `sources` share to reach `sink`, and return it.
+        """Open one proxy port through which all `sources` reach `sink`; return its number.
 
-        The sources must be guarded, so that the proxy can identify them. `outside` is the source
-        whose link carries the connections of applications.
+        Args:
+            sources: Processes that are registered with `guard`, so that the proxy can identify
+                them.
+            to: The address on which `sink` listens.
+            outside: The client host whose link carries the connections of applications.
         """
         destination = {"host": to[0], "port": to[1], "port_name": port_name}
         return int(
@@ -133,7 +136,7 @@ class ProxyControl:
         await self.ask("record", path=str(path), **limits)
 
     async def follow(self, source: str, sink: str) -> int:
-        """Point the primary's port for applications at `sink`, and return the port."""
+        """Forward the port that follows the primary to `sink`, and return the port's number."""
         return int(await self.ask("follow", source=source, sink=sink))
 
     async def heard(self) -> Heard:
@@ -151,7 +154,11 @@ class ProxyControl:
 
     @asynccontextmanager
     async def starting(self) -> AsyncIterator[None]:
-        """Hold connections from unknown callers while a process is started and guarded."""
+        """Make the proxy hold unidentified connections while a process is being started.
+
+        A new process may connect before it is registered with `guard`, and would be mistaken for an
+        application.
+        """
         await self.ask("starting", begins=True)
         try:
             yield
@@ -172,13 +179,17 @@ class ProxyControl:
         await self.ask("refuse", sink=sink, refuse=refuse)
 
     async def died(self, process: str, *, drop_held: bool) -> None:
-        """Refuse connections to a killed process; with `drop_held`, also drop its held bytes."""
+        """Refuse new connections to a killed process.
+
+        Args:
+            drop_held: Also discard the bytes that the process sent and a partition is holding back.
+        """
         await self.refuse(process, refuse=True)
         if drop_held:
             await self.ask("drop", source=process)
 
     async def lead(self, sink: str, to: Address) -> None:
-        """Forward new connections to a process to its new address."""
+        """Forward new connections for `sink` to the address `to`, as after a restart."""
         await self.ask("lead", sink=sink, host=to[0], port=to[1])
 
     async def apply(self, grudge: Grudge) -> None:
@@ -221,7 +232,9 @@ class ProxyControl:
 
     async def close(self) -> None:
         if self._process is not None and self._process.stdin is not None:
-            leave = {"id": 0, "do": "leave_record", "args": {}}  # the reply is not awaited
+            # Announce a normal shutdown, so that the proxy keeps the recording. The reply is not
+            # awaited.
+            leave = {"id": 0, "do": "leave_record", "args": {}}
             with suppress(OSError):  # the proxy has already exited
                 self._process.stdin.write(json.dumps(leave).encode() + b"\n")
             self._process.stdin.close()

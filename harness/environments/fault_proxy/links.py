@@ -24,7 +24,12 @@ Accepted = Callable[[socket.socket], Awaitable[None]]
 
 @dataclass
 class Flow:
-    """The traffic from one process to another. `number` is its id in the native core."""
+    """One direction of the traffic between two processes.
+
+    Attributes:
+        number: The flow's id in the native core.
+        cut: Whether a partition blocks the flow.
+    """
 
     number: int
     cut: bool = False
@@ -71,6 +76,7 @@ class Port:
                 await asyncio.sleep(ACCEPT_RETRY_S)
                 continue
             task = asyncio.ensure_future(self._accepted(sock))
+            # the event loop keeps only weak references to tasks
             self._open.add(task)
             task.add_done_callback(self._open.discard)
 
@@ -80,11 +86,18 @@ class Port:
             await asyncio.gather(self._listening, return_exceptions=True)
             self._bound_socket().close()
             self._listening = self._socket = None
+            # bind again without listening, so that connections are refused
             self._bound_socket()
 
 
 class Link:
-    """The connections that one process opens to another, at the address `to`."""
+    """The connections that one process opens to another.
+
+    Attributes:
+        there: The flow from the connecting process to the destination.
+        back: The flow in the opposite direction.
+        to: The destination's address.
+    """
 
     def __init__(self, traffic: Traffic, there: Flow, back: Flow, to: Address) -> None:
         self._traffic = traffic
@@ -135,7 +148,7 @@ class Link:
         return waited
 
     def healed(self) -> None:
-        """Establish the connections that waited for a cut to heal."""
+        """Wake the connections that are waiting for a partition to heal."""
         self._healed.set()
 
 

@@ -1,13 +1,16 @@
 """The fault proxy's process, which forwards the TCP connections of a run.
 
 It reads commands as JSON lines from stdin and replies on stdout. When stdin ends, because the
-harness has exited for whatever reason, it kills the processes that it guards, and exits. As a
-separate process it takes no time from the clients' event loop.
+harness has exited for any reason, the proxy kills the processes that are registered with it, and
+exits. As a separate process it takes no time from the clients' event loop.
 
 A link (a, b) is all connections that a has opened to b. They carry two directed flows, (a, b) and
 (b, a). A cut flow holds its bytes while the connection stays open, as in a network partition: after
 healing they arrive in order, even if the sender has closed meanwhile. A connection attempted during
 a cut is established once the cut heals.
+
+For example, the replica n2 connects to the primary n1, which uses the link (n2, n1). Cutting the
+flow (n1, n2) holds back the replication stream, while n2's acknowledgements still reach n1.
 
 Python accepts connections and identifies the caller. The native core copies, holds and records the
 bytes (`harness/native/proxy/traffic.hpp`), at a fraction of asyncio's cost for each request.
@@ -42,7 +45,7 @@ CALLER_POLL_S = 0.005
 
 
 class Proxy:
-    """The links and flows of a run, by (source, sink), and the commands that act on them."""
+    """Holds the fault proxy's links and flows, and executes its commands (`do_*` methods)."""
 
     def __init__(self, seed: int) -> None:
         self.traffic = Traffic(seed)
@@ -53,7 +56,7 @@ class Proxy:
         self.guarded: dict[int, str] = {}  # process names by process group id
         self.trees: dict[int, ProcessTree] = {}  # the servers' process trees, by group id
         self.programs = ApplicationPorts(self.traffic, self.links, self._port)
-        self.starting = 0  # processes that are starting and not yet guarded
+        self.starting = 0  # the number of processes that are starting and not yet registered
 
     def flow(self, source: str, sink: str) -> Flow:
         if (source, sink) not in self.flows:
@@ -96,10 +99,10 @@ class Proxy:
         return await self._port(sink, partial(self._accept_any, sink, port_name, outside))
 
     async def _accept_any(self, sink: str, port_name: str, outside: str, sock: socket) -> None:
-        """Pass a connection on a shared port to its caller's link; close it if there is none."""
+        """Route a connection on a shared port to its caller's link, or else close it."""
         try:
             ends = sock.getpeername(), sock.getsockname()
-        except OSError:  # it was reset meanwhile
+        except OSError:  # the connection was reset meanwhile
             sock.close()
             return
         found = caller(*ends, self.guarded, self.trees.values())
@@ -120,7 +123,7 @@ class Proxy:
         return [each for name in self.port_names if (each := link_on(pair, name)) in self.flows]
 
     async def do_cut(self, flows: list[Pair]) -> None:
-        """Cut exactly these flows, and heal all others."""
+        """Block exactly these flows, and unblock all other flows."""
         wanted = {each for pair in flows for each in self._on_all_ports(pair)}
         for pair, flow in self.flows.items():
             flow.cut = pair in wanted
@@ -140,7 +143,7 @@ class Proxy:
             self.traffic.shape(self.flows[pair].number, delay_s, jitter_s, bytes_per_s)
 
     async def do_lead(self, sink: str, host: str, port: int) -> None:
-        """Forward new connections to a process to its new address."""
+        """Forward new connections for `sink` to a new address."""
         for (_, to), link in self.links.items():
             if to == sink:
                 link.to = (host, port)
@@ -161,14 +164,14 @@ class Proxy:
                     self.traffic.silence(self.links[pair].there.number, silent)
 
     async def do_drop(self, source: str) -> None:
-        """Drop the held bytes of a process that was killed."""
+        """Discard the bytes that a killed process sent and a partition is holding back."""
         ends = {on_port(source, name) for name in self.port_names}
         for (a, _), flow in self.flows.items():
             if a in ends:
                 self.traffic.drop(flow.number)
 
     async def do_stats(self) -> list[tuple[str, str, dict[str, int]]]:
-        """Return the counters of each flow; those of two processes include all named ports."""
+        """Return the counters of each flow. A pair of processes includes all its named ports."""
         stats = {pair: self.traffic.stats(flow.number) for pair, flow in self.flows.items()}
         totals = []
         for pair in stats:
@@ -177,7 +180,7 @@ class Proxy:
         return totals
 
     async def do_starting(self, begins: bool) -> None:
-        """Count a process start as begun or finished; meanwhile unknown callers must wait."""
+        """Mark the beginning or end of a process start; meanwhile unknown callers must wait."""
         self.starting += 1 if begins else -1
 
     async def do_guard(
@@ -185,7 +188,7 @@ class Proxy:
     ) -> None:
         """Register a process group to be killed when the harness exits, or unregister it.
 
-        With a marker, the whole process tree is killed.
+        With the `marker` of a `ProcessTree`, the whole tree is killed.
         """
         self.guarded.pop(pid, None)
         self.trees.pop(pid, None)

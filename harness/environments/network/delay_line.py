@@ -1,16 +1,16 @@
-"""Delays, throttles, repeats and reorders packets in user space, for kernels without netem.
+"""Delays, throttles, duplicates and reorders packets in user space, for kernels without netem.
 
     python3 delay_line.py NAME MARK LINES
 
 The script runs as root on the sending host and uses only the standard library. A routing rule sends
 packets that carry MARK to the TUN device NAME. A background process reads them there, and sends
 them through a raw socket when they are due. LINES is JSON: a list of `Delay`s, an empty list to
-stop the process, or null to change nothing. The script prints the bytes that each line has handled
+stop the process, or null to change nothing. The script prints the bytes that each delay has handled
 since it was configured.
 
-If the process dies, its device and route disappear and packets take their normal route. It exits
-when the device is deleted, or is the last one in its namespace. A TCP proxy would not work here:
-servers would see its address, and it has no packets to duplicate.
+If the process dies, its device and route disappear and packets take their normal route. The process
+exits when its device is deleted, or when no other device except loopback is left. A TCP proxy would
+not work here: servers would see the proxy's address, and a proxy has no packets to duplicate.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ import sys
 import time
 from typing import Any
 
-PROCESS = "harness-delay"  # its name in /proc/PID/comm
+PROCESS = "harness-delay"  # the background process's name in /proc/PID/comm
 TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 MAX_QUEUED_PACKETS = 10_000  # further packets are dropped, as by a router
 MAX_BACKLOG_S = 2.0  # the longest that a packet waits for a throttled line
-MAX_REORDER_S = 0.02  # the most extra delay for a reordered packet
+MAX_REORDER_S = 0.02  # the maximum extra delay of a reordered packet
 TCP = 6
 
 
@@ -42,6 +42,8 @@ class Line:
     """The delay settings and state for the packets to one process.
 
     Attributes:
+        settings: The fields of a `shaping.Delay`.
+        bytes: The bytes delayed so far; if packets are reordered, only the affected packets count.
         free_at: When a throttled line will have sent its backlog.
         due: When the last packet is due.
     """
@@ -63,6 +65,7 @@ class Line:
                 return []
             now = self.free_at = max(now, self.free_at) + size / settings["bytes_per_s"]
         delay_s = (settings["delay_ms"] + rng.uniform(-1, 1) * settings["jitter_ms"]) / 1000
+        # jitter alone must not reorder packets
         self.due = max(self.due, now + delay_s)
         if rng.random() >= settings["garbled"]:
             self.bytes += 0 if settings["garbled"] else size
@@ -99,7 +102,7 @@ class Delayer:
         for family, flag in ((socket.AF_INET, "-4"), (socket.AF_INET6, "-6")):
             try:
                 raw = self._raw[family] = socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW)
-                # Avoids a routing loop.
+                # A different mark keeps resent packets from being routed to the device again.
                 raw.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark + 1)
                 for command in (f"route add default dev {name}", f"rule add fwmark {mark} pref 1"):
                     argv = ["ip", flag, *command.split(), "table", str(mark)]
@@ -148,6 +151,7 @@ def serve(delayer: Delayer, listener: socket.socket) -> None:
 def handle_request(delayer: Delayer, listener: socket.socket) -> bool:
     """Handle one request on the control socket. Return whether to keep running."""
     with listener.accept()[0] as caller, caller.makefile("rw") as stream:
+        # An abstract socket has no file permissions, so accept requests only from the same user.
         peer = caller.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
         if struct.unpack("3i", peer)[1] != os.geteuid():
             return True

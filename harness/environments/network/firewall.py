@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 PREFIX = "harness_"
-PRIORITY = -310  # before the rules of others
+PRIORITY = -310  # a low value, so that the chain runs before other firewall rules
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -72,7 +72,10 @@ def ruleset(table: str, rules: Sequence[Rule], counters: Iterable[str]) -> str:
 
 
 def _matches(source: Endpoint, sink: Endpoint, ports: tuple[int, int] | None) -> Iterable[str]:
-    """Yield matches for the packets from `source` to `sink`, whichever opened the connection."""
+    """Yield nft expressions that match the packets from `source` to `sink`.
+
+    They cover connections that either process opened.
+    """
     for address in source.addresses:
         where = f"{family(address)} saddr {address} "
         if ports is not None:
@@ -94,7 +97,10 @@ def _ports(direction: str, ports: tuple[int, ...]) -> str:
 
 
 def _source_ports(direction: str, end: Endpoint) -> str:
-    """Match the source ports of a process. They include its listening port, which it may bind."""
+    """Return an nft expression for a process's range of source ports.
+
+    The range includes the listening port, which the process may also bind.
+    """
     return "" if end.dials is None else f"tcp {direction} {end.dials[0]}-{end.dials[1]} "
 
 
@@ -104,11 +110,12 @@ CONNECTIONS = "cat /proc/self/net/tcp /proc/self/net/tcp6 2>/dev/null || true\n"
 def connections(output: str, own: Endpoint, other: Endpoint) -> list[tuple[int, int]]:
     """Return (local port, remote port) for each connection between two processes.
 
-    `output` is that of the script `CONNECTIONS` on the host of `own`.
+    Args:
+        output: The output of `LIST_CONNECTIONS_SCRIPT` on the host of `own`.
     """
     found = []
     for words in map(str.split, output.splitlines()):
-        if words[3:4] != ["01"]:  # established
+        if words[3:4] != ["01"]:  # 01 is the state ESTABLISHED
             continue
         (_, local), (address, remote) = _parse_socket(words[1]), _parse_socket(words[2])
         is_served = (

@@ -30,9 +30,9 @@ class Location:
     """The current network location of a process.
 
     Attributes:
-        zone: The network namespace or host that has its firewall rules.
-        shell: Runs scripts in that zone.
-        end: Identifies its packets.
+        zone: The name of the network namespace or host that holds the process's firewall rules.
+        shell: Runs scripts in that namespace or on that host.
+        end: Identifies the process's packets.
         ports: The numbers of its named ports, other than the client port.
     """
 
@@ -56,11 +56,15 @@ class _Zone:
     uses_delay_line: bool = False  # whether `delay_line` applies the delays, rather than netem
     saved_counts: dict[str, int] = field(
         default_factory=dict
-    )  # totals of counters that no longer exist
+    )  # the totals of counters that no longer exist
 
 
 class KernelNetwork:
-    """Implements `Network` with the fault proxy and the kernel. `table` is the nftables table."""
+    """Implements `Network`: the fault proxy handles client links, the kernel node links.
+
+    Args:
+        table: The name of the nftables table for the run's firewall rules.
+    """
 
     def __init__(self, proxy: ProxyControl, client_hosts: Sequence[str], table: str) -> None:
         self.why_not_nodes: str | None = None
@@ -80,7 +84,13 @@ class KernelNetwork:
         self._lock = asyncio.Lock()
 
     async def examine(self, shell: Shell, python: str, kernel: str = "this kernel") -> None:
-        """Detect whether netem or `delay_line` works on the machine of a root shell."""
+        """Detect whether netem or `delay_line` can delay packets on a machine.
+
+        Args:
+            shell: A root shell on the machine.
+            python: The interpreter that runs `delay_line` there.
+            kernel: How error messages refer to the machine's kernel.
+        """
         no_netem = await shaping.netem_error(shell, kernel)
         no_line = await shaping.delay_line_error(shell, python)
         self._python = python
@@ -101,12 +111,12 @@ class KernelNetwork:
         zone = self._zones.get(placed.zone)
         if zone is None:
             self._zones[placed.zone] = _Zone(placed.shell)
-        elif zone.shell is not placed.shell:  # a new namespace with the same name
+        elif zone.shell is not placed.shell:  # the namespace was recreated, as by a restart
             self._zones[placed.zone] = _Zone(placed.shell, saved_counts=zone.saved_counts)
         await self._update()
 
     async def leaving(self, process: str) -> None:
-        """Save the counters of a process's namespace, which is about to be destroyed."""
+        """Forget a process whose namespace is about to be destroyed, and save its counters."""
         placed = self._locations.pop(process, None)
         zone = self._zones.get(placed.zone) if placed is not None else None
         if zone is None or not zone.text:
@@ -156,7 +166,7 @@ class KernelNetwork:
             await self._delay((source, sink), **times, bytes_per_s=bytes_per_s)
 
     async def garble(self, source: str, sink: str, share: float) -> None:
-        """Duplicate or reorder a share of the packets between two processes; not for clients."""
+        """Duplicate or reorder a fraction of the packets between two nodes; clients are exempt."""
         if share and self._delay_line_error is not None:
             raise EnvironmentFailed(
                 f"cannot duplicate or reorder packets in this environment: {self._delay_line_error}"
@@ -223,7 +233,7 @@ class KernelNetwork:
         return found
 
     async def _counts(self, zone: _Zone) -> dict[str, int]:
-        """Return the totals of a zone's counters, in bytes or packets."""
+        """Return a namespace's byte and packet counts by counter name, including saved totals."""
         try:
             return await self._read_counts(zone)
         except ZoneGone:
@@ -256,7 +266,7 @@ class KernelNetwork:
         return self._counter_names.setdefault((kind, *pair), f"c{len(self._counter_names)}")
 
     def _rules(self, zone: str) -> list[Rule]:
-        """Return the firewall rules for the processes in a zone."""
+        """Return the firewall rules for the processes in one network namespace or host."""
         rules = []
         for sink, placed in self._locations.items():
             if placed.zone != zone or sink in self._clients:
@@ -285,7 +295,7 @@ class KernelNetwork:
         return rules
 
     async def _update(self) -> None:
-        """Apply the current faults in every zone."""
+        """Apply the current faults in every network namespace or host."""
         async with self._lock:
             done = await asyncio.gather(
                 *map(self._update_zone, list(self._zones)), return_exceptions=True
@@ -298,7 +308,7 @@ class KernelNetwork:
         zone = self._zones[name]
         try:
             await self._apply_to_zone(name, zone)
-        except ZoneGone:  # it will come back without rules
+        except ZoneGone:  # a recreated namespace starts without rules
             zone.text, zone.delays, zone.dirty = "", (), False
 
     async def _apply_to_zone(self, name: str, zone: _Zone) -> None:
@@ -307,6 +317,8 @@ class KernelNetwork:
             return
         rules = self._rules(name)
         text = firewall.ruleset(self._table, rules, dict.fromkeys(r.counter for r in rules))
+        # The flag stays set if a script below fails, so that the next update installs everything
+        # again.
         dirty, zone.dirty = zone.dirty, True
         if dirty or (text != zone.text and (rules or zone.text)):
             await zone.shell.run(f"nft -f - <<'RULES'\n{text}RULES\n")
@@ -319,6 +331,7 @@ class KernelNetwork:
         zone.dirty = False
 
     async def _apply_delays(self, zone: _Zone, delays: Sequence[Delay]) -> None:
+        # Reordering and duplication always use `delay_line`: `netem_script` does not set them up.
         uses_delay_line = bool(delays) and (
             not self._has_netem or any(each.garbled for each in delays)
         )
@@ -331,6 +344,6 @@ class KernelNetwork:
             await zone.shell.run(shaping.netem_script(self._table, delays))
 
     async def _counts_with_delays(self, zone: _Zone) -> dict[str, int]:
-        """Return the saved totals plus the counts of the current delays, which will be replaced."""
+        """Return the saved totals plus the byte counts of the delays about to be replaced."""
         delays_only = replace(zone, text="")
         return await self._counts(delays_only)

@@ -114,7 +114,11 @@ def _rules(table: str, sink: Endpoint, action: str) -> list[str]:
 
 
 def _device_and_mark(table: str) -> tuple[str, int]:
-    """Return a run's TUN device and its packet mark, which also numbers its routing table."""
+    """Return the name of a run's TUN device, and the mark that routes packets to it.
+
+    The mark is also the number of the routing table.
+    """
+    # The mark is even, because `delay_line` uses mark + 1 for the packets that it resends.
     number = zlib.crc32(table.encode()) & 0xFFFE
     return f"harness{number:04x}", 0x48000000 | number
 
@@ -162,7 +166,11 @@ def sent_script() -> str:
 
 
 def parse_sent_bytes(output: str) -> dict[int, int]:
-    """Parse the output of `sent_script` into bytes by class number, summed over all devices."""
+    """Return the bytes sent by each htb class, summed over all devices.
+
+    Args:
+        output: The output of `class_statistics_script`.
+    """
     classes = re.findall(rf"class htb {HANDLE}:([0-9a-f]+) .*\n *Sent (\d+) bytes", output)
     total: Counter[int] = Counter()
     for minor, size in classes:

@@ -1,7 +1,9 @@
-"""Disk and clock faults for real processes, through an LD_PRELOAD library (harness/native/preload).
+"""Disk and clock faults for real processes, through an LD_PRELOAD library.
+
+The source of the library is in harness/native/preload.
 
 Modules:
-    machines: Adds the disk and clock capabilities to an environment.
+    disk_clock_faults: Adds the disk and clock capabilities to an environment.
     control: Sends commands to the library.
     journal: Parses the file operations that the library has recorded.
     audit: Finds changes that bypassed the library.

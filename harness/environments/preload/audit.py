@@ -1,8 +1,8 @@
-"""Finds changes of a data directory that bypassed the preloaded library.
+"""Finds changes to a data directory that bypassed the preloaded library.
 
-The library reports the calls that it noticed but can't follow. All other changes show as a
-difference between the directory and the journal, whose lines `journal` describes. The comparison
-allows for a process that was killed between a call and its line.
+The library reports the calls that it intercepts but cannot track. All other changes show as a
+difference between the directory and the journal; the module `journal` describes its format. The
+comparison allows for a process that was killed between a call and the call's journal line.
 """
 
 from __future__ import annotations
@@ -43,13 +43,14 @@ class FileStat(NamedTuple):
 
 @dataclass
 class Audit:
-    """What the journal implies about the files of a data directory.
+    """Tracks which files a data directory should contain, according to the journal.
 
     Attributes:
-        found: Bypasses that the journal itself shows.
-        allowed: Every pair of a name and an inode that the journal has had.
+        found: Descriptions of the bypasses that the journal itself reports.
+        allowed: Every pair of a name and an inode that the journal has mentioned.
         expected: The inode of each name, if all recorded changes took place.
-        untouched: The initial state of each file that nobody wrote through the library, by inode.
+        untouched: The initial state of each file that was not written through the library, by
+            inode.
         has_writes: Whether any file was created or written through the library.
     """
 
@@ -61,7 +62,7 @@ class Audit:
     _changed: list[str] = field(default_factory=list)
 
     def note(self, kind: str, values: Sequence[int], names: Sequence[str]) -> None:
-        """Apply a line of the journal."""
+        """Apply one journal line. The module `journal` explains the letters in `kind`."""
         self.has_writes |= kind in "CO"
         if kind == "Z":
             self.found.append(BYPASSES[values[0]])
@@ -98,10 +99,14 @@ class Audit:
     def reasons(
         self, listed: Mapping[str, FileStat], durable: Mapping[int, int], ignored: Collection[str]
     ) -> tuple[str, ...]:
-        """Return the first reasons why the journal is incomplete; none if it explains the files.
+        """Return up to `MAX_REASONS` signs that writes bypassed the library.
 
-        `durable`: by inode, the synced bytes that no recorded truncation has removed. `ignored`:
-        the names of files that may change without the library.
+        The result is empty if the journal explains all files.
+
+        Args:
+            listed: The files that the directory contains, by name.
+            durable: The number of synced bytes that no recorded truncation has removed, by inode.
+            ignored: The names of files that may change without the library.
         """
         changes = [
             f"{name!r} was {how} in a way that bypassed the disk fault library"

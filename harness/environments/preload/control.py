@@ -17,7 +17,7 @@ DATA, CLOCK = "HARNESS_DATA", "HARNESS_CLOCK"
 
 
 def library() -> Path:
-    """Return the library of this installation. Raises `UsageError`."""
+    """Return the path of the LD_PRELOAD library. Raises `UsageError` if it is missing."""
     path = Path(_core.__file__).with_name(NAME)
     if not path.is_file():
         raise UsageError(
@@ -50,10 +50,10 @@ class Counters(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Machine:
-    """Controls the disk and the clocks of one process.
+    """Controls the disk and the clocks of one process, through the preloaded library.
 
     Attributes:
-        shell: Runs scripts on the host on which the paths are valid.
+        shell: Runs scripts on the process's host.
         library: The path of the library.
         data: The data directory.
         clock: The clock file shared with other processes; None if the process has its own.
@@ -82,7 +82,10 @@ class Machine:
         )
 
     async def order(self, order: str = "tell", value: int = 0) -> Counters:
-        """Send a command, and return the counters after it. Raises `EnvironmentFailed`."""
+        """Send a command to the library, and return its counters. Raises `EnvironmentFailed`.
+
+        The default command, `tell`, changes nothing.
+        """
         output = (await self.shell.run(self.script(order, value))).strip()
         first, *numbers = output.rpartition("\n")[2].split() or [""]
         if first != "harness":
