@@ -20,6 +20,10 @@ are hexadecimal and relative to the data directory; a file created with O_TMPFIL
     W inode size offset length at: bytes were overwritten; saved in the file `before`, from `at`
     T inode size offset length at: bytes were truncated
 
+For example, a server creates `tmp`, writes 100 bytes, syncs the file and renames it to `dump`. The
+lines are C, S and R. S makes the 100 bytes and the name `tmp` durable. The rename stays in
+`PageCache.names`, so a power loss may undo it until a later line, such as D, makes it durable.
+
 The model is the behaviour of ext4 and XFS, not the weakest that POSIX allows, to avoid false
 positives for servers that are correct on real file systems. Directory changes reach the disk in
 order. Syncing a directory persists all of them, and syncing a file persists its own name. See
@@ -41,7 +45,7 @@ from typing import Final, NamedTuple
 from harness.environments.preload.audit import Audit
 
 PAGE: Final = 4096
-# For the lines that have names: how many numbers come before them.
+# For each kind of journal line that has file names: how many numbers precede the names.
 _NUMBERS: Final = {"C": 1, "L": 1, "U": 1, "R": 2, "X": 2, "V": 0, "N": 3, "O": 3}
 
 
@@ -113,7 +117,7 @@ class Cache:
         files: The state of each file, by inode.
         names: The directory changes that are not durable yet, in order.
         is_known: Whether the journal has listed the initial files.
-        audit: What the directory should contain.
+        audit: The expected contents of the directory, for detecting unrecorded changes.
     """
 
     files: dict[int, File] = field(default_factory=lambda: defaultdict(File))
@@ -132,7 +136,11 @@ class Cache:
 
 
 def read(journal: str, *, renames_write: bool = True) -> Cache:
-    """Return the state after replaying a journal. `renames_write` selects ext4's behaviour."""
+    """Return the state of the page cache after replaying a journal.
+
+    Args:
+        renames_write: Whether renaming a file over another writes its data first, as on ext4.
+    """
     cache = Cache()
     lines = [line.split() for line in journal.splitlines()]
     for kind, number, *rest in sorted(lines, key=lambda fields: int(fields[1])):
@@ -163,6 +171,7 @@ def _apply_directory_change(
     writes = values[1] if kind == "R" and renames_write else 0
     exchanged = values[1] if kind == "X" else None
     cache.names.append(DirectoryChange(number, inode, old, new, writes, exchanged))
+    # A file that syncs every write also persists its name.
     if new is not None and inode in cache.files and cache.files[inode].is_safe:
         _settle_name(cache, inode)
 
@@ -191,6 +200,7 @@ def _apply_content_change(cache: Cache, kind: str, number: int, inode: int, *val
 
 
 def _settle_name(cache: Cache, inode: int) -> None:
+    """Mark a file's latest name as durable, and with it all earlier directory changes."""
     named = [
         i
         for i, change in enumerate(cache.names)

@@ -96,6 +96,7 @@ class Preloading:
                 f'set -e\nmkdir -p "$(dirname {path})"\n'
                 f"[ -e {path} ] || base64 -d > {path} <<'BASE64'\n{content}BASE64\n"
             )
+            # fails early if the library cannot be loaded on the host
             await machine.order()
 
     def preloaded(self, spec: ProcessSpec, others: str = "") -> ProcessSpec:
@@ -112,6 +113,8 @@ class Preloading:
 
     async def check_preloaded(self) -> None:
         for process in self.nodes if self._preloads else ():
+            # The library counts calls of `listen`, so a running server that uses it has at least
+            # one.
             if not (await self.machine(process).order()).listens:
                 raise UsageError(
                     f"{process} does not use the library that injects disk and clock faults: its "
@@ -125,6 +128,7 @@ class Preloading:
         return (await self._machine(process).order("slow", fsync_ms)).syncs
 
     async def fail_disk(self, process: str, call: DiskCall, part: float | None) -> int:
+        # 0 turns the fault off, so the fraction is sent in millionths plus one.
         value = 0 if part is None else 1 + round(part * MILLION)
         counters = await self._machine(process).order(call, value)
         return {"sync": counters.failed_syncs, "write": counters.failed_writes}.get(
@@ -155,6 +159,7 @@ class Preloading:
         cache, files = power.parse_inspection(
             listed, renames_write=self.given.own.get(FILE_SYSTEM_OPTION) != "xfs"
         )
+        # The server wrote but was never seen to sync, so it may sync with direct system calls.
         if counters.unwatched and not counters.syncs and cache.audit.has_writes:
             cache.audit.found.append(UNWATCHED)
         rng = stream(self.given.seed, f"disk/{process}/{self._power_losses}")

@@ -1,7 +1,8 @@
 """Simulates a power loss by generating a script that undoes unsynced changes to a data directory.
 
 A random prefix of the unsynced directory changes survives, as does a random prefix of each file's
-overwrites. Appended data is cut at a sector boundary.
+overwrites. Appended data is cut at a sector boundary. For example, a file of 1,300 bytes, of which
+100 were synced, is left with 100, 512, 1,024 or 1,300 bytes.
 
 If anything bypassed the library, the journal may lack a sync, and undoing a write could destroy
 durable data. In that case nothing is undone, and `Loss.bypassed` gives the reasons.
@@ -75,7 +76,11 @@ def parse_inspection(
 
 
 def _parse_stat(state: str) -> FileStat:
-    """Parse the output of stat. Only its date has the nanoseconds in both GNU and BusyBox."""
+    """Parse a file's entry in the output of stat.
+
+    The nanoseconds come from the formatted date, the only field that has them in both GNU and
+    BusyBox.
+    """
     inode, size, seconds, date = state.split(",", 3)
     fraction = re.search(r"\.(\d{9})", date)
     return FileStat(
@@ -90,9 +95,14 @@ def loss(
     rng: random.Random,
     written_by_harness: Collection[str] = (),
 ) -> Loss:
-    """Choose at random what a power loss discards. Afterwards the library starts a new journal.
+    """Choose at random which unsynced changes a power loss discards.
 
-    `written_by_harness` names the files that the harness itself writes, without the library.
+    The returned script also deletes the journal, so that the library starts a new one.
+
+    Args:
+        data: The path of the data directory.
+        listed: The files that the directory contains, by name.
+        written_by_harness: The files that the harness itself writes, without the library.
     """
     files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}"]
     lost_bytes = lost_names = 0
@@ -104,6 +114,7 @@ def loss(
             undone = _undo_change(change, files)
             lines += undone
             lost_names += bool(undone)
+        # A file with several hard links must be rolled back only once.
         done = set()
         for name, (inode, size, _) in sorted(files.items()):
             if not name.startswith(f"{STATE_DIR}/") and inode in cache.files and inode not in done:
@@ -140,6 +151,7 @@ def _undo_change(change: DirectoryChange, files: dict[str, FileStat]) -> list[st
         lines.append(f"rm {_quote(new)}" if old is None else _move_command(new, old))
         if old is not None:
             files[old] = moved
+    # The library saves a file that was unlinked or replaced, so that it can be restored.
     kept = f"{STATE_DIR}/kept/{number}"
     if freed is not None and kept in files and freed not in files:
         files[freed] = files.pop(kept)

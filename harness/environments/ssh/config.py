@@ -103,6 +103,7 @@ def _read(login: Login, file: Path | None) -> dict[str, Any]:
         text = _run_ssh_g(login, file)
         lines = [line for line in text.splitlines() if line.partition(" ")[0] in USED_SETTINGS]
         config = paramiko.SSHConfig.from_text("\n".join(["Host *", *lines]))
+    # `ssh` is not installed
     except FileNotFoundError:
         used = (file or FILE).expanduser()
         if not used.is_file():

@@ -37,6 +37,7 @@ class HostConnection:
     Attributes:
         address: The IP address at which the host was reached.
         here: This machine's address, as the host sees it.
+        uid: The login user's numeric id on the host.
         user: A shell of the login user.
         root: A root shell if sudo needs no password; otherwise the same as `user`.
     """
@@ -59,6 +60,7 @@ class HostConnection:
     async def open(self) -> None:
         """Connect. Raises `UsageError` for a configuration error, else `EnvironmentFailed`."""
         await self.in_thread(self._connect)
+        # SSH_CONNECTION holds the client's address and port, then the server's address and port.
         script = "id -u; echo ${SSH_CONNECTION:--}; sudo -n true 2>/dev/null && echo sudo\ntrue\n"
         fields = (await self.user.run(script)).split()
         if len(fields) < (2 if self.address else 5) or not fields[0].isdecimal():
@@ -67,8 +69,8 @@ class HostConnection:
             )
         self.uid = fields[0]
         if self.address:
-            self.here = fields[1]  # as the host sees this machine
-        else:  # behind a jump host, which may also be a host of the run
+            self.here = fields[1]  # this machine's address, as the host sees it
+        else:  # connected through a jump host, which may itself be a host of the run
             self.address = fields[3]
         if fields[0] != "0" and "sudo" in fields:
             self.root = RemoteShell(self, "exec sudo -n sh")
@@ -203,9 +205,12 @@ class RemoteShell:
         return str(out)
 
     def _run(self, script: str) -> tuple[str, int, str]:
+        """Run a script, blocking, and return its stdout, exit code and stderr."""
         import paramiko
 
         name, mark = self._connection.login.name, secrets.token_hex(12)
+        # The channel stays open, so a random marker delimits the script and ends each output
+        # stream. The script's stdin is /dev/null, so that it cannot read from the channel.
         text = (
             f"sh /dev/fd/3 3<<'{mark}' </dev/null\n{script}\n{mark}\n"
             f"code=$?; echo {mark} >&2; printf '\\n%s %d\\n' {mark} $code\n"
@@ -240,6 +245,7 @@ def _read_until(receive: Callable[[int], bytes], end: str, deadline: float) -> t
         if data == b"":
             raise EOFError("the remote shell exited")
         found += data or b""
+        # Search only the new data, with an overlap for a marker that is split between reads.
         ended = pattern.search(found, max(0, len(found) - len(data or b"") - 64))
         if ended is not None:
             return found[: ended.start()], ended[1]

@@ -1,9 +1,9 @@
 """Manages the SSH hosts of a run: their connections, addresses and watchdogs.
 
 Changes to a host must be undone even if the harness is killed or the host becomes unreachable. A
-watchdog is therefore installed on each host before any link or process there is touched. It undoes
-everything when the harness's heartbeats stop, and later scripts first check whether that has
-happened.
+watchdog is therefore installed on each host before any link or process there is touched. The
+watchdog undoes all changes when the harness's heartbeats stop. Later scripts first check that the
+watchdog has not cleaned up yet.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from harness.printing import echo
 
 
 class Hosts:
-    """The hosts n1, n2, … in the order in which they were given."""
+    """The SSH hosts of a run, named n1, n2, … in the order of --hosts."""
 
     def __init__(
         self,
@@ -41,8 +41,9 @@ class Hosts:
         """Parse --hosts, without connecting yet.
 
         Args:
-            tag: Distinguishes this run from others on the hosts.
-            lost: Receives the names of the watchdogs that clean up while the run is still going.
+            name: The environment's name, for error messages.
+            tag: Distinguishes this run from other runs on the hosts.
+            lost: Collects the names of watchdogs that clean up before the run has ended.
         """
         if options.place.hosts is None:
             raise UsageError(f"--env {name} requires --hosts [user@]host[:port],…")
@@ -53,7 +54,8 @@ class Hosts:
                         for i, login in enumerate(logins, 1)}  # fmt: skip
         self.network = network
         self.addresses: dict[str, tuple[str, ...]] = {}  # the SSH address comes first
-        self.unless_undone = scripts.unless_undone(self.folder)  # a prefix for scripts
+        # A script prefix that aborts the script if the watchdog has already cleaned up.
+        self.unless_undone = scripts.unless_undone(self.folder)
         self._shells = {
             node: _WithNft(host, self.unless_undone) for node, host in self.by_node.items()
         }
@@ -99,7 +101,7 @@ class Hosts:
 
     async def _prepare_host(self, node: str, undo_more: str) -> None:
         host = self.by_node[node]
-        # Leftovers of other users cannot be removed.
+        # Remove the leftovers of earlier runs. This fails for the leftovers of other users.
         with contextlib.suppress(EnvironmentFailed):
             await host.root.run(scripts.clean(host.uid))
         await host.user.run(scripts.begin(self.folder))
@@ -115,7 +117,7 @@ class Hosts:
             try:
                 await host.user.run(scripts.beat(self.folder, number))
             except EnvironmentFailed as e:
-                if "exit code" in str(e):  # the folder is gone
+                if "exit code" in str(e):  # the run's folder is gone: the watchdog has cleaned up
                     self._lost.setdefault(f"the watchdog of {host.login.name}")
                     return
             await asyncio.sleep(scripts.HEARTBEAT_INTERVAL_S)
@@ -157,6 +159,8 @@ def own_addresses(output: str) -> list[str]:
 
 
 class _UnlessUndone:
+    """A shell that refuses to run scripts once the host's watchdog has cleaned up."""
+
     def __init__(self, shell: Shell, unless_undone: str) -> None:
         self._shell = shell
         self._unless_undone = unless_undone

@@ -27,14 +27,15 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
-# Each process listens on the first ports of its block, and uses the rest as source ports.
+# Each process gets a block of ports. It listens on the first ports of the block, and uses the rest
+# as source ports.
 FIRST_PORT, PORTS_PER_PROCESS = 17_000, 100
 LAST_PORT = 32_000  # below the kernel's ephemeral range
 POLL_S = 1.0
 
 
 class SshEnvironment(OnRealNetwork, Preloading):
-    """An environment of processes on hosts, which it can kill, pause and cut off."""
+    """Processes on SSH hosts, which can be killed, paused and partitioned."""
 
     name = "ssh"
     shared_files = False
@@ -54,12 +55,12 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self._server: Path | None = None  # the local server program to upload
         self._program: str | None = None  # the server's path on the hosts
         self._version_in: Callable[[str], str] | None = None
-        self._versions: dict[str, str] = {}  # of that program, by node
+        self._versions: dict[str, str] = {}  # the server's version, by node
         self._package = False  # whether this package is to be uploaded
         self._ports: dict[str, int] = {}
         self._dials: dict[str, None] = {}  # processes that use their own source ports
         self._states: dict[str, str] = {}  # the state of each process at the last poll
-        self._polled_at: dict[str, float] = {}  # the time of that poll
+        self._polled_at: dict[str, float] = {}  # the time of each process's last poll
         self._starts: dict[str, int] = {}  # how often each process was started
         self._killed: dict[str, None] = {}
         self._exited: dict[str, None] = {}  # processes whose exits are recorded
@@ -179,7 +180,8 @@ class SshEnvironment(OnRealNetwork, Preloading):
             )
         if self._states.get(spec.name) == "dead" and spec.name not in self._exited:
             await self._run(spec.name, scripts.await_exit(self._hosts.folder, spec.name))
-            await self._poll_host(self.processes[spec.name])  # the start would erase the exit code
+            # Record the exit now, because the new start erases the exit code.
+            await self._poll_host(self.processes[spec.name])
         await self._place(spec.name)
         self._starts[spec.name] = self._starts.get(spec.name, 0) + 1
         self._killed.pop(spec.name, None)
@@ -219,7 +221,10 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self._polled_at.pop(process, None)
 
     async def state(self, process: str) -> str:
-        """Return the state, which is at most `POLL_S` old where no fault has changed it."""
+        """Return a process's state from a cache that is at most `POLL_S` old.
+
+        Faults that change the state refresh or invalidate the cache.
+        """
         if process not in self._states:
             return "dead"
         if time.monotonic() - self._polled_at.get(process, -POLL_S) >= POLL_S:
@@ -251,7 +256,11 @@ class SshEnvironment(OnRealNetwork, Preloading):
                 self.exits.append(self._exit(process, code[1], int(code[2])))
 
     def _exit(self, process: str, status: str, log_lines: int) -> Exit:
-        """Return an exit. `status`: as the shell reports it, or `?` for a daemon."""
+        """Return the `Exit` of a process.
+
+        Args:
+            status: The exit status as the shell reports it, or `?` for a daemon.
+        """
         killed = process in self._killed
         number = 128 + 9 if status == "?" else int(status)
         return Exit(

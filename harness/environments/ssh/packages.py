@@ -21,7 +21,7 @@ def server_archive(binary: Path) -> bytes:
 
 
 def package_archive() -> bytes:
-    """Return an archive with this package and what it needs, as pip installed them here."""
+    """Return an archive of this package and its dependencies, as installed on this machine."""
     start = f"{PACKAGES}/"
     own = {name.removeprefix(start): path for name, path in package_files().items()
            if name.startswith(start)}  # fmt: skip

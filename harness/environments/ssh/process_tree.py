@@ -1,7 +1,8 @@
-"""Functions of POSIX sh that find and signal all descendants of a server on a host.
+"""POSIX sh functions that find and signal all descendants of a server on a remote host.
 
-They are the counterpart of `harness.environments.process_tree`, which explains the marker. Each
-takes a pid, a marker and the control group of a systemd service; any of them may be empty.
+They are the counterpart of `harness.environments.process_tree`, which explains how a marker
+identifies the descendants. Each function takes a pid, a marker and the control group of a systemd
+service; any of these may be empty.
 """
 
 from __future__ import annotations
@@ -69,5 +70,8 @@ tree_listener() {
 
 
 def set_marker(marker: int) -> str:
-    """Return a line that marks the shell and its descendants. Bash calls the limit -x, dash -w."""
+    """Return a shell command that sets RLIMIT_LOCKS to `marker`, to tag all descendants.
+
+    The option of `ulimit` is -x in bash and -w in dash.
+    """
     return f"{{ ulimit -S -x {marker} || ulimit -S -w {marker}; }} 2>/dev/null\n"

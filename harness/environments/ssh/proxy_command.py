@@ -13,7 +13,11 @@ import tempfile
 
 
 class ProxyCommand:
-    """A running proxy command; `socket` connects to the host. Raises OSError if it cannot start."""
+    """A running SSH proxy command. The constructor raises OSError if it cannot start.
+
+    Attributes:
+        socket: Connected to the command's stdin and stdout, and thereby to the host.
+    """
 
     def __init__(self, command: str) -> None:
         self.socket, child_end = socket.socketpair()
