@@ -12,7 +12,8 @@ from harness.errors import HistoryError
 NEMESIS = "nemesis"
 OpType = Literal["invoke", "ok", "fail", "info"]
 
-NO_REPLY: Final = "the connection ended before the reply"  # an error of recorded operations
+# The error recorded for an operation whose connection closed while the operation was in flight.
+NO_REPLY: Final = "the connection ended before the reply"
 
 
 class Op(msgspec.Struct, omit_defaults=True, gc=False):

@@ -74,7 +74,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The system under test, as described in the results.
 
     Attributes:
-        clock_error_ms: The tolerated clock error; see `Features`.
+        clock_error_ms: The largest error of a node's clock when no fault changes it.
     """
 
     target: str
