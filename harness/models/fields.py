@@ -20,7 +20,9 @@ from harness.models.base import (
 class _Fields:
     """The base of `Hash` and `SortedSet`. A state is the set of (field, value) pairs.
 
-    `names` are the operations that set, get and delete a field.
+    Attributes:
+        names: The names of the operations that set, get and delete a field.
+        model: The model's name, for error messages.
     """
 
     recurs = True
@@ -94,7 +96,8 @@ class _Fields:
             return value[:2]
         if f != delete or not isinstance(value, tuple):
             return value
-        # A bare list would be read as [field, whether it existed].
+        # A field that is itself a list stays wrapped, or it would be read as [field, whether it
+        # existed].
         return (value[0], None) if isinstance(value[0], tuple) else value[0]
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
@@ -138,7 +141,7 @@ class SortedSet(_Fields):
             require_number(value[1], "score")
 
     def sort_key(self, f: str, value: Any) -> Any:
-        """Return the key by which the element that an operation adds is ordered, if it adds one."""
+        """Return the sort key of the element that an operation adds; None if it adds nothing."""
         return (value[1], value[0]) if f == "add" else None
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
@@ -148,7 +151,10 @@ class SortedSet(_Fields):
 
 
 class _Field:
-    """A single field, whose state is its value or None. See `_Fields.part` for operation values."""
+    """The model of one field of a hash or sorted set. The state is the field's value, or None.
+
+    Operation values have the form that `_FieldMapModel.part` returns.
+    """
 
     recurs = True
 
@@ -162,6 +168,7 @@ class _Field:
         if f == self._get:
             return state if not known or value == state else INCONSISTENT
         installs, result = (value[0], value[1:]) if f == self._put else (None, (value,))
+        # A put reports whether the field is new, and a delete reports whether the field existed.
         changes = state is None if f == self._put else state is not None
         if known and result and result[0] is not None and result[0] != changes:
             return INCONSISTENT

@@ -11,7 +11,7 @@ from harness.history.strict_bool import with_strict_bools
 
 
 class PerKey:
-    """The initial value of each key, accepted wherever one initial value for all keys is.
+    """Initial values that differ by key. Accepted wherever a single initial value is.
 
     Attributes:
         values: The listed values, by `key_name`.
@@ -25,10 +25,11 @@ class PerKey:
         self.default = default
 
     def __str__(self) -> str:
-        return "a value"  # completes "keys that begin with …"
+        return "a value"  # completes the message "keys that begin with …"
 
     def of_group(self, group: Hashable) -> PerKey:
-        """Return the values of one group of transactions, whose keys are listed as `GROUP/KEY`."""
+        """Return the initial values of one transaction key group, whose keys are listed as
+        `GROUP/KEY`."""
         return PerKey(self._groups.get(key_name(group), {}), self.default)
 
     @cached_property
@@ -42,14 +43,14 @@ class PerKey:
 
 
 def initial_of(initial: Any, key: Hashable) -> Any:
-    """Return the initial value of a key. `initial`: a `PerKey`, or the value of every key."""
+    """Return the initial value of a key. `initial` is a `PerKey`, or one value for all keys."""
     if isinstance(initial, PerKey):
         return initial.values.get(key_name(key), initial.default)
     return initial
 
 
 def key_name(key: Hashable) -> str:
-    """Return a key as a JSON object names it: `"1"` names both the number and the string."""
+    """Return a key as a JSON object key, so that the number 1 and the string "1" are equal."""
     name = str(int(key) if isinstance(key, float) and key.is_integer() else key)
     # In `GROUP/KEY`, the isolation checker quotes the strings that look like numbers.
     return name.replace('"', "") if "/" in name else name

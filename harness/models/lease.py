@@ -8,7 +8,7 @@ from typing import Any
 from harness.history.columns import OPEN
 from harness.models.base import INCONSISTENT, Model, Operation, last_read, unknown_operation
 
-State = tuple[Any, int]  # the owner that holds the lock, or None; the last token
+State = tuple[Any, int]  # (the owner that holds the lock or None, the last fencing token issued)
 
 
 class Lease:
@@ -55,10 +55,10 @@ class Lease:
         return f == "read"
 
     def constrained(self, operations: Sequence[Operation]) -> Model:
-        """Use the tokens to prune acquires of unknown outcome.
+        """Return a model that uses the fencing tokens to prune acquires of unknown outcome.
 
-        Gaps in the tokens show how many of those were granted and where. A plain search would try
-        each of them at every position.
+        Gaps in the tokens show how many of those acquires were granted, and where. A plain search
+        would try each of them at every position.
         """
         certain = [e for e in operations if e.known and e.ret != OPEN]
         taken = {e.value[1] for e in certain if e.f == "acquire" and e.value[1] is not None}
@@ -69,7 +69,8 @@ class Lease:
 class _PruningLease(Lease):
     """A `Lease` that prunes acquires of unknown outcome.
 
-    They cannot get a token in `taken`, which completed acquires got, or a token beyond `last`.
+    Such an acquire cannot get a token that a completed acquire got (`taken`), or a token greater
+    than the result of the final read (`last`).
     """
 
     def __init__(self, taken: frozenset[int], last: int | None) -> None:

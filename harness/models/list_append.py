@@ -48,7 +48,8 @@ class ListAppend:
         return (_appended(value, known)[0], None) if f == "append" and known else value
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
-        """Remove the dropped values, and also the lengths, which would no longer be right."""
+        """Remove the dropped values. Also remove the reported lengths, which counted those
+        values."""
         if f == "append":
             element = _appended(value, known)[0]
             if element in dropped:
@@ -58,7 +59,7 @@ class ListAppend:
 
 
 def _appended(value: Any, known: bool) -> tuple[Any, int | None]:
-    """Return the element of an append, and the length after it, if that is known."""
+    """Return (element, list length after the append or None) from an append's value."""
     paired = (
         known and isinstance(value, tuple) and len(value) == 2 and isinstance(value[1], int | None)
     )

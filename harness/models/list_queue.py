@@ -6,6 +6,14 @@ element entered and left the queue, and a push that contradicts the bounds is re
 
 Elements leave in the order in which they entered, and the length that a push returns shows how many
 had left by then. So the bounds of one element narrow those of others: see `tighten_bounds`.
+
+For example, with positions in the history as [invocation, completion]:
+
+    push a  [0, 3]      pop -> b  [4, 5]
+    push b  [1, 2]      pop -> a  [6, 7]
+
+The pushes overlap, so a plain search may try a first. But b left by position 5 and a left after
+position 6, so b has rank 1 and a has rank 2. Pushing a first is rejected at once.
 """
 
 from __future__ import annotations
@@ -28,6 +36,7 @@ from harness.models.base import (
     unknown_operation,
 )
 
+# Limits the rounds of `tighten_bounds`. Stopping early is safe: looser bounds only prune less.
 MAX_ROUNDS: Final = 16
 
 
@@ -148,7 +157,11 @@ def _by_order(stays: Sequence[ElementBounds], hi: Bound, lo: Bound) -> None:
 
 
 def _by_lengths(stays: Sequence[ElementBounds]) -> None:
-    """Order pushes against pops: at a push, exactly the ranks up to rank - length had left."""
+    """Order pushes against pops, using the queue lengths that pushes returned.
+
+    When an element was pushed, exactly the elements with ranks up to (its rank - length) had left.
+    """
+    # (element, minimum and maximum number of elements that had left when it was pushed)
     with_length = [
         (s, s.at_lo - s.length, s.at_hi - s.length) for s in stays if s.length is not None
     ]
@@ -158,9 +171,13 @@ def _by_lengths(stays: Sequence[ElementBounds]) -> None:
     before = _PrefixMax((most, s.in_lo) for s, _, most in with_length)
     late = _PrefixMax((s.in_hi, least) for s, least, _ in with_length)
     early = _SuffixMin((s.in_lo, most) for s, _, most in with_length)
+    # A push happened after the ranks up to `min_popped` left, and before any rank above
+    # `max_popped` left.
     for s, least, most in with_length:
         s.in_lo = max(s.in_lo, gone.below(least + 1))
         s.in_hi = min(s.in_hi, there.above(most))
+    # Conversely, an element left after every push that still counted it, and before every push that
+    # no longer did.
     for s in stays:
         s.out_lo = max(s.out_lo, before.below(s.at_lo))
         s.at_lo = max(s.at_lo, 1 + late.below(s.out_lo))
@@ -233,14 +250,18 @@ class ListQueue:
         return frozenset(value if f == "read" else {value})
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
-        """Drop the length of a push. A bare list would be read as [element, length]."""
+        """Drop the length from a push's value.
+
+        An element that is itself a list stays wrapped, or it would be read as [element, length].
+        """
         if f != "push":
             return value
         element = parse_push(value)[0]
         return (element, None) if isinstance(element, tuple) else element
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
-        """Remove the dropped values, and also the lengths, which would no longer be right."""
+        """Remove the dropped values. Also remove the reported lengths, which counted those
+        values."""
         if f == "read":
             return tuple(v for v in value if v not in dropped) if known else value
         if not dropped.isdisjoint(self.mentions(f, value, known)):
@@ -260,7 +281,7 @@ class ListQueue:
 
 
 def parse_push(value: Any) -> tuple[Any, int | None]:
-    """Return (element, length after it, if it is known) of a push."""
+    """Return (element, queue length after the push or None) from a push's value."""
     return value if isinstance(value, tuple) else (value, None)
 
 
@@ -277,7 +298,8 @@ class _PushConstraints:
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         certain = [e for e in operations if e.known and e.ret != OPEN]
-        # No pop of unknown outcome after the last read would explain anything.
+        # A pop of unknown outcome that takes effect after the final read explains nothing, so the
+        # elements of that read count as returned.
         last = last_read(certain)
         self.stays = _element_bounds(operations, certain, last)
         self.bits = {v: 1 << i for i, v in enumerate(self.stays)}
@@ -288,6 +310,8 @@ class _PushConstraints:
         self._order_unseen(operations, last)
 
     def _before(self, certain: Sequence[Operation]) -> dict[Any, int]:
+        """Return, for each element, the bit set of the elements that must have entered before
+        it."""
         before = dict.fromkeys(self.stays, 0)
         for hi, lo in ORDERS:
             ending = sorted((hi(s), self.bits[v]) for v, s in self.stays.items())
@@ -297,6 +321,7 @@ class _PushConstraints:
                     entered |= ending[i][1]
                     i += 1
                 before[v] |= entered
+        # A read lists the elements in the order in which they entered.
         for read in (e for e in certain if e.f == "read"):
             entered = 0
             for v in read.value:
@@ -322,7 +347,8 @@ class _PushConstraints:
             self.before[v] |= earlier
             self.ahead[v] = left
             if last is not None and i >= unknown_pops:
-                self.before[v] |= 1 << len(self.bits)  # an unused bit, so it can never enter
+                # no element has this bit, so this push is never allowed
+                self.before[v] |= 1 << len(self.bits)
             earlier = bit
 
 
@@ -333,6 +359,12 @@ def _returned_elements(e: Operation) -> tuple[Any, ...]:
 def _element_bounds(
     operations: Sequence[Operation], certain: Sequence[Operation], last: Operation | None
 ) -> dict[Any, ElementBounds]:
+    """Return the tightened bounds of each pushed element.
+
+    Args:
+        certain: The operations whose outcome is known.
+        last: The final read, if there is one.
+    """
     stays: dict[Any, ElementBounds] = {}
     for e in operations:
         if e.f == "push":
@@ -355,8 +387,10 @@ def _element_bounds(
 class _PruningQueue:
     """A `ListQueue` with unique elements that rejects pushes which contradict the constraints.
 
-    A state is (the id of the sequence of all pushed elements, the number popped). `bytes_kept` is
-    the memory of the stored sequences.
+    A state is (the id of the sequence of all pushed elements, the number of popped elements).
+
+    Attributes:
+        bytes_kept: An estimate of the memory that the stored sequences use.
     """
 
     recurs = True
@@ -403,6 +437,7 @@ class _PruningQueue:
         return f == "read"
 
     def _extended(self, number: int, element: Any, bit: int) -> int:
+        """Return the id of a sequence with one element appended, storing it on first use."""
         known = self._numbers.get((number, element))
         if known is None:
             known = self._numbers[number, element] = len(self._sequences)

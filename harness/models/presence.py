@@ -1,8 +1,12 @@
-"""Infers when the additions and removals of unknown outcome on a set took effect.
+"""Infers when a set's additions and removals of unknown outcome took effect.
 
 If each element is added and removed at most once, later observations show whether each change took
 effect, and in which interval. So the search need not try every subset of those changes at every
 read.
+
+For example, `add x` is invoked at position 1 and never completes. A read during [3, 4] lacks x, and
+a read during [7, 8] contains x. The addition is then searched as if it had been invoked at 3 and
+had completed at 8.
 """
 
 from __future__ import annotations
@@ -13,7 +17,7 @@ from typing import Any
 from harness.history.columns import OPEN
 from harness.models.base import Operation
 
-Span = tuple[int, int]  # the positions of a call and a return
+Span = tuple[int, int]  # (position of the invocation, position of the completion) in the history
 
 
 def search_intervals(operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None:
@@ -69,10 +73,15 @@ def split(value: Any) -> tuple[Any, Any]:
 
 
 def _effect_interval(call: int, before: Iterable[int], seen_by: Sequence[Operation]) -> Span:
-    """Return the interval in which an operation took effect.
+    """Return the interval in which an operation of unknown outcome took effect.
 
-    If it is empty, the history is not linearizable. The original interval is returned then, and the
-    search finds the violation.
+    If that interval is empty, the history is not linearizable. The original interval is returned
+    then, and the search finds the violation.
+
+    Args:
+        call: The position of the operation's invocation.
+        before: The invocation positions of the operations that did not yet see the effect.
+        seen_by: The operations that saw the effect.
     """
     begin, end = max(call, *before, -1), min(o.ret for o in seen_by)
     return (begin, end) if begin <= end else (call, OPEN)

@@ -86,9 +86,11 @@ class CasRegister(Register):
         return frozenset() if f.startswith("cas") else super().mentions(f, value, known)
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
-        if f.startswith("cas") and DIFFERED in value:  # it may have seen a dropped value
+        # A failed cas does not report the value that it saw, which may be a dropped value.
+        if f.startswith("cas") and DIFFERED in value:
             return REMOVED
-        if f.startswith("cas"):  # dropping one swap would make the later ones illegal
+        # Dropping one cas would make the later ones that depend on its value illegal.
+        if f.startswith("cas"):
             return value if dropped.isdisjoint(value) else BOUND
         return super().without(f, value, known, dropped)
 

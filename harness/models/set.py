@@ -53,6 +53,8 @@ def decide_grow_only_set(operations: Sequence[Operation]) -> bool | None:
         else:
             adds[element] = op
             unchanged = unchanged or (returned and result is False)
+    # Each element is added only once, so no add can find it present. Nor can a read return an
+    # element twice.
     if unchanged or any(len(members) != len(op.value) for members, op in reads):
         return False
     order = _GreedyOrder(adds, queries)
@@ -71,14 +73,17 @@ def decide_grow_only_set(operations: Sequence[Operation]) -> bool | None:
 
 
 class _GreedyOrder:
-    """Places operations as early as possible. `_now` is the position of the latest so far."""
+    """Builds a linearization by placing each operation as early as possible.
+
+    `_now` is the position in the history of the latest operation placed so far.
+    """
 
     def __init__(
         self,
         adds: dict[Hashable, Operation],
         queries: dict[Hashable, list[tuple[bool, Operation]]],
     ) -> None:
-        """`queries` has the (result, operation) of each `contains`, by element."""
+        """`queries` maps each element to the (result, operation) of each `contains` on it."""
         self._adds = adds
         self._queries = queries
         self._now = -1
@@ -90,7 +95,11 @@ class _GreedyOrder:
         return all(position <= op.ret for position, op in zip(positions, operations, strict=True))
 
     def add(self, elements: frozenset[Any] | set[Any]) -> bool:
-        """Place additions next, with their queries around them. Return whether that is possible."""
+        """Place the additions of `elements` next. Return whether that is possible.
+
+        An addition must follow every `contains` that missed its element, and precede every
+        `contains` that found it.
+        """
         added = self._now
         for element in elements:
             add = self._adds.get(element)
@@ -105,7 +114,8 @@ class _GreedyOrder:
         return True
 
 
-NEVER = Marker("NEVER")  # required by a read that returned an element twice: no state is equal
+# The required state of a read that returned an element twice. It equals no state.
+NEVER = Marker("NEVER")
 
 
 class _Elements:
@@ -162,7 +172,7 @@ class _Elements:
         if f not in ("add", "remove"):
             return value
         element = split(value)[0]
-        # A bare list could be read as [element, result].
+        # An element that looks like [element, result] must stay wrapped, or it would be misread.
         return element if split(element)[0] is element else (element, None)
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
@@ -207,7 +217,10 @@ class Set(_Elements):
 
 
 class _Member:
-    """A single element, whose state is whether it is a member. Operation values are results."""
+    """The model of one element of a set. The state is whether the element is a member.
+
+    An operation's value is its boolean result, or None if the result is unknown.
+    """
 
     recurs = True
 

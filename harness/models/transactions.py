@@ -34,12 +34,15 @@ class Transactions:
     with the value `initial`."""
 
     recurs = True
-    cost = 20  # of a step in Python, relative to a native step
+    cost = 20  # cost of this model's Python `step`, relative to a step in native code
 
     def __init__(self, initial: Hashable = None, registers: Collection[Hashable] = ()) -> None:
-        """`initial` may be a `PerKey`. `registers` are all the keys, if they are known.
+        """Create the model.
 
-        Knowing the keys speeds up transactions that read all of them, or write all of them.
+        Args:
+            initial: The initial value of every register, or a `PerKey`.
+            registers: All keys, if they are known. This speeds up transactions that read all keys
+                or write all keys.
         """
         self.initial = initial
         self._registers = frozenset(registers)
@@ -85,6 +88,10 @@ class Transactions:
         )
 
     def _state(self, contents: dict[Any, Any]) -> frozenset[Any]:
+        """Return a hashable state without the keys that have their initial value.
+
+        Equal contents thus give equal states, whether or not a key was ever written.
+        """
         if self.initial is None:
             return frozenset(item for item in contents.items() if item[1] not in (None, ()))
         return frozenset(

@@ -24,7 +24,7 @@ class UniqueIds:
         if f != "generate":
             raise unknown_operation("unique-ids", f, "generate")
         if not known:
-            return state  # its result was never observed
+            return state  # an identifier that no client received cannot be a duplicate
         return INCONSISTENT if value in state else state | {value}
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
@@ -44,7 +44,7 @@ class UniqueIds:
 
 
 class _Once:
-    """One identifier: a state is whether it was returned."""
+    """The model of one identifier. The state is whether it has already been returned."""
 
     recurs = False
 

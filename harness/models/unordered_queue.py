@@ -16,7 +16,8 @@ from harness.history.columns import OPEN, Marker
 from harness.models.base import INCONSISTENT, REMOVED, Model, Operation, unknown_operation
 from harness.models.semaphore import never_negative
 
-UNOBSERVED = Marker("NOBODY SAW")  # the part for dequeues of unknown outcome
+# The pseudo part (see `Partitionable`) that collects the dequeues of unknown outcome.
+UNOBSERVED = Marker("NOBODY SAW")
 State = tuple[frozenset[tuple[Any, int]], int]
 
 
@@ -24,8 +25,8 @@ class UnorderedQueue:
     """A queue that may deliver its values in any order. `enqueue v` adds a value. `dequeue` returns
     any value in the queue, or None if the queue is empty. The queue starts empty.
 
-    A state is (all (value, how often it is inside), how many of them operations of unknown outcome
-    have removed: which ones shows when the queue is found empty).
+    The state is ({(value, number of copies), ...}, number of dequeues of unknown outcome). Which
+    values those dequeues removed is decided only when a dequeue finds the queue empty.
     """
 
     recurs = True
@@ -84,6 +85,7 @@ class UnorderedQueue:
         occupied += zip_longest(sorted(left), unknown_dequeues[: len(left)], fillvalue=OPEN)
         if _may_be_empty(found_empty, occupied):
             return True
+        # The pairing above is exact only for unique values. With duplicates, a search must decide.
         return False if len(added) == sum(map(len, added.values())) else None
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
@@ -97,7 +99,7 @@ class UnorderedQueue:
 
 
 class _Copies:
-    """A single value, whose state is its number of copies in the queue."""
+    """The model of one value of an unordered queue. The state is its number of copies."""
 
     recurs = True
 
@@ -115,6 +117,7 @@ class _Copies:
 
 
 def _enqueues_cover_dequeues(added: Iterable[Operation], taken: Iterable[Operation]) -> bool:
+    """Return whether each dequeue of a value can be matched with an enqueue that may precede it."""
     return never_negative(0, ((op.call, 1) for op in added), ((op.ret, 1) for op in taken))
 
 

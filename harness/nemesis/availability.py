@@ -34,7 +34,7 @@ def unavailable_reason(
     Args:
         environment: The protocol (or alternatives) that the environment must implement, and the
             error text if it does not.
-        capability: The same for the target.
+        capability: The protocol that the target must implement, and the error text if it does not.
         nodes: The minimum number of nodes.
     """
     if environment is not None and not isinstance(env, environment[0]):
@@ -60,6 +60,8 @@ def _hint_for_capability(group: str, kind: type | tuple[type, ...]) -> str:
 
 
 def _supported_by(group: str, supports: Callable[[Any], object]) -> str:
+    """Return ` (supported by: a, b)` for the entry points in `group` that pass `supports`, or
+    ""."""
     able = []
     for name in names(group):
         with contextlib.suppress(ImportError, AttributeError, UsageError):
@@ -96,7 +98,12 @@ def environment_can(protocol: type | tuple[type, ...], action: str) -> Requireme
 
 
 def target_has(protocol: type, feature: str, otherwise: str = "") -> Requirement:
-    """Require a target with a capability. `otherwise` completes "target NAME ..."."""
+    """Require a target that implements a protocol.
+
+    Args:
+        feature: The capability as a noun phrase, for documentation.
+        otherwise: The error text that follows "target NAME"; by default "does not support FEATURE".
+    """
     capability = protocol, otherwise or f"does not support {feature}"
     return Requirement(
         feature, lambda target, env: unavailable_reason(target, env, capability=capability)
@@ -104,7 +111,12 @@ def target_has(protocol: type, feature: str, otherwise: str = "") -> Requirement
 
 
 def target_feature(field: str, feature: str, otherwise: str) -> Requirement:
-    """Require a target that sets a field of `Features`. `otherwise` completes "target NAME ..."."""
+    """Require a target that sets a field of `Features`.
+
+    Args:
+        feature: The capability as a noun phrase, for documentation.
+        otherwise: The error text that follows "target NAME".
+    """
 
     def check(target: Database, env: Environment) -> str | None:
         if getattr(target.features, field):
@@ -116,7 +128,11 @@ def target_feature(field: str, feature: str, otherwise: str) -> Requirement:
 
 
 def target_is(summary: str, condition: Callable[[Any], object], otherwise: str) -> Requirement:
-    """Require a condition on the target's configuration. `otherwise` may contain `{name}`."""
+    """Require a condition on the target's configuration.
+
+    Args:
+        otherwise: The error text if the condition is false. `{name}` stands for the target's name.
+    """
     return Requirement(
         summary,
         lambda target, env: None if condition(target) else otherwise.format(name=target.name),

@@ -38,8 +38,10 @@ def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
 
 
 def all_faults() -> list[Fault]:
-    """Return all registered faults, by layer and name, except those of a built-in plug-in whose
-    client library is not installed."""
+    """Return all registered faults, sorted by layer and name.
+
+    Faults of a built-in plug-in are omitted if its client library is not installed.
+    """
     return in_order([fault(name) for name in usable_names(GROUP)])
 
 
