@@ -26,9 +26,11 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 
 CLOCKS = environment_can(CanSkewClocks, "change the clocks of hosts")
+# the smallest clock change that counts as an effect
 NOTICEABLE_NS = 1_000_000
+# the largest clock drift, in parts per million
 MAX_PPM = 900_000
-FROZEN_PPM = -999_999  # a simulated clock must advance
+FROZEN_PPM = -999_999  # not -1,000,000, because a simulated clock must keep advancing
 MAX_FREEZE_MS = 20_000
 DEFAULT_FAILOVER_MS = 2000
 
@@ -50,13 +52,14 @@ class ClockJump(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        ms = did["clock_ms"] if "clock_ms" in did else did["ms"]  # `ms` in old runs
+        ms = did["clock_ms"] if "clock_ms" in did else did["ms"]  # old runs stored the jump as `ms`
         direction = "ahead" if ms > 0 else "back"
         return FaultSentence(
             f"the clock of {did['node']} jumped {format_duration_ms(abs(ms))} {direction}"
         )
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        # Halving up to 11 times spreads the jumps over several orders of magnitude.
         ms = max(1, chance.scaled(60_000) >> chance.rng.randrange(12))
         return {**super().draw(chance, system), "ms": ms * chance.rng.choice((-1, 1))}
 
@@ -115,7 +118,7 @@ class ClockDrift(Definition):
         _reserve_clock_rate(system, node)
 
         async def heal() -> Effect:
-            """Undo what the wall clock gained; a monotonic clock cannot be set back."""
+            """Stop the drift and correct the wall clock. A monotonic clock cannot be set back."""
             await env.drift_clock(node, 0)
             _, after = await env.clock_error(node)
             await env.jump_clock(node, before - after)
@@ -194,7 +197,12 @@ class FrozenHost:
         processes: list[str],
         clock: str | None = None,
     ) -> None:
-        """`clock`: the result of `monotonic_clock` when the fault began."""
+        """Prepare to freeze the host of `node`.
+
+        Args:
+            processes: The running processes on the host, which the freeze pauses.
+            clock: The result of `monotonic_clock` when the fault began.
+        """
         self._clock = clock
         self.did: dict[str, Any] = {"node": node}
         self._system = system
@@ -206,6 +214,11 @@ class FrozenHost:
         self._lost_ns = self._behind_ns = 0
 
     async def freeze(self, ms: int, *, corrected: bool) -> None:
+        """Stop the host's clocks and processes for `ms`, then resume them.
+
+        Args:
+            corrected: Correct the wall clock before the processes resume, not when the fault heals.
+        """
         env, node = self._env, self._node
         assert isinstance(env, CanPause)
         _, before = await env.clock_error(node)
@@ -244,8 +257,10 @@ class FrozenHost:
 
 
 async def monotonic_clock(system: System[Environment, Database], node: str) -> str | None:
-    """Return the source of a real server's monotonic clock: "" if the server does not report it,
-    and None if the server does not reply."""
+    """Return the source of a real server's monotonic clock.
+
+    Returns "" if the server does not report the source, and None if the server does not reply.
+    """
     if system.env.simulated:
         return ""
     if node in system.down | system.paused:
@@ -259,8 +274,14 @@ async def monotonic_clock(system: System[Environment, Database], node: str) -> s
 async def note_unaffected_clock(
     effect: Effect, system: System[Any, Any], node: str, clock: str | None
 ) -> Effect:
-    """Add the server's monotonic clock to an effect if the fault could not change it: the library
-    replaces `clock_gettime`, but not the instruction that reads the CPU's counter."""
+    """Record in an effect that the fault could not change the server's monotonic clock, if so.
+
+    The preloaded library replaces `clock_gettime`, but cannot intercept a server that reads the
+    CPU's counter directly.
+
+    Args:
+        clock: The result of `monotonic_clock`; None to query the server again.
+    """
     clock = await monotonic_clock(system, node) if clock is None else clock
     if not clock or clock.startswith("POSIX"):
         return effect
@@ -268,6 +289,7 @@ async def note_unaffected_clock(
 
 
 def _clock_rate_resource(system: System[Any, Any], node: str) -> str:
+    """Return the name under which `System.borrowed` reserves the clock rate of a node's host."""
     return f"the rate of the clocks of {system.env.processes[node]}"
 
 

@@ -1,7 +1,8 @@
 """Compound faults: sequences of steps that independent faults rarely produce in the right order.
 
-A step is a coroutine function of an `CompoundFaultState`. It reads arguments and the results of
-earlier steps from `values`, and appends whatever must be healed later to `parts`.
+A step is a coroutine function that takes a `CompoundFaultState`. It reads arguments and the results
+of earlier steps from `values`. If it injects something, it appends the function that heals it to
+`parts`.
 """
 
 from __future__ import annotations
@@ -43,8 +44,10 @@ from harness.nemesis.protocol import Arguments, DrawContext, Effect, NoPrimary, 
 from harness.nemesis.system import System
 
 DEFAULT_LEASE_MS = 600  # for a target without leases
-MIGRATION_MS = 160  # a migration of a few keys takes a little less
-MIN_DEAF_MS, MAX_DEAF_MS = 100, 250  # longer than between two lease renewals; shorter than a lease
+MIGRATION_MS = 160  # slightly longer than a slot migration of a few keys
+# How long `partition-turn` blocks traffic to the primary: longer than the interval between two
+# lease renewals, but shorter than a lease.
+MIN_DEAF_MS, MAX_DEAF_MS = 100, 250
 
 
 @dataclass
@@ -62,7 +65,11 @@ class CompoundFaultState:
     parts: list[Heal] = field(default_factory=list)
 
     async def run(self, steps: Sequence[Step], records: Sequence[str] = ()) -> Injection:
-        """Execute the steps, and undo them if one fails. `records`: the values for `did`."""
+        """Execute the steps, and undo them if one fails.
+
+        Args:
+            records: The names in `values` to store in the history, as `Injection.did`.
+        """
         injection = Injection({}, self._heal)
         try:
             for step in steps:
@@ -75,7 +82,7 @@ class CompoundFaultState:
         return injection
 
     async def _heal(self) -> Effect:
-        """Heal every part, even if one fails. The fault is effective if all its parts are."""
+        """Heal every step, even if one fails. The fault is effective only if all steps were."""
         effective, failure = True, None
         measured: dict[str, Any] = {}
         for heal in self.parts:
@@ -95,7 +102,7 @@ Links = Callable[[CompoundFaultState], Grudge]
 
 
 class Compound(Definition):
-    """A fault that executes `steps`, and records the values that `records` names."""
+    """A fault that executes `steps` in order, and stores the values named in `records`."""
 
     steps: ClassVar[Sequence[Step]]
 
@@ -104,7 +111,7 @@ class Compound(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        """Templates may use `{partition}`, the sentence about the recorded grudge."""
+        """Describe an injection. In a template, `{partition}` describes the recorded grudge."""
         partition = grudges.describe(did["grudge"]) if "grudge" in did else None
         return super().describe({**did, "partition": partition})
 
@@ -128,7 +135,10 @@ async def select_migrating_primary(run: CompoundFaultState) -> None:
 
 
 async def select_log_replicas(run: CompoundFaultState) -> None:
-    """Set `behind`, `process` and `cut_off` to three consecutive log replicas."""
+    """Choose three consecutive log replicas, and store them in `values`.
+
+    `behind` will lag, `process` will lose data, and `cut_off` will be partitioned.
+    """
     system, azs = run.system, run.system.azs
     if system.grudges or not {*azs}.isdisjoint(system.down | system.paused | system.wiped):
         raise Skipped("another fault has partitioned the network or stopped a log replica")
@@ -152,6 +162,7 @@ def links_around_victim(run: CompoundFaultState) -> Grudge:
 
 
 def links_within_log(run: CompoundFaultState) -> Grudge:
+    """Return the links between one log replica, whose loss is tolerated, and the other replicas."""
     return grudges.isolate_host(
         run.system.azs, expendable_log_replica(run.system, run.values["number"])
     )
@@ -166,11 +177,16 @@ def links_around(name: str) -> Links:
 
 
 def wait(parameter: str) -> Step:
+    """Return a step that sleeps for the number of milliseconds in the named parameter."""
     return lambda run: asyncio.sleep(run.values[parameter] / 1000)
 
 
 def block(links: Links, *, victim_dies: bool = False) -> Step:
-    """Start a partition. `victim_dies`: the target must also tolerate the loss of the victim."""
+    """Return a step that starts a partition.
+
+    Args:
+        victim_dies: A later step kills the victim, so the target must tolerate that loss too.
+    """
 
     async def step(run: CompoundFaultState) -> None:
         lost = [run.values["node"]] if victim_dies else []
@@ -181,7 +197,11 @@ def block(links: Links, *, victim_dies: bool = False) -> Step:
 
 
 def block_next(links: Links, *, beyond_tolerance: bool = False) -> Step:
-    """Prepare a partition that replaces the current one, without a gap, at `switch_partition`."""
+    """Return a step that prepares the next partition; `switch_partition` applies it without a gap.
+
+    Args:
+        beyond_tolerance: Do not check that the target tolerates the partition.
+    """
 
     async def step(run: CompoundFaultState) -> None:
         system, grudge = run.system, links(run)
@@ -201,7 +221,9 @@ def _add_partition(run: CompoundFaultState, cut: ActivePartition) -> None:
 
 
 async def switch_partition(run: CompoundFaultState) -> None:
-    await run.parts[0]()  # healing applies the remaining grudges
+    """Replace the current partition with the partition that `block_next` prepared."""
+    # Healing the first partition applies all remaining grudges, including the prepared one.
+    await run.parts[0]()
     del run.parts[0]
 
 
@@ -266,7 +288,9 @@ async def pause_replicas(run: CompoundFaultState) -> None:
 
 
 async def resume_replicas(run: CompoundFaultState) -> None:
-    await run.parts[0]()  # the part stays, because its effect says whether a replica replied
+    # The heal function stays in `parts`, because its effect reports whether a paused replica
+    # replied.
+    await run.parts[0]()
 
 
 async def start_migration(run: CompoundFaultState) -> None:
@@ -304,6 +328,7 @@ async def restart_log_replica(run: CompoundFaultState) -> None:
 
 # --- the faults
 
+# Steps that block traffic to the victim, and after `deaf_ms` block traffic from it instead.
 TURN = (block(links_to_victim), wait("deaf_ms"), block_next(links_from_victim), switch_partition)
 
 

@@ -46,7 +46,7 @@ class Parameter:
     Attributes:
         type: The type that a user's argument is validated against, with msgspec.
         doc: The meaning of the parameter, and the range of its random values.
-        draw: Returns a random value. None if the fault's `draw` chooses it, or leaves it out.
+        draw: Generates a random value. None if the fault's `draw` method chooses or omits it.
         optional: Whether the fault can be injected without this argument.
     """
 
@@ -75,21 +75,25 @@ PRIMARY = Parameter(victims.Name, "a primary", victims.choose_primary_role)
 
 
 class Definition:
-    """The base class of the built-in faults. A subclass sets these fields and implements `inject`.
-    The first paragraph of its docstring is its description in `harness list` and the manual.
+    """The base class of the built-in faults.
+
+    A subclass sets these fields and implements `inject`. The first paragraph of its docstring is
+    its description in `harness list` and the manual.
 
     Attributes:
         name: The name in --nemesis, plans and histories.
         traits: How the planner combines the fault with others.
         tags: How checkers and reports interpret the fault in a history.
-        requires: What the fault needs. The first unmet requirement is reported.
-        parameters: In the order in which they are drawn. Another order changes every seed's plan.
+        requires: The fault's requirements. The first unmet requirement is reported.
+        parameters: The parameters, in the order in which random values are generated. Reordering
+            them changes the plan of every seed.
         takes: The TypedDict of the arguments, derived from `parameters`.
-        waits: The parameters, in ms, for which `inject` sleeps. A plan starts no fault meanwhile.
-        records: The fields of `did`.
-        measures: The fields of the effect.
+        waits: The parameters that hold times, in ms, for which `inject` sleeps. A plan starts no
+            other fault meanwhile.
+        records: The fields of `did`, the details of an injection that the history stores.
+        measures: The fields of the measured effect.
         effective_if: The condition under which an injection counts as effective.
-        sentence: A template for what an injection did, see `fill_template`.
+        sentence: A template that describes an injection; see `fill_template`.
         detail: A template for a further clause, which is omitted if `did` lacks one of its fields.
     """
 
@@ -138,7 +142,7 @@ class Definition:
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        """Return what an injection did. Raises `KeyError` if `did` lacks a field."""
+        """Describe an injection from its details. Raises `KeyError` if `did` lacks a field."""
         detail = ""
         with contextlib.suppress(KeyError):
             detail = fill_template(cls.detail, did)
@@ -173,7 +177,12 @@ def fill_template(template: str, did: Mapping[str, Any]) -> str:
 
 @dataclass
 class Injection:
-    """An active fault, with the function that heals it."""
+    """An active fault.
+
+    Attributes:
+        did: The details of the injection, which the history stores.
+        heal: Heals the fault and returns its measured effect.
+    """
 
     did: dict[str, Any]
     heal: Heal

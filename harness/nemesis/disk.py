@@ -45,8 +45,9 @@ DESTROYING = Traits(
     layer=Layer.PROCESSES, disturbs=frozenset({"processes", "disks"}), ends_processes=True
 )
 
-SYNC_TIME = "the time of syncs"  # in `System.borrowed`: only one fault at a time may change it
-EXIT_WAIT_S = 0.2  # for a process to exit after a disk error
+# Resource name in `System.borrowed`, so that only one fault at a time changes the fsync latency.
+SYNC_TIME = "the time of syncs"
+EXIT_WAIT_S = 0.2  # how long a process gets to exit after a disk error
 FIRST_READ_TIMEOUT_NS = 2 * 10**9
 READMISSION_TIMEOUT_NS = 20 * 10**9
 DETECTION_TIMEOUT_NS = 5 * 10**9
@@ -134,7 +135,7 @@ class SlowDisk(Definition):
         self, system: System[CanSlowDisks, Database], arguments: Arguments
     ) -> Injection:
         async def set_sync_time(ms: int) -> int:
-            """Return the number of syncs so far."""
+            """Set the fsync latency of all processes. Return their total number of syncs so far."""
             return sum([await system.env.slow_disk(each, ms) for each in system.env.processes])
 
         async def heal() -> Effect:
@@ -261,7 +262,7 @@ class UnreadableDisk(DiskError):
         async with rolled_back_on_failure(failing):
             await system.env.kill(process)
             await failing.begin(arguments["percent"] / 100)
-            with contextlib.suppress(EnvironmentFailed):  # it has refused to start
+            with contextlib.suppress(EnvironmentFailed):  # the process may refuse to start
                 await system.target.restart(process)
             await failing.wait_for_error()
         return failing
@@ -283,13 +284,18 @@ class FailingDisk:
         self._exited = False
 
     async def begin(self, part: float) -> None:
+        """Make the disk fail.
+
+        For read errors, `part` is the fraction of a file that stays readable.
+        """
         self._part = part
         self._system.failing.add(self._process)
+        # The environment's count of failed calls is cumulative, so take a baseline first.
         self._before = await self._system.env.fail_disk(self._process, self._call, None)
         await self._system.env.fail_disk(self._process, self._call, part)
 
     async def wait_for_error(self) -> None:
-        """Wait briefly for a call to fail: the process may still be starting."""
+        """Wait briefly for a disk call to fail, because the process may still be starting."""
         env, deadline = self._system.env, self._system.env.now() + FIRST_READ_TIMEOUT_NS
         while env.now() < deadline:
             if await env.fail_disk(self._process, self._call, self._part) > self._before:
@@ -405,17 +411,23 @@ class LostReplica:
         self.process = process
         self._system = system
         self._died = False
-        self._logs: LogTail | None = None  # since a bit was flipped
+        self._logs: LogTail | None = None  # log output since a bit was flipped; None before
         self._may_be_unsynced = False
 
     async def kill(self, *, drop_held: bool = False) -> None:
-        """Kill the replica. `drop_held`: discard its packets that partitions are holding."""
+        """Kill the replica. If `drop_held`, discard its packets that partitions are holding
+        back."""
         self._system.down.add(self.process)
         self._system.wiped.add(self.process)
         await self._system.env.kill(self.process, drop_held=drop_held)
 
     async def flip_bit(self, place: int, *, last: bool) -> None:
-        """Flip a bit in the data of the killed replica. Raises `Skipped` if it has no data."""
+        """Flip a bit in the data of the killed replica. Raises `Skipped` if it has no data.
+
+        Args:
+            place: The position of the bit, as a fraction of `BIT_POSITIONS`.
+            last: The bit is in the last records of the log.
+        """
         env = self._system.env
         assert isinstance(env, CanDamage)
         logs = await LogTail.of(env)
@@ -444,8 +456,11 @@ class LostReplica:
         return effect if self._logs is None else await self._with_detection(effect, self._logs)
 
     async def _with_detection(self, effect: Effect, logs: LogTail) -> Effect:
-        """Add whether the replica reported the corruption. The fault had no effect if the bit was
-        in a file that was about to be removed, or may have been in an unfinished write."""
+        """Add to an effect whether the replica reported the corruption.
+
+        An unreported corruption counts as no effect if the bit was in a file that was about to be
+        removed, or may have been in an unfinished write.
+        """
         log, file = (await logs.read()).get(self.process, ""), self.did["file"]
         noticed = any(text in log for text in self._system.target.features.damage)
         noticed = noticed or file.endswith(tuple(DETECTED.findall(log)))
@@ -478,7 +493,7 @@ class DamageSnapshot(Definition):
     }
     records = ("process", "node", "file")
     measures = ("node", "noticed")
-    # Otherwise a newer snapshot may have replaced the corrupted one.
+    # Without such a report, a newer snapshot may have replaced the corrupted snapshot.
     effective_if = "a process reported that the snapshot is unusable"
     sentence, detail = "a bit was flipped in a snapshot", "{file}, and {node} was restarted"
 

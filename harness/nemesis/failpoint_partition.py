@@ -1,11 +1,11 @@
 """A partition that a failpoint triggers.
 
-Some windows last one round trip and open once per run: for example, a primary has announced a
-planned failover and has no reply yet. A fault that starts by the clock rarely hits such a window.
-Server code marks its rare steps as failpoints (`harness.points`), and in a simulation the nemesis
-is notified at once. The more often a failpoint has been reached, the less likely it is chosen, so
-that frequent ones do not use up the faults. This follows CrashTuner (Lu et al., SOSP 2019), which
-crashes nodes where they access cluster state.
+Some vulnerable windows last one round trip and open once per run: for example, a primary has
+announced a planned failover and has no reply yet. A fault that starts at a scheduled time rarely
+hits such a window. Server code marks its rare steps as failpoints (`harness.points`), and in a
+simulation the nemesis is notified at once. The more often a failpoint has been reached, the less
+likely it is chosen, so that frequent failpoints do not use up the faults. This follows CrashTuner
+(Lu et al., SOSP 2019), which crashes nodes where they access cluster state.
 
 The fault is a partition because partitions compose: a kill or a pause would interfere with another
 fault that is restarting the same process.
@@ -112,7 +112,9 @@ class ArmedPartition:
                 await asyncio.sleep(self._arguments["after_ms"] / 1000)
             after_ms = (system.env.now() - began) // 10**6
             self._struck = {"struck": {"node": process, "point": point, "after_ms": after_ms}}
-            with contextlib.suppress(Skipped):  # beyond the target's fault tolerance
+            # If the partition would exceed the target's fault tolerance, wait for another
+            # failpoint.
+            with contextlib.suppress(Skipped):
                 await self._partition_process(process)
 
     async def _partition_process(self, process: str) -> None:
@@ -126,12 +128,14 @@ class ArmedPartition:
             finally:
                 self._is_turning = False
             return
-        # Assigned before it is applied, so that healing can cancel this task at any time.
+        # Store the partition before applying it, so that `heal` can cancel this task at any time.
         self._cut = await prepare_partition(system, LINKS[way](run), {})
         await system.network.apply(system.grudge())
 
     async def heal(self) -> Effect:
-        if self._is_turning:  # links are cut already
+        # Links are already blocked, but the partition is not stored yet. Let the task finish, so
+        # that the partition can be healed.
+        if self._is_turning:
             await asyncio.wait([self._task], timeout=2 * MIN_DEAF_MS / 1000)
         self._task.cancel()
         if self._cut is None:

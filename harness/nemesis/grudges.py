@@ -12,18 +12,18 @@ from collections.abc import Iterable, Mapping, Sequence
 from harness.environments.protocol import Grudge
 from harness.history.sentences import join_with_and
 
-MAX_NAMES = 4  # in a sentence; a longer list is abbreviated
+MAX_NAMES = 4  # the most process names in a sentence; a longer list is abbreviated
 _CLIENT_HOST = re.compile(r"c[0-9]+")
 
 
 def split(*components: Sequence[str]) -> Grudge:
-    """Cut all links between different components."""
+    """Return a grudge that blocks all links between different components."""
     everyone = frozenset(n for c in components for n in c)
     return {n: everyone - frozenset(c) for c in components for n in c}
 
 
 def isolate_host(nodes: Sequence[str], host: str) -> Grudge:
-    """Cut one node off from all others."""
+    """Return a grudge that partitions `host` from all other nodes."""
     return split([host], [n for n in nodes if n != host])
 
 
@@ -35,14 +35,17 @@ def halves(nodes: Sequence[str], rng: random.Random) -> Grudge:
 
 
 def minority(nodes: Sequence[str], rng: random.Random) -> Grudge:
-    """Cut a random minority of at least one node off from the majority."""
+    """Partition a random minority of at least one node from the majority."""
     shuffled = rng.sample(list(nodes), len(nodes))
     size = rng.randint(1, max(1, (len(nodes) - 1) // 2))
     return split(shuffled[:size], shuffled[size:])
 
 
 def majorities_ring(nodes: Sequence[str], rng: random.Random) -> Grudge:
-    """Every node sees a majority, but no two see the same one (needs four nodes or more)."""
+    """Return a grudge in which every node reaches a majority, but no two reach the same one.
+
+    It needs at least four nodes.
+    """
     ring = rng.sample(list(nodes), len(nodes))
     reach = len(ring) // 2 // 2 + (1 if len(ring) // 2 % 2 else 0)
     grudge = {}
@@ -53,7 +56,10 @@ def majorities_ring(nodes: Sequence[str], rng: random.Random) -> Grudge:
 
 
 def bridge(nodes: Sequence[str], rng: random.Random) -> Grudge:
-    """Two components, and one node connected to both (needs three nodes or more)."""
+    """Split the nodes into two components and one node that reaches both.
+
+    It needs at least three nodes.
+    """
     shuffled = rng.sample(list(nodes), len(nodes))
     middle, rest = shuffled[0], shuffled[1:]
     cut = split(rest[: len(rest) // 2], rest[len(rest) // 2 :])
@@ -61,12 +67,18 @@ def bridge(nodes: Sequence[str], rng: random.Random) -> Grudge:
 
 
 def one_way(source: Sequence[str], sink: Sequence[str]) -> Grudge:
-    """Cut the links from the sources to the sinks, but not those in the other direction."""
+    """Block traffic from the `source` nodes to the `sink` nodes, but not in the other direction."""
     return {n: frozenset(source) for n in sink}
 
 
 def expand(grudge: Grudge, processes: Mapping[str, str]) -> Grudge:
-    """Turn a grudge among hosts into one among their processes; other names stay as they are."""
+    """Convert a grudge between hosts to a grudge between their processes.
+
+    Names that are not hosts are left unchanged.
+
+    Args:
+        processes: The host of each process.
+    """
     on: dict[str, list[str]] = {}
     for process, host in processes.items():
         on.setdefault(host, []).append(process)
@@ -87,7 +99,7 @@ def join(grudges: Iterable[Grudge]) -> Grudge:
 
 
 def blocked_links(grudge: Grudge) -> set[tuple[str, str]]:
-    """Return the directed pairs (from, to) that a grudge cuts."""
+    """Return the directed links, as (from, to), that a grudge blocks."""
     return {(source, sink) for sink, sources in grudge.items() for source in sources}
 
 
