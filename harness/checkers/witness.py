@@ -1,11 +1,11 @@
 """The common format of counterexamples (witnesses) for checkers that search for an order.
 
-A witness is a set of operations that no order explains, with a sentence that describes it. Checkers
-add what they know:
+A witness is a set of operations that no order explains, with a sentence that describes it. Each
+family of checkers adds its own details:
 
 - Isolation adds `edges`: why each transaction in a cycle precedes the next.
-- Linearizability adds `orders`: how far an order gets, and why no operation can follow. It has no
-  edges, because a model need not declare dependencies between operations.
+- Linearizability adds `orders`: partial linearizations, and why no operation can extend them. It
+  has no edges, because a model need not declare dependencies between operations.
 - The other consistency models have only the sentence.
 
 Checkers without a model report a `Finding` instead (`findings.py`). A lost write, for example,
@@ -65,9 +65,9 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         order: The invocation indices of the operations, in order.
-        leaves: The state after the last operation.
-        next: The candidates to come next (`index`), and `why` each is impossible.
-        words: All of this as text.
+        leaves: The model's state after the last operation.
+        next: One entry per operation that could come next, with its `index` and `why` it cannot.
+        words: A text that describes the order and the rejected operations.
         states: The state after each operation; empty in runs of earlier releases.
     """
 
@@ -82,8 +82,8 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The type of violation that a witness shows. `Finding` documents the shared fields.
 
     Attributes:
-        was_read: `first` read the missing value, and did not write it.
-        may_be_lost: No later operation returned the missing value.
+        was_read: Whether the operation `first` read the missing value, rather than writing it.
+        may_be_lost: Whether no later operation returned the missing value.
     """
 
     id: str
@@ -104,15 +104,15 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
     """A counterexample: operations that contradict each other.
 
     Attributes:
-        operations: Their invocation indices.
+        operations: The invocation indices of the operations.
         sentence: A description of the contradiction.
         edges: The dependency cycle, if there is one.
         orders: The partial linearizations that cannot be extended.
         shown: The operations in the format of `picture.draw`, if the checker provides it.
         words: One line of text per operation.
         key: The key of the operations.
-        minimal: No operation can be removed.
-        later: Earlier operations are omitted, because the initial state does not matter.
+        minimal: Whether no operation can be removed.
+        later: Whether earlier operations are omitted, because the initial state does not matter.
         diagnosis: The type of violation; None in runs of earlier releases.
     """
 
@@ -128,7 +128,7 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
     diagnosis: Diagnosis | None = None
 
     def as_json(self) -> dict[str, Any]:
-        """Return a witness that has `shown` operations in the format of results.json."""
+        """Return the witness in the format of results.json. It must have `shown` operations."""
         return {
             "key": self.key,
             "sentence": self.sentence,
@@ -181,7 +181,7 @@ def _diagnosis(stored: Mapping[str, Any]) -> Diagnosis | None:
 
 
 def has_unwritten_value(evidence: Mapping[str, Any]) -> bool:
-    """Return whether the first witness is a read of a value that nobody wrote."""
+    """Return whether the first witness is a read of a value that was never written."""
     first = _diagnosis(next(iter(evidence.get("witnesses", ())), evidence))
     return first is not None and first.id in ("value-never-written", "thin-air")
 

@@ -1,6 +1,7 @@
 """Consistency models weaker than linearizability: sequential, causal, and session guarantees.
 
 from harness.checkers import consistency
+
 verdict = consistency.check(history, "monotonic-reads")
 """
 

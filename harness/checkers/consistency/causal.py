@@ -1,10 +1,14 @@
 """Checks causal consistency: each read is explained by some order of its causal past.
 
-An operation causally precedes the later operations of its process, and those that read its write.
-This is the weakest causal model (CC in Bouajjani, Enea, Guerraoui and Hamza 2017): two reads may
-use different orders. If each value is written once, it is violated exactly when causality has a
-cycle, or a read returns a value that another write in its causal past has overwritten. A read of a
-list must contain every append in its past.
+An operation causally precedes the later operations of its process, and the operations that read its
+write. This is the weakest causal model (CC in Bouajjani, Enea, Guerraoui and Hamza 2017): two reads
+may use different orders. If each value is written once, the model is violated exactly when
+causality has a cycle, or a read returns a value that another write in its causal past has
+overwritten. A read of a list must contain every append in its past.
+
+For example, client 1 writes x = 1 and then x = 2. Client 2 reads x = 2 and then x = 1. The causal
+past of the second read contains both writes, and x = 2 has overwritten x = 1, so that read is a
+violation.
 
 Vector clocks (Fidge 1988; Mattern 1989) represent the past of each operation, so the check takes
 time proportional to operations times processes.
@@ -33,11 +37,13 @@ from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read, value_text
 from harness.checkers.isolation.orders import finds_serial_order
 
-CAUSALITY: Final = LEVELS["causal"]._replace(kinds=PROCESS | WR)  # reads need not agree on orders
+# The isolation level `causal`, without the requirement that all reads agree on the order of writes.
+CAUSALITY: Final = LEVELS["causal"]._replace(kinds=PROCESS | WR)
 KINDS: Final = PROCESS | WR | IMPLIED  # the edge kinds of the causal order
-# The read that implies each (earlier, later) edge.
+# Maps each inferred (earlier, later) edge to the read that implies it.
 Reasons = Mapping[tuple[int, int], Read | ListRead]
-Clock = Sequence[int]  # per process: its last operation in the causal past, or INITIAL
+# A vector clock: for each process, its last operation in the causal past, or INITIAL.
+Clock = Sequence[int]
 
 
 def contradiction(observed: AnalyzedHistory, operations: Operations) -> SessionViolation | None:
@@ -69,8 +75,9 @@ def is_sequential(observed: AnalyzedHistory) -> bool:
 def build_causal_graph(observed: AnalyzedHistory, operations: Operations) -> Graph:
     """Return the graph of the causal order.
 
-    Appends precede their readers through points (see `isolation.graph`). Each distinct list that
-    was read has one point, which follows the point of its prefix.
+    Appends are connected to their readers through auxiliary nodes (see `isolation.graph`), which
+    avoids an edge from every append to every reader. Each distinct list that was read has one
+    auxiliary node, which follows the node of its prefix.
     """
     graph = Graph(len(observed.transactions))
     graph.order_processes(observed)
@@ -78,7 +85,8 @@ def build_causal_graph(observed: AnalyzedHistory, operations: Operations) -> Gra
         for read in reads:
             if read.writer != INITIAL:
                 graph.add(read.writer, reader, WR)
-    last: dict[Hashable, tuple[list[int], int]] = {}  # by key: the last list read, and its point
+    # By key: the last list that was read, and its auxiliary node.
+    last: dict[Hashable, tuple[list[int], int]] = {}
     for reader, seen in sorted(operations.lists.items()):
         appends = list(seen.appends)
         shorter, point = last.get(seen.key, ([], -1))
@@ -116,7 +124,11 @@ def causal_order(observed: AnalyzedHistory, graph: Graph) -> Iterable[int]:
 def explain_cycle(
     observed: AnalyzedHistory, operations: Operations, cycle: Sequence[Edge], why: Reasons
 ) -> SessionViolation:
-    """Explain a cycle, with the simplest facts that violate causality if there are any."""
+    """Describe a causal cycle, using a simpler contradiction among its operations if one exists.
+
+    Args:
+        why: The read that implies each inferred edge of the cycle.
+    """
     edges = collapse_consecutive_edges(cycle)
     readers = [why[edge[:2]].reader for edge in edges if edge[:2] in why]
     involved = [*dict.fromkeys([*readers, *(edge.before for edge in edges)])][
@@ -167,6 +179,7 @@ class _CausalPasts:
     def __init__(self, observed: AnalyzedHistory, operations: Operations) -> None:
         self._observed = observed
         self._operations = operations
+        # Number the processes; each operation of unknown outcome gets a number of its own.
         numbers: dict[Hashable, int] = {}
         self._process = [
             numbers.setdefault(t.process if t.ended is not None else ("unknown", i), len(numbers))
@@ -179,7 +192,8 @@ class _CausalPasts:
                 by_process = self._writers.setdefault(key, {})
                 by_process.setdefault(self._process[writer], []).append(writer)
         self._before: dict[int, Clock] = {}  # the causal past of each write
-        # By key: the longest order of appends checked so far, and the union of their pasts.
+        # By key: the longest sequence of appends checked so far, and the union of their causal
+        # pasts.
         self._orders: dict[Hashable, tuple[list[int], Clock]] = {}
 
     def contradictions(self, graph: Graph) -> Iterator[tuple[int, int, Read | ListRead]]:
@@ -203,10 +217,13 @@ class _CausalPasts:
         return past[self._process[one]] >= one
 
     def _check_register_reads(self, reader: int, past: Clock) -> Iterator[tuple[int, int, Read]]:
+        """Yield a contradiction for each register read that misses a write in its causal past."""
         for read in self._operations.registers.get(reader, ()):
             for process, writers in self._writers.get(read.key, {}).items():
                 if writers[0] > past[process]:
                     continue
+                # Checking each process's last write in the past suffices: its earlier writes
+                # precede it.
                 last = writers[bisect_right(writers, past[process]) - 1]
                 if read.writer == INITIAL:
                     yield last, reader, read
@@ -214,6 +231,7 @@ class _CausalPasts:
                     yield read.writer, last, read
 
     def _check_list_read(self, reader: int, past: Clock) -> Iterator[tuple[int, int, ListRead]]:
+        """Yield a contradiction if a list read omits or reorders appends in its causal past."""
         seen = self._operations.lists.get(reader)
         if seen is None:
             return

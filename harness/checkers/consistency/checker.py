@@ -73,9 +73,14 @@ class Sessions:
     def __init__(
         self, pairs: Iterable[Pair] | AnalyzedHistory, *, keyed: bool, initial: Any = None
     ) -> None:
-        """With `keyed`, values are [key, value]. `initial` is every register's initial value.
+        """Analyze the reads and writes of a history.
 
-        Raises ValueError for an unsupported operation, or a value that is written twice.
+        Args:
+            keyed: Whether the values of operations are [key, value].
+            initial: The initial value of every register.
+
+        Raises:
+            ValueError: An operation is not supported, or a value is written twice.
         """
         if not isinstance(pairs, AnalyzedHistory):
             pairs = operations.observe(pairs, keyed=keyed, initial=initial)
@@ -95,7 +100,7 @@ class Sessions:
         return Levels(self.observed.transactions[1:], self.observed.initial, timed=False)
 
     def judge(self, model: str) -> ModelResult:
-        """Check one of `MODELS`."""
+        """Check the history against one of `MODELS`."""
         transactions = self.observed.transactions
         allowed = () if model in LEVELS else ALLOWED_ANOMALIES
         for anomaly in self.observed.anomalies:
@@ -134,10 +139,19 @@ class Sessions:
 
 
 class RepeatedValueSessions(Sessions):
-    """Checks the models for a history with repeated values; see `isolation.repeats`."""
+    """Checks consistency models on a history in which some value is written more than once.
+
+    The writer of a repeated value is ambiguous; see `isolation.repeats`. A model holds if it holds
+    with guessed writers, and is violated if the unambiguous operations violate it. Otherwise the
+    result is unknown.
+    """
 
     def __init__(self, pairs: Iterable[Pair], *, keyed: bool, initial: Any, why: str) -> None:
-        """`why`: names a repeated value, as the reason for an unknown verdict."""
+        """Analyze the history with guessed writers, and with only its unambiguous operations.
+
+        Args:
+            why: Names a repeated value; used as the reason for an unknown verdict.
+        """
         certain, guessed = operations.unique_transactions(pairs, keyed=keyed, initial=initial)
         super().__init__(operations.observe_transactions(guessed or (), initial), keyed=keyed)
         self._certain = Sessions(operations.observe_transactions(certain, initial), keyed=keyed)

@@ -80,7 +80,7 @@ class _ProcessView:
         self._operations = operations
         self._before = before
         self._rank = rank
-        # the implied predecessors of each operation
+        # The predecessors of each operation that the process's reads imply.
         self._implied: dict[int, list[int]] = defaultdict(list)
         self._position = {reader: position for position, reader in enumerate(reads)}
         self._of_key: dict[Hashable, list[Read | ListRead]] = defaultdict(list)
@@ -90,7 +90,8 @@ class _ProcessView:
             if reader in operations.lists:
                 seen = operations.lists[reader]
                 self._of_key[seen.key].append(seen)
-        self._first: dict[int, int] = {}  # the earliest read that each operation must precede
+        # By operation: the position of the earliest read of this process that it must precede.
+        self._first: dict[int, int] = {}
 
     def is_possible(self) -> bool:
         """Return whether some order satisfies all the constraints."""
@@ -100,9 +101,9 @@ class _ProcessView:
             self._order_appends([read for read in reads if isinstance(read, ListRead)])
         for reader, position in self._position.items():
             self._mark_before_read([(node, position) for node in self._predecessors(reader)])
-            self._mark_before_read(
-                self._order_before_next_read(reader, position + 1)
-            )  # a compare-and-set writes, too
+            # The reader may be a compare-and-set, whose write precedes the process's next read.
+            self._mark_before_read(self._order_before_next_read(reader, position + 1))
+        # If all implied edges agree with one topological order, there cannot be a cycle.
         if all(self._rank[one] < self._rank[other] for one, other in self.why):
             return True
         nodes = [*self._first, *self._position]
@@ -116,7 +117,7 @@ class _ProcessView:
         return [*self._before[node], *self._implied.get(node, ())]
 
     def _mark_before_read(self, found: Sequence[tuple[int, int]]) -> None:
-        """For each (operation, read position), record that it and its past precede that read."""
+        """Record that each (operation, read position) and its predecessors precede that read."""
         stack = [*found]
         while stack:
             node, position = stack.pop()
@@ -155,7 +156,7 @@ class _ProcessView:
         return [] if later is None else [(write, later)]
 
     def _order_successive_reads(self, one: Read | ListRead, other: Read | ListRead) -> None:
-        """For two successive reads of a key, order what the first one saw before the second."""
+        """Require that the writes seen by one read of a key precede the process's next read."""
         if isinstance(one, ListRead):
             if isinstance(other, ListRead) and not one.appends.keys() <= other.appends.keys():
                 self._add_edge_for_read(
@@ -165,9 +166,11 @@ class _ProcessView:
             self._add_edge_for_read(one.writer, other)
 
     def _order_appends(self, reads: Sequence[ListRead]) -> None:
+        """Add an edge between each two consecutive appends in the lists that were read."""
         done: list[int] = []
         for seen in reads:
             appends = list(seen.appends)
+            # Skip the prefix that the previous read has already ordered.
             same = len(done) if appends[: len(done)] == done else 1
             for one, other in pairwise(appends[max(same - 1, 0) :]):
                 self._add_implied_edge(one, other, seen)

@@ -20,7 +20,7 @@ from harness.checkers.isolation.repeats import UniqueHistories, make_unique
 from harness.history.columns import freeze, split_key_value
 from harness.history.operations import Pair
 
-DEFAULT_KEY = "the object"  # the key of operations that have none
+DEFAULT_KEY = "the object"  # the key that is used if the history has no keys
 
 
 def observe(pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> AnalyzedHistory:
@@ -32,7 +32,7 @@ def observe(pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> Analy
 
 
 def observe_transactions(found: Sequence[Transaction], initial: Any) -> AnalyzedHistory:
-    """Like `observe`, for the result of `transactions`."""
+    """Infer the reads and version orders of the transactions that `transactions` returned."""
     aborted = [t for t in found if t.aborted]
     return analyze_transactions([t for t in found if not t.aborted], aborted, initial)
 
@@ -46,7 +46,7 @@ def transactions(pairs: Iterable[Pair], *, keyed: bool) -> list[Transaction]:
 
 
 def unique_transactions(pairs: Iterable[Pair], *, keyed: bool, initial: Any) -> UniqueHistories:
-    """Like `transactions`, for a history with repeated values; see `isolation.repeats`."""
+    """Convert operations with repeated values to transactions; see `isolation.repeats`."""
     # A read proves that a compare-and-set took effect only if the value is unique.
     certain, guessed = make_unique(_as_recorded(pairs, keyed), initial)
     return UniqueHistories(
@@ -81,7 +81,8 @@ def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
 def _confirm_swaps(done: Sequence[Transaction]) -> list[Transaction]:
     """Mark each compare-and-set of unknown outcome as known if its new value was read.
 
-    It took effect, so it read its expected value, which may in turn confirm another such operation.
+    Such an operation took effect, so it read its expected value. That read may in turn confirm
+    another compare-and-set.
     """
     swaps = {
         t.steps[1][1:]: i
@@ -111,6 +112,7 @@ def _steps(f: str, key: Any, value: Any, known: bool) -> Sequence[tuple[str, Any
                 f"the value of a {f} operation must be [old, new], not {value_text(value)}"
             )
         old, new, *seen = value
+        # The compare-and-set found another value and wrote nothing, so it is only a read.
         if seen and seen[0] != old:
             return [("r", key, seen[0])]
         return [("r", key, old), ("w", key, new)]

@@ -8,13 +8,16 @@ Each guarantee defines the writes that a read must see:
 - `writes-follow-reads`: for each write that it sees, the writes that its process had seen.
 
 A read of a list shows every append that it saw. A read of a register shows only the latest write,
-so the others must be earlier. All writes have one global order, and the last two guarantees also
-order the writes of a process after its earlier operations.
+so the other writes that it must see have to be earlier. All writes have one global order, and the
+last two guarantees also order the writes of a process after its earlier operations.
 
 So a violation is either a read of a list that lacks an append, which is reported first because it
-is easier to see, or a cycle in the write order. That order is never guessed: a guarantee holds if
-any order is possible. The edges of a process go through points (see `isolation.graph`), because an
-edge from each write to each later one would be quadratic.
+is easier to see, or a cycle in the write order. For example, if a client reads 1, 2 and 1 from a
+register, `monotonic-reads` orders the write of 1 both before and after the write of 2.
+
+The write order is never guessed: a guarantee holds if any order is possible. The edges of a process
+go through auxiliary nodes (see `isolation.graph`), because an edge from each write to each later
+write would be quadratic.
 
 The writes that a process had seen before each append are stored as a bit set. Vector clocks would
 be smaller, but seeing one write of a process implies seeing its earlier writes only if other
@@ -34,7 +37,7 @@ from harness.checkers.isolation.graph import IMPLIED, WW, Edge, Graph
 from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read, value_or_nothing
 from harness.history.names import client_name
 
-MAX_WRITES: Final = 30_000  # for writes-follow-reads, whose memory is quadratic
+MAX_WRITES: Final = 30_000  # the limit for `writes-follow-reads`, whose memory use is quadratic
 
 SessionKey = tuple[Hashable, Hashable]  # a process and a key
 
@@ -103,19 +106,25 @@ class Operations:
         return other
 
     def read_result(self, read: Read | ListRead) -> Any:
-        """Return what a read returned."""
+        """Return the value that a read returned in the history."""
         txn = self.all[read.reader]
         steps = txn.recorded or txn.steps
         return next(value for kind, key, value in steps if (kind, key) == ("r", read.key))
 
     def add_implied_edge(self, before: int, after: int) -> None:
-        """Add an implied edge. `before` is a write, or a point that follows several writes."""
+        """Add an edge that a guarantee implies to the write order.
+
+        `before` is a write, or an auxiliary node that follows several writes.
+        """
         if before != INITIAL:
             self.implied = True
             self.graph.add(before, after, IMPLIED)
 
     def add_write_to_past(self, past: list[int], writer: int) -> None:
-        """Add a write to `past`: a chain of points, each of which follows all writes so far."""
+        """Extend `past` by a write.
+
+        `past` is a chain of auxiliary nodes, each of which follows all the writes added up to it.
+        """
         if writer != INITIAL:
             point = self.graph.add_auxiliary_node()
             self.add_implied_edge(writer, point)
@@ -131,27 +140,32 @@ class Operations:
 
     @cached_property
     def shown_cycle(self) -> Sequence[Edge] | None:
-        """A cycle in the write order that reads reveal without any guarantee."""
+        """A cycle in the write order that the reads reveal even if no guarantee is assumed."""
         return self.graph.cycle(WW)
 
     # --- phrases for explanations
 
     def wrote(self, writer: int) -> str:
-        """Return `appended 3 to x`."""
+        """Describe a write, such as `appended 3 to x`."""
         kind, key, value = next(s for s in reversed(self.all[writer].steps) if s[0] != "r")
         verb = "appended" if kind == "append" else "wrote"
         return f"{verb} {value_or_nothing(value)} to {key}"
 
     def read(self, read: Read | ListRead) -> str:
-        """Return `read 3 from x`."""
+        """Describe a read, such as `read 3 from x`."""
         return f"read {value_or_nothing(self.read_result(read))} from {read.key}"
 
     def who(self, operation: int) -> str:
-        """Return `client 3`."""
+        """Return the name of an operation's client, such as `client 3`."""
         return client_name(self.all[operation].process)
 
     def lacks(self, seen: ListRead, append: int, although: str, *others: int) -> SessionViolation:
-        """Report that a read of a list lacks an append that it must contain."""
+        """Return the violation in which a read of a list lacks an append that it must contain.
+
+        Args:
+            although: A clause that says why the read must contain the append.
+            others: Further operations to show in the counterexample.
+        """
         element = self.all[append].steps[-1][2]
         why = (
             f"{self.who(seen.reader)} {self.read(seen)}, "
@@ -160,13 +174,14 @@ class Operations:
         return SessionViolation(why, sorted({seen.reader, append, *others}))
 
 
-# Each of these functions returns a violation that reads of lists show directly, or else adds the
-# edges that its guarantee implies to the write order. An operation of unknown outcome may take
-# effect late: it follows the earlier operations of its process, but precedes none.
+# Each of the following checks returns a violation that reads of lists show directly, or else adds
+# the edges that its guarantee implies to the write order. An operation of unknown outcome may take
+# effect late, so it follows the earlier operations of its process but precedes none.
 
 
 def _read_your_writes(ops: Operations) -> SessionViolation | None:
-    own: dict[SessionKey, dict[int, int]] = defaultdict(dict)  # each write's sequence number
+    # By process and key: the sequence number of each of the process's writes.
+    own: dict[SessionKey, dict[int, int]] = defaultdict(dict)
     pasts: dict[SessionKey, list[int]] = defaultdict(list)
     for i, t in enumerate(ops.all):
         if (seen := ops.lists.get(i)) is not None:
@@ -176,7 +191,7 @@ def _read_your_writes(ops: Operations) -> SessionViolation | None:
                 return ops.lacks(seen, lost, "which it had appended before")
         for read in ops.registers.get(i, ()):
             mine, past = own[t.process, read.key], pasts[t.process, read.key]
-            # a read of its own write follows the earlier ones
+            # If the process reads its own write, only its earlier writes must precede that write.
             at = mine.get(read.writer, len(mine))
             if at:
                 ops.add_implied_edge(past[at - 1], read.writer)
@@ -229,6 +244,7 @@ def _monotonic_writes(ops: Operations) -> SessionViolation | None:
                     appends[t.process, key] = i
             if t.ended is not None:
                 last[t.process] = i
+    # Reads that returned the same list share one `appends` object, so check each list once.
     for seen in {id(seen.appends): seen for seen in ops.lists.values()}.values():
         for append in seen.appends:
             if before.get(append, append) not in seen.appends:
@@ -247,12 +263,13 @@ def _writes_follow_reads(ops: Operations) -> SessionViolation | None:
             ops.add_write_to_past(past, read.writer)
         if i in ops.lists:
             for append in list(ops.lists[i].appends)[-1:]:
-                ops.add_write_to_past(past, append)  # the others are earlier
+                # the list's other appends already precede its last one
+                ops.add_write_to_past(past, append)
     return _lacks_what_was_read(ops) if ops.lists else None
 
 
 def _lacks_what_was_read(ops: Operations) -> SessionViolation | None:
-    """Find a read of a list that lacks an append that the writer of an element had seen.
+    """Find a read of a list that contains an append, but not an append that its writer had seen.
 
     Sets of writes are integers with one bit per write.
     """
@@ -260,12 +277,14 @@ def _lacks_what_was_read(ops: Operations) -> SessionViolation | None:
         raise Undecided(
             f"the history has more than {MAX_WRITES:,} writes, which is the limit for this check"
         )
-    had_seen = dict.fromkeys(ops.writes, 0)  # what each write's process had seen before it
+    # By write: the writes that its process had seen before it.
+    had_seen = dict.fromkeys(ops.writes, 0)
     changed = True
-    while changed:  # a write may have seen one that was invoked later
+    # Iterate to a fixed point, since a process may have seen a write that was invoked later.
+    while changed:
         changed = False
         by_process: dict[Hashable, int] = defaultdict(int)
-        shown: dict[int, int] = {}  # memoizes `_all_of`, by list identity
+        shown: dict[int, int] = {}  # caches `_with_dependencies`, by list identity
         for i, t in enumerate(ops.all):
             if i in had_seen and had_seen[i] != by_process[t.process]:
                 had_seen[i] = by_process[t.process]
@@ -296,7 +315,7 @@ def _lacks_what_was_read(ops: Operations) -> SessionViolation | None:
 
 
 def _has_seen(ops: Operations, operation: int, write: int) -> bool:
-    """Return whether the process of an operation had directly read a write before it."""
+    """Return whether an operation's process had read `write` directly before that operation."""
     process = ops.all[operation].process
     earlier = [i for i in range(operation) if ops.all[i].process == process]
     return any(

@@ -23,12 +23,15 @@ from harness.models.initial import PerKey, initial_of
 from harness.violations import TYPES
 from harness.violations.wording import answered_by, at_node, node_of, process_of, render, subject
 
-MAX_SHOWN_ADDS: Final = 20  # of a counter; more are only counted
+MAX_SHOWN_ADDS: Final = 20  # a counter's counterexample only counts its adds beyond this
 OUTCOMES: Final = {"ok": "", "fail": ", which failed", "info": ", with unknown outcome"}
 
 
 def counterexample(violation: Violation, key: Hashable) -> Witness:
-    """Return the operations that show a violation, with a sentence. `key`: None without keys."""
+    """Return the operations that show a violation, with a sentence that explains it.
+
+    `key` is None if the history has no keys.
+    """
     wrong, first, elements = violation.wrong, violation.first, violation.elements
     context = [call for call in violation.context if elements or call.start < wrong.end]
     many = len(context) > MAX_SHOWN_ADDS
@@ -69,7 +72,7 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
 
 
 class _Clock:
-    """Formats times: as positions in the history if it has no timestamps."""
+    """Formats the times of operations, or their positions if the history has no timestamps."""
 
     def __init__(self, calls: Sequence[Call]) -> None:
         ops = [op for call in calls for op in (call.pair.invoke, call.pair.done) if op is not None]
@@ -117,7 +120,7 @@ def _occurrences(element: Hashable, times: int) -> str:
 
 
 def _as_json(call: Call, elements: Sequence[Hashable], *, stuck: bool) -> dict[str, Any]:
-    """Return an operation with the fields that counterexamples to linearizability have."""
+    """Return an operation in the JSON format of linearizability counterexamples."""
     pair, action = call.pair, _action(call, elements)
     return {
         "process": pair.invoke.process,
@@ -139,9 +142,10 @@ class ConvergentModel(NamedTuple):
     """A model of an eventually consistent object.
 
     Attributes:
-        linearizable: The sequential model that implies it.
+        linearizable: The name of the stronger, linearizable model of the same data type.
         adds: The names of the operations that add. The only other operation is `read`.
-        alias: Whether it is a second name of another model.
+        about: A description of the model for users.
+        alias: Whether this entry is a second name for another model.
     """
 
     linearizable: str
@@ -239,7 +243,7 @@ def check(
 def _operations_by_key(
     pairs: Iterable[Pair], adds: tuple[str, ...], final_reads: Collection[int], *, keyed: bool
 ) -> list[Object]:
-    """Return the operations by key. Raises ValueError."""
+    """Group the adds and reads by key. Raises ValueError for an unsupported operation."""
     objects: dict[Hashable, Object] = {}
     for pair in pairs:
         is_read = pair.invoke.f == "read"
@@ -259,6 +263,7 @@ def _operations_by_key(
                 raise unsupported(pair, "an add operation must have a value")
         if key not in objects:
             objects[key] = Object(key, marked=bool(final_reads))
+        # An add without an acknowledgement may take effect at any later time.
         end = pair.done.index if pair.done is not None and pair.type == "ok" else inf
         calls = objects[key].reads if is_read else objects[key].adds
         calls.append(Call(pair, value, pair.invoke.index, end))

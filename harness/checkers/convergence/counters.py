@@ -1,6 +1,8 @@
 """Checks an eventually consistent counter with increments and decrements.
 
-This involves a subset-sum problem, which is solved with a bounded amount of work.
+A final read must equal the sum of all acknowledged adds, plus the sum of some subset of the adds
+with unknown outcome. For example, if +5 was acknowledged, and +2 and -1 timed out, a final read may
+return 4, 5, 6 or 7. This is a subset-sum problem, which is solved with a bounded amount of work.
 """
 
 from __future__ import annotations
@@ -16,13 +18,19 @@ from typing import Final
 from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
 from harness.history.sentences import format_count
 
-MAX_BITS: Final = 1 << 27  # of the bitset of all sums: 16 MiB
-MAX_SHIFTED_BITS: Final = 1 << 33  # to build that bitset
-MAX_SUMS: Final = 1 << 17  # listed for each half of the amounts, if the bitset is too large
+MAX_BITS: Final = 1 << 27  # the size limit of the bitset of all sums: 16 MiB
+MAX_SHIFTED_BITS: Final = 1 << 33  # limits the work to build the bitset of all sums
+# If the bitset of all sums is too large, this limits the sums listed for each half of the amounts.
+MAX_SUMS: Final = 1 << 17
 
 
 class SubsetSums:
-    """The sums of all subsets of some integers. `least` and `most` are the extremes."""
+    """The sums of all subsets of some integers.
+
+    Attributes:
+        least: The smallest sum.
+        most: The largest sum.
+    """
 
     def __init__(self, amounts: Iterable[int]) -> None:
         nonzero = [amount for amount in amounts if amount]
@@ -48,6 +56,7 @@ class SubsetSums:
     def _search(self, target: int) -> bool | None:
         if self._bitset is not None:
             return bool(self._bitset >> target & 1)
+        # Meet in the middle: look for a sum from each half that together make the target.
         (left, left_complete), (right, right_complete) = self._sums_of_halves
         if any(target - each in right for each in left):
             return True
@@ -55,7 +64,7 @@ class SubsetSums:
 
     @cached_property
     def _bitset(self) -> int | None:
-        """Bit n is set if n is a sum. None if that is too expensive."""
+        """A bitset in which bit n is set if n is a subset sum; None if it is too expensive."""
         width = sum(self._parts)
         if width > MAX_BITS or width * len(self._parts) > MAX_SHIFTED_BITS:
             return None
@@ -94,8 +103,10 @@ def _enumerate_sums(parts: Sequence[int]) -> tuple[set[int], bool]:
 
 
 def amount(call: Call) -> int:
-    """Return the amount of an add or the result of a read. Raises ValueError unless it is an
-    integer. A read of nil found no counter, which counts as 0."""
+    """Return the amount of an add or the result of a read.
+
+    A read of nil found no counter, which counts as 0. Raises ValueError for a non-integer.
+    """
     value = call.value
     if value is None and call.pair.invoke.f == "read":
         return 0
@@ -107,7 +118,8 @@ def amount(call: Call) -> int:
 def check_counter(counter: Object, initial: int) -> Result:
     """Check one counter. Raises ValueError for a value that is not an integer."""
     adds = [add for add in counter.adds if not add.failed]
-    # An unmarked read during the adds may be stale, and a sum does not show which adds it lacks.
+    # A read that is not marked as final and overlaps the adds may be stale. It is ignored, because
+    # a sum does not show which adds it lacks.
     final = [read for read in counter.final if counter.marked or read.start > counter.last_add]
     result = _check_final_reads(counter, adds, final, initial) if final else Result()
     if not final and any(add.ok for add in adds):
@@ -130,7 +142,7 @@ def _out_of_range(adds: list[Call], reads: list[Call], initial: int) -> Iterator
             least += min(amounts[invoked], 0)
             most += max(amounts[invoked], 0)
             invoked += 1
-        # Any read may be stale enough to find no counter.
+        # A read of nil is always allowed, since a stale replica may not have the counter yet.
         if read.value is not None and not least <= amount(read) <= most:
             fields = {"sum": amount(read), "least": least, "most": most}
             yield Violation("counter-out-of-range", read, context=adds, fields=fields)
@@ -139,6 +151,7 @@ def _out_of_range(adds: list[Call], reads: list[Call], initial: int) -> Iterator
 def _check_final_reads(
     counter: Object, adds: list[Call], final: list[Call], initial: int
 ) -> Result:
+    """Check that each final read is a possible sum of the adds, and that the reads agree."""
     start, end = final[0].start, max(read.end for read in final)
     required = [amount(add) for add in adds if add.end < start]
     optional = [amount(add) for add in adds if add.start < end and add.end > start]
@@ -178,7 +191,7 @@ def _check_final_reads(
 def _divergent_final_reads(
     final: list[Call], adds: list[Call], sums: SubsetSums
 ) -> Iterator[Violation]:
-    """Yield successive final reads whose difference no adds that took effect late can explain."""
+    """Yield a violation for successive final reads whose difference no late add explains."""
     for first, wrong in pairwise(final):
         change = amount(wrong) - amount(first)
         changes = [change] if first.end < wrong.start else [change, -change]
