@@ -26,11 +26,12 @@ DESCENDING_BY_DEFAULT: Final = ("started", "p99", "lost")
 
 
 class Line(NamedTuple):
-    """A line of the list: a single run, or runs that failed in the same way.
+    """A line in the list of runs: a single run, or runs that failed in the same way.
 
     Attributes:
         runs: The first `MAX_EXPANDED_RUNS` of the runs.
         alike: The total number of runs.
+        what: The failure signature that the runs share, or `/` and the path of a single run.
     """
 
     runs: Sequence[Entry]
@@ -136,7 +137,7 @@ def _summary_contains(run: Entry, text: str) -> bool:
 
 
 def _lines(matching: Sequence[Entry], *, grouped: bool) -> list[Line]:
-    """Return the lines in the order of their first runs."""
+    """Group runs with the same failure into one line. Lines keep the order of their first runs."""
     lines: dict[str, list[Entry]] = {}
     for run in matching:
         alone = not grouped or run.verdict in ("valid", "running")

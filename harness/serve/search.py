@@ -55,6 +55,8 @@ def search_histories(
 
 
 class _Line(msgspec.Struct):
+    """The fields of a history line that a search inspects."""
+
     process: int | str = NEMESIS
     value: msgspec.Raw = msgspec.Raw(b"")
 
@@ -67,7 +69,8 @@ def _contains(
 ) -> bool | None:
     """Return whether any operation's value matches `pattern`; None if the deadline passes.
 
-    `literal` occurs in every matching line, and serves as a fast prefilter.
+    Args:
+        literal: Bytes that occur in every matching line. Only lines that contain them are decoded.
     """
     with contextlib.suppress(OSError, msgspec.MsgspecError), history.open("rb") as file:
         while block := file.read(CHUNK_BYTES) + file.readline():
@@ -76,7 +79,7 @@ def _contains(
             at = block.find(literal)
             while at >= 0:
                 begin, end = block.rfind(b"\n", 0, at) + 1, block.find(b"\n", at)
-                if end < 0:  # a torn line
+                if end < 0:  # the last line is incomplete
                     break
                 line = _decoder.decode(block[begin:end])
                 if line.process != NEMESIS and pattern.search(line.value):

@@ -1,6 +1,9 @@
 """Deterministic simulation: one process, one thread, virtual time, every random choice seeded.
 
-`loop` is the event loop; `process` defines machines and the processes on them; `disk`, `link`,
-`network` and `transport` model their hardware and TCP; `world` combines them.
-`sandbox` blocks access to the real machine; `trace` records events, to compare two runs.
+- `loop`: the event loop.
+- `process`: machines and the processes on them.
+- `disk`, `link`, `network` and `transport`: models of disks and of TCP.
+- `world`: combines all of these.
+- `sandbox`: blocks access to the real machine.
+- `trace`: records events, so that two runs can be compared.
 """

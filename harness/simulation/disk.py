@@ -68,7 +68,11 @@ class SimulatedDisk:
     """The `Disk` of one simulated process; the module docstring describes what a crash loses."""
 
     def __init__(self, loop: SimulatedLoop, name: str, rng: random.Random, note: Note) -> None:
-        """`note`: called with each line for the trace."""
+        """Create an empty disk.
+
+        Args:
+            note: Called with each line for the trace.
+        """
         self._loop = loop
         self._lane = f"disk/{name}"
         self._rng = rng
@@ -81,8 +85,9 @@ class SimulatedDisk:
         self.capacity: int | None = None  # in bytes
         self.failing_fsyncs = 0  # the number of upcoming fsyncs that fail
         self.readable: float | None = None  # the readable fraction of each file; None for all
-        self.fsyncs = 0  # so far
-        self.failed: Counter[str] = Counter()  # failed calls, by `sync`, `write` and `read`
+        self.fsyncs = 0  # the number of fsyncs so far
+        # the number of failed calls of each kind: `sync`, `write` and `read`
+        self.failed: Counter[str] = Counter()
 
     # --- operations of a process
 
@@ -153,6 +158,8 @@ class SimulatedDisk:
         changes = file.pending[:covered]
         if failed:
             file.failures += 1
+            # The failed changes never reach the disk, although the page cache still returns them.
+            # After a power cut they read as zeros.
             zeros = [c if isinstance(c, int) else bytes(len(c)) for c in changes]
             file.pending[:covered] = zeros
             self._note(f"fsync {name} failed")
@@ -247,6 +254,7 @@ class SimulatedDisk:
             sometimes("a loss of power tore a write")
             torn = pending[surviving]
             assert isinstance(torn, bytes)
+            # 0: the write is lost. 1: a prefix survives. 2: a prefix survives, followed by zeros.
             how = self._rng.randrange(3)
             cut = self._rng.randint(0, len(torn))
             if how > 0:
@@ -276,7 +284,7 @@ class SimulatedDisk:
         return file
 
     async def _wait(self) -> bool:
-        """Wait for the disk; return whether the operation fails."""
+        """Wait for the duration of one fsync, and return whether the fsync fails."""
         done: asyncio.Future[None] = self._loop.create_future()
         self.fsyncs += 1
         duration_ns = self._rng.randint(*self.fsync_ns)

@@ -32,13 +32,15 @@ class Delays(msgspec.Struct, frozen=True, kw_only=True):
 
 
 MSS = 1460  # TCP's maximum segment size on Ethernet, in bytes
+# limits the time that the transmission of one segment takes
 MAX_SEGMENT_S = 0.05
 
 
 class Link(_core.Link):
-    """The link from `source` to `sink`, each the name of a process, client host or the operator.
+    """The simulated network link from `source` to `sink`.
 
-    Each link has its own random stream, from which it samples only integers.
+    Each end is the name of a process, a client host, or `operator` for the harness's control
+    connections. Each link has its own random stream, from which it samples only integers.
     """
 
     def __init__(
@@ -55,14 +57,14 @@ class Link(_core.Link):
         return self.source == "operator" or self.sink == "operator" or self.source == self.sink
 
     def shape(self, delay_s: float, jitter_s: float, bytes_per_s: float) -> None:
-        """Set additional delay and jitter, and the bandwidth; 0 restores each default."""
+        """Set an additional delay, jitter and the bandwidth. Pass 0 to restore a default."""
         self.reshape(round(delay_s * NANOS), round(jitter_s * NANOS), round(bytes_per_s))
         self.max_segment_bytes = (
             _max_segment_bytes(bytes_per_s) if bytes_per_s else self._default_segment_bytes
         )
 
     def stats(self) -> dict[str, int]:
-        """Return the counters: bytes, except that `lost` counts lost transmissions."""
+        """Return the link's counters. `lost` counts lost transmissions; the others count bytes."""
         names = ("passed", "held_total", "held_now", "delayed", "dropped", "lost")
         return {name: getattr(self, name) for name in names}
 

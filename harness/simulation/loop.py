@@ -31,7 +31,7 @@ from harness.errors import EnvironmentFailed
 from harness.native._core import START_NS, Clock, Events
 from harness.simulation.process import PROCESS, Process
 
-GC_GROWTH_FACTOR: Final = 2  # collect before a run once memory has grown by this factor
+GC_GROWTH_FACTOR: Final = 2  # collect garbage before a run if memory has grown by this factor
 FULL_GC_EVERY: Final = 16  # only every nth collection is a full one, because those are slow
 _ASYNCIO = os.path.dirname(asyncio.__file__)
 
@@ -104,7 +104,11 @@ class SimulatedLoop(asyncio.BaseEventLoop):
     _blocks_after_gc: ClassVar[int] = 0  # allocated memory blocks after the last pre-run collection
 
     def __init__(self, seed: str, clock: Clock) -> None:
-        """`clock`: the clock of the harness itself."""
+        """Create a loop whose virtual time has not advanced yet.
+
+        Args:
+            clock: The clock of the harness itself, as opposed to those of the simulated machines.
+        """
         super().__init__()
         self.clock = clock
         self.events = events = Events(self, PROCESS, clock)
@@ -113,6 +117,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self.call_soon = events.call_soon  # type: ignore[method-assign, assignment]
         self.call_later = events.call_later  # type: ignore[method-assign, assignment]
         self.call_at = events.call_at  # type: ignore[method-assign, assignment]
+        # `bool()` returns False. Debug mode must stay off, because it reads the clock.
         self.get_debug = bool  # type: ignore[method-assign]  # False, as debugging reads the clock
         self.network: Connector | None = None
         self.on_error: Callable[[Process, str], None] = lambda process, text: None
@@ -129,13 +134,16 @@ class SimulatedLoop(asyncio.BaseEventLoop):
 
     @property
     def now_ns(self) -> int:
-        """The true time."""
+        """The virtual time in nanoseconds, without the clock error of any machine."""
         return self.events.now
 
     # --- called by name from `Events` in C++
 
     def _order_of(self, lane: str) -> int:
-        """Return the seeded number that orders a lane's events among simultaneous events."""
+        """Return the seeded tie-breaker that orders simultaneous events of different lanes.
+
+        A lane is a source of events, such as a process or a disk.
+        """
         return (zlib.crc32(lane.encode(), self._salt) << 20) | 1
 
     def _collect(self) -> None:
@@ -145,18 +153,21 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         gc.collect(0 if self._gc_count % FULL_GC_EVERY else 2)
 
     def _starve(self) -> NoReturn:
+        """Raise `Deadlock`. Called when all tasks wait and no event is pending."""
         raise Deadlock(
             "the simulation is deadlocked: all tasks are waiting and no event is "
             f"pending{self.tasks_by_process()}"
         )
 
     def _fall_silent(self) -> NoReturn:
+        """Raise `Livelock`. Called when the harness gets no event for a simulated hour."""
         raise Livelock(
             "the simulation is stuck: the harness received no event for one hour of simulated "
             f"time{self.tasks_by_process()}"
         )
 
     def _stand_still(self) -> NoReturn:
+        """Raise `Livelock`. Called when steps keep running but virtual time does not advance."""
         raise Livelock(
             "the simulation is in a livelock: a million steps ran at "
             f"{(self.now_ns - START_NS) / 1e9:.9f} s without simulated time "
@@ -209,14 +220,16 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         left = sorted(asyncio.all_tasks(self), key=_task_number)
         for task in left:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
-            # Until it is collected, `all_tasks` would inspect it at each kill in every later run.
+            # Unregister the task now. Otherwise `all_tasks` would inspect it at each kill in every
+            # later run, until it is garbage-collected.
             asyncio._unregister_task(task)
             coroutine = task.get_coro()
             process = getattr(task, "process", None)
             context = Context() if process is None else process.context
             try:
                 context.run(coroutine.close)
-            except BaseException:  # its `finally` blocks may fail in a world that has ended
+            # the task's `finally` blocks may fail after the simulation has ended
+            except BaseException:
                 continue
         self.events.end()
 
@@ -295,7 +308,10 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         raise SimulationEscape(f"loop.run_in_executor (a thread) for {func!r}")
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
-        """Log a process' unhandled error in its log; report the harness' own as asyncio does."""
+        """Write a simulated process's unhandled error to that process's log.
+
+        Errors of the harness itself are reported as asyncio does.
+        """
         if self._torn_down:
             return
         process = _process_of(context)
@@ -351,6 +367,8 @@ def _reject_tls_and_sockets(call: str, kwargs: dict[str, Any]) -> None:
 
 
 def _escaping_method(name: str) -> Any:
+    """Return a method that raises `SimulationEscape`, to replace the loop method `name`."""
+
     def refuse(self: Any, *args: Any, **kwargs: Any) -> NoReturn:
         raise SimulationEscape(f"loop.{name}")
 

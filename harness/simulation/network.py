@@ -1,9 +1,9 @@
-"""TCP between simulated machines, and faults of their links.
+"""Simulates TCP between machines, and the faults of their links.
 
-A connection is two ordered streams of segments. A cut link does not close it: segments are held,
-and sent once the link heals. A connection is ended by a running kernel (FIN, RST) or by a timer:
-keep-alive where it is enabled, or 924 s of retransmission. Lost segments are retransmitted, so a
-lossy link is only a slow one.
+A connection is two ordered streams of segments. A partitioned (`cut`) link does not close a
+connection: its segments are held, and sent once the link heals. A connection is ended by a running
+kernel (FIN, RST) or by a timer: keep-alive where it is enabled, or 924 s of retransmission. Lost
+segments are retransmitted, so a lossy link is only a slow one.
 """
 
 from __future__ import annotations
@@ -86,7 +86,10 @@ class _Listening:
 
 
 class SimulatedNetwork:
-    """The network of a world: the loop's `Connector`, the transports' `Wire`, and the faults."""
+    """The simulated TCP network: opens connections, delivers segments and applies link faults.
+
+    It implements `Connector` for the event loop and `Wire` for the transports.
+    """
 
     def __init__(
         self, loop: SimulatedLoop, hosts: Hosts, delays: Delays, seed: str, trace: Trace
@@ -161,7 +164,7 @@ class SimulatedNetwork:
         process = end.process
         if (
             process is None
-            or not process.runs  # its kernel sends
+            or not process.runs  # the process is paused or dead, so its kernel sends at once
             or (not end.unsent and process.busy_until <= self._events.now)
         ):
             (self._send_or_hold if end.link.cut or end.held else self._transmit)(end, kind, data)
@@ -209,13 +212,17 @@ class SimulatedNetwork:
             return
         if end.gone:
             if kind != "rst" and not sender.gone:
-                self._send_or_hold(end, "rst", b"")  # by the kernel, even if the process is paused
+                # the kernel sends the reset, even if the process is paused
+                self._send_or_hold(end, "rst", b"")
             return
         sender.silent_since = None
         self._events.deliver(end.process, Callback(end.receive_segment, (kind, data), end.context))
 
     def consumed(self, end: Transport, size: int) -> None:
-        """Acknowledge `size` bytes that the owner of `end` has read; a cut link delays that."""
+        """Acknowledge `size` bytes that the process at `end` has read.
+
+        A partitioned link delays the acknowledgement until it heals.
+        """
         sender = end.peer
         if end.link.cut:
             sender.acks_held += size
@@ -246,13 +253,14 @@ class SimulatedNetwork:
     # --- timeouts
 
     def _start_retransmit_timer(self, end: Transport) -> None:
-        """Start the retransmission timer of an end, unless it is already running."""
+        """Start the retransmission timer of a connection end, unless it is already running."""
         if end.silent_since is None:
             end.silent_since = now = self._events.now
             limit = now + RETRANSMIT_LIMIT_NS
             self._events.at(limit, end.link.source, self._give_up, end, now)
 
     def _give_up(self, end: Transport, since: int) -> None:
+        """Time out a connection end, unless its peer has been reached since the timer started."""
         if end.silent_since == since and not end.gone:
             self._fail(end, timed_out())
 
@@ -292,7 +300,7 @@ class SimulatedNetwork:
     # --- faults
 
     def cut(self, flows: Iterable[tuple[str, str]]) -> None:
-        """Cut exactly these directed links; segments held on others are released."""
+        """Partition exactly these directed links. Heal all others, and send their held segments."""
         self._cuts = frozenset(flows)
         self._note("cut " + " ".join(f"{a}>{b}" for a, b in sorted(self._cuts)))
         healed = []
@@ -328,6 +336,7 @@ class SimulatedNetwork:
         """
         self._note(f"silence {source}>{sink} {silent}")
         for end in self._ends():
+            # The client's end of a connection has an even number.
             if end.number % 2 == 0 and (end.link.source, end.link.sink) == (source, sink):
                 for side in (end, end.peer):
                     if silent:
@@ -366,7 +375,8 @@ class SimulatedNetwork:
     def kill(self, process: Process, *, silent: bool) -> None:
         """Close the connections and listeners of a dead process.
 
-        Its kernel sends resets, unless `silent` says that the kernel is dead too.
+        Args:
+            silent: Whether the machine is down too, so that its kernel sends no resets.
         """
         for number in sorted(process.connections):
             end = process.connections[number]
@@ -444,7 +454,9 @@ class _Attempt:
         self._context = copy_context()
         self._outbound = network.link(source, sink)
         self._inbound = network.link(sink, source)
-        self._settled = False  # in the kernels; a paused process may not have noticed yet
+        # Whether the kernels have decided the outcome. A paused process may not have noticed it
+        # yet.
+        self._settled = False
 
     def send_syn(self, tries: int) -> None:
         """Send a SYN and schedule the next, unless the attempt is settled or was cancelled."""

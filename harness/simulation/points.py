@@ -19,7 +19,13 @@ class WatchedPoints:
         self._watching: dict[asyncio.Future[tuple[str, str]], tuple[HitFilter, str | None]] = {}
 
     async def next(self, is_chosen: HitFilter, named: str | None) -> tuple[str, str]:
-        """See `CanWatchPoints.next_point`."""
+        """Wait until a simulated process reaches a failpoint. Return the process and the failpoint.
+
+        Args:
+            is_chosen: Receives the number of earlier hits of a failpoint, and returns whether this
+                hit ends the wait.
+            named: The only failpoint to wait for, or None for any.
+        """
         found: asyncio.Future[tuple[str, str]] = asyncio.get_running_loop().create_future()
         self._watching[found] = is_chosen, named
         try:

@@ -12,8 +12,8 @@ from harness.native._core import Clock, Processor
 
 State = Literal["running", "paused", "dead"]
 
-# The process whose code is running: every handle, task and callback of a process has it in its
-# context. None stands for the harness itself: clients, nemesis, runner.
+# The simulated process whose code is running. Every handle, task and callback of a process has this
+# variable set in its context. None stands for the harness itself: clients, nemesis and runner.
 PROCESS: ContextVar[Process | None] = ContextVar("simulated_process", default=None)
 
 

@@ -104,6 +104,7 @@ def _refuse(name: str) -> Callable[..., NoReturn]:
 def sandbox(loop: SimulatedLoop, seed: str) -> Iterator[None]:
     """Take time and randomness from the simulation, and block other access to the machine."""
     global _hooked
+    # An audit hook cannot be removed, so it is installed once and does nothing between runs.
     if not _hooked:
         sys.addaudithook(_audit)
         _hooked = True
@@ -163,7 +164,7 @@ def _entropy_patches(seed: str) -> list[Patch]:
         return (rng if process is None else process.entropy).randbytes(size)
 
     class Seeded(random.Random):
-        """Seeds itself from the simulation by default; the base class reads real entropy in C."""
+        """A `Random` whose default seed comes from the simulation instead of the machine."""
 
         def __init__(self, x: Any = None) -> None:
             super().__init__(entropy(32) if x is None else x)
@@ -178,7 +179,7 @@ def _entropy_patches(seed: str) -> list[Patch]:
 
     patches: list[Patch] = [
         (os, "urandom", entropy),
-        (random, "_urandom", entropy),  # SystemRandom, secrets
+        (random, "_urandom", entropy),  # used by SystemRandom and by the secrets module
         (random, "Random", Seeded),
         (random, "seed", reseed),
         (uuid, "_generate_time_safe", None),  # uuid1 would call libuuid
@@ -220,7 +221,7 @@ def _patched(patches: list[Patch]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _seeded(seed: str) -> Iterator[None]:
-    """Seed Python's global stream within the block: libraries use it (redis-py's back-off does)."""
+    """Seed the global `random` module within the block, as libraries such as redis-py use it."""
     state = random.getstate()
     random.setstate(random.Random(seed).getstate())
     try:
@@ -241,8 +242,10 @@ _RESUMED: Final = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC
 def watchdog(loop: CodeType) -> Iterator[None]:
     """Terminate any simulated process whose callback hangs.
 
-    `loop` is the code of the function that runs the callbacks. Signals reach only the main thread,
-    so in other threads this does nothing.
+    Signals reach only the main thread, so in other threads this does nothing.
+
+    Args:
+        loop: The code object of the function that runs the callbacks.
     """
     is_free = signal.getsignal(signal.SIGVTALRM) is signal.SIG_DFL
     if threading.current_thread() is not threading.main_thread() or not is_free:
@@ -253,6 +256,7 @@ def watchdog(loop: CodeType) -> Iterator[None]:
     def on_timer(number: int, frame: FrameType | None) -> None:
         nonlocal before
         call, before = before, _step_frame(frame, loop) if PROCESS.get() is not None else None
+        # If the timer fires twice within the same step, that step has run for a whole timeout.
         if frame is not None and call is not None and call is before:
             raise SystemExit(f"hangs in {frame.f_code.co_qualname}, and was ended")
 
