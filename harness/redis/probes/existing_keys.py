@@ -19,7 +19,7 @@ ExistingKeys = dict[int, set[str]]  # key names in Latin-1, by database; a set m
 
 
 async def collect_existing_keys(connection: RedisConnection, to: ExistingKeys) -> bool:
-    """Add a server's keys to `to`, or return False if there are too many.
+    """Add a server's keys to the dict `to` and return True, or return False if there are too many.
 
     Raises `RedisError` or `WrongReply`.
     """

@@ -1,7 +1,7 @@
 """Tests whether a shard accepts writes again after the faults.
 
 Nodes may report that they are healthy before they accept writes. The test deletes a key that does
-not exist, because clients and the replica comparison would see any other write.
+not exist, because any other write would be visible to clients and to the replica comparison.
 """
 
 from __future__ import annotations
@@ -33,15 +33,19 @@ async def await_write(
     deadline: int,
     sent: Counter[str],
 ) -> None:
-    """Wait until a shard's primary accepts a write, and count the DELs by node in `sent`.
+    """Wait until a shard's primary accepts a write.
 
-    Raises `EnvironmentFailed` when `now()` passes the deadline.
+    Args:
+        sent: Incremented, by node, for each DEL that the probe sends.
+
+    Raises:
+        EnvironmentFailed: If `now()` passes the deadline.
     """
     error = "no node is known to be the primary"
     while now() < deadline:
         current = database.topology().shard_named(shard.name)
         if current is None or not current.slots:
-            return  # its slots have migrated in the meantime
+            return  # the shard's slots have migrated in the meantime
         if current.primary is not None:
             keys = (f"harness:recovered:{i}" for i in count())
             key = next(key for key in keys if current.serves(slot_of(key)))

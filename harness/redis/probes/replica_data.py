@@ -3,17 +3,18 @@
 The comparison runs after the last write. It first waits until each replica has reached the
 primary's offset under the primary's current replication ID, which changes on a restart.
 
-These must then be equal: which keys a read finds, their types, values and absolute expiry times,
+The nodes must then agree on which keys a read finds, their types, values and absolute expiry times,
 the expiry times of hash fields, and the consumer groups of streams with their pending entries.
 Consumer names are compared separately, because many versions do not replicate all of them.
 Encodings, idle times, access frequencies and the cached count of a HyperLogLog may differ. Vector
 sets are compared by element names only. A key that expires during a comparison is skipped.
 
-A difference counts only if it is unchanged in `STABLE_ROUNDS` rounds, `PAUSE_S` apart. Nodes that
-agree in any round have converged.
+A difference counts only if it is unchanged in `STABLE_ROUNDS` rounds, `ROUND_INTERVAL_S` apart.
+Nodes that agree in any round have converged.
 
 Some replicas return expired keys until the primary deletes them, and reading such a key on the
-primary triggers the deletion. So replicas are read first, and those keys must disappear unaided.
+primary triggers the deletion. So replicas are read first, and their expired keys must disappear
+before the probe reads the primary.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from harness.redis.probes.streams import as_tuple, parse_stream_info, read_in_pa
 from harness.topology import Shard
 
 STABLE_ROUNDS: Final = 3
-MAX_ROUNDS: Final = 10  # while the differences keep changing
+MAX_ROUNDS: Final = 10  # give up after this many rounds if the differences keep changing
 PAUSE_S: Final = 1.0
 CATCH_UP_TIMEOUT_S: Final = 30.0
 POLL_S: Final = 0.02
@@ -47,9 +48,11 @@ TIMEOUT_S: Final = 10.0  # per batch of commands
 BATCH_SIZE: Final = 200
 MAX_REPORTED_DIFFERENCES: Final = 4  # per shard
 TTL_TOLERANCE_MS: Final = 1000  # for expiry times that are derived from PTTL
-EXPIRY_GRACE_MS: Final = 100  # how long an expired key may remain before it counts as lingering
-MAX_SHOWN_CHARS: Final = 300  # per value
-CONTEXT_CHARS: Final = 30  # shown before the first differing character
+# how long a replica may return an expired key before the probe waits for its deletion
+EXPIRY_GRACE_MS: Final = 100
+MAX_SHOWN_CHARS: Final = 300  # the most characters that a report shows of one value
+# how many characters of a long value are shown before the first that differs
+CONTEXT_CHARS: Final = 30
 MAX_REPORT_BYTES: Final = 3000  # for all differences together, so that they fit in a history line
 
 # The command that reads a whole value, by type.
@@ -60,7 +63,8 @@ READ_COMMANDS: Final[dict[str, Callable[[str], tuple[Any, ...]]]] = {
     "hash": lambda key: ("HGETALL", key),
     "zset": lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"),
     "stream": lambda key: (*copied_streams.READ[0], key, *copied_streams.READ[1]),
-    # Equal values of these types can have different dumps: a vector set's graph is random.
+    # These types are not read with DUMP, because equal values can have different dumps: a vector
+    # set's graph is random.
     "array": lambda key: ("ARSCAN", key, 0, 2**64 - 2),
     "vectorset": lambda key: ("VRANDMEMBER", key, 2**31 - 1),  # all elements
 }
@@ -209,7 +213,7 @@ class _NodeReader:
         return seconds * 1000 + micros // 1000
 
     async def read_key_states(self, keys: Sequence[str]) -> dict[str, _KeyState]:
-        """Return the state of each of the keys that exists on this node."""
+        """Return the state of those `keys` that exist on this node."""
         types = await self.in_batches([("TYPE", key) for key in keys])
         for key, type in zip(keys, types, strict=True):
             self._raise_if_error(f"TYPE {key}", type)
@@ -228,7 +232,7 @@ class _NodeReader:
                 value = await read_in_parts(key, self._call_for_arrays)  # before Redis 6.0
             self._raise_if_error(" ".join(map(str, read)), value)
             if value == _EMPTY.get(type, ...) or value is None:
-                continue  # it expired after its TYPE was read
+                continue  # the key expired after its TYPE was read
             try:
                 comparable, consumers = (
                     parse_stream_info(value)
@@ -245,12 +249,14 @@ class _NodeReader:
         return states
 
     async def _expiry_times(self, keys: Sequence[str]) -> dict[str, int | None]:
+        """Return each key's expiry time as Unix time in ms, or None if it has no TTL."""
         if not keys:
             return {}
         if await self._supports_command("PEXPIRETIME", keys[0]):
             found = await self.in_batches([("PEXPIRETIME", key) for key in keys])
             expiry_times = [self._integer("PEXPIRETIME", each) for each in found]
             return {k: d if d >= 0 else None for k, d in zip(keys, expiry_times, strict=True)}
+        # Before Redis 7.0 there is no PEXPIRETIME, so derive approximate expiry times from TTLs.
         found = await self.in_batches([("PTTL", key) for key in keys])
         now = await self.time_ms()
         ttls = [self._integer("PTTL", each) for each in found]
@@ -264,7 +270,7 @@ class _NodeReader:
             raise CannotCompare(f"{self.name}: {e}") from e
 
     async def _field_expiry_times(self, keys: Sequence[str]) -> dict[str, Any]:
-        """Return, for each hash, the expiry times of its fields that have one."""
+        """Return, for each hash, the expiry times of those fields that have a TTL."""
         if not keys or not await self._supports_command("HPEXPIRETIME", keys[0], "FIELDS", 1, "f"):
             return {}
         names = await self._call_for_arrays([("HKEYS", key) for key in keys])
@@ -281,7 +287,7 @@ class _NodeReader:
         }
 
     async def _call_for_arrays(self, commands: Sequence[Sequence[Any]]) -> list[list[Any]]:
-        """Return replies that are arrays, [] for null; raises `CannotCompare`."""
+        """Send commands that return arrays; nil becomes []. Raises `CannotCompare`."""
         found = await self.in_batches(commands)
         for command, reply in zip(commands, found, strict=True):
             self._raise_if_error(f"{command[0]} {command[1]}", reply)
@@ -292,6 +298,8 @@ class _NodeReader:
         return [reply or [] for reply in found]
 
     async def _supports_command(self, *command: Any) -> bool:
+        """Return whether the server knows a command. The first call sends the command to find
+        out."""
         name = command[0]
         if name not in self._has_command:
             (reply,) = await self.calls(command)
@@ -407,15 +415,16 @@ def _differences_to_report(primary: str, differences: _Differences) -> list[Diff
 
 
 class _ComparisonRound(NamedTuple):
-    """The result of one round of comparison.
+    """The result of one round of comparison between a primary and its replicas.
 
     Attributes:
         differences: The differences between the primary and each replica.
-        held: The number of the keys that exist on the primary.
+        held: How many of the compared keys exist on the primary.
         groups: The number of consumer groups on the primary.
         consumers: The differences in consumer names only.
-        late: The number of keys that expire later on a replica because TTLs are replicated.
-        late_ms: The largest such delay.
+        late: The number of keys that expire later on a replica because relative TTLs are
+            replicated.
+        late_ms: The largest delay of those expiries.
         lingering: Expired keys that a replica returned until they were read on the primary.
     """
 
@@ -431,12 +440,13 @@ class _ComparisonRound(NamedTuple):
 async def _compare_once(
     nodes: dict[str, _NodeReader], primary: str, replicas: Sequence[str], keys: Sequence[str]
 ) -> _ComparisonRound:
+    # Read the replicas first, because a read on the primary would delete expired keys.
     by_node = {name: await nodes[name].read_key_states(keys) for name in replicas}
     lingering = {
         name: await _lingering_expired_keys(nodes[name], by_node[name]) for name in replicas
     }
     by_node[primary] = await nodes[primary].read_key_states(keys)
-    # Time has passed while waiting for the expired keys to disappear.
+    # Read the replicas again if the probe has spent time waiting for expired keys to disappear.
     if any(state is not None for state in lingering.values()):
         by_node |= {name: await nodes[name].read_key_states(keys) for name in replicas}
     now_ms = max([await nodes[name].time_ms() for name in (primary, *replicas)])
@@ -514,13 +524,15 @@ def _expired(state: _KeyState | None, now_ms: int) -> bool:
 
 
 def _expiry_lag_ms(one: _KeyState | None, other: _KeyState | None) -> int:
-    """Return how much later a key expires on a replica (`other`) than on the primary (`one`)."""
+    """Return how much later a key expires on a replica than on the primary."""
     if one is None or other is None or one.deadline_ms is None or other.deadline_ms is None:
         return 0
     return other.deadline_ms - one.deadline_ms
 
 
 def _is_equal(one: _KeyState | None, other: _KeyState | None, *, exact: bool) -> bool:
+    """Return whether two states of a key agree. Unless `exact`, expiry times may differ a
+    little."""
     if one is None or other is None:
         return one is other
     if (one.type, one.value, one.fields) != (other.type, other.value, other.fields):

@@ -16,7 +16,8 @@ from harness.topology import SLOTS
 AGREE_S = 30.0
 HARNESS_MIGRATION_TIMEOUT_S = 90.0  # generous, because the machine may be busy
 POLL_INTERVAL_S = 0.2
-MAX_REPORT_CHARS = 2400  # for all nodes together
+# the limit on the reported slot owners of all nodes together, so they fit in a history line
+MAX_REPORT_CHARS = 2400
 MAX_SAMPLED_SLOTS = 200  # the number of slots checked for keys left on the wrong shard
 
 
@@ -25,7 +26,10 @@ class HarnessDrivenMigration(MovesSlots):
 
     @abstractmethod
     def unfinished_moves(self) -> list[str]:
-        """Describe the migrations that the harness still drives, except those that nodes reject."""
+        """Describe the migrations that the harness is still performing.
+
+        Migrations that the nodes reject are not included.
+        """
 
 
 async def wait_for_slot_agreement(
@@ -33,15 +37,19 @@ async def wait_for_slot_agreement(
 ) -> SlotsSeen:
     """Return each node's view of slot ownership, once all agree and no slot is migrating.
 
-    Gives up after `AGREE_S`. Migrations that the harness performs get
-    `HARNESS_MIGRATION_TIMEOUT_S`, and `AGREE_S` starts after the last of them. `used` lists the
-    slots of the run's keys, and `now` returns nanoseconds.
+    Gives up after `SLOT_AGREEMENT_TIMEOUT_S`. Migrations that the harness performs get
+    `HARNESS_MIGRATION_TIMEOUT_S`, and the agreement timeout starts after the last of them.
+
+    Args:
+        used: The slots of the run's keys.
+        now: Returns the current time, in ns.
     """
     began = last_by_hand = now()
     primaries: dict[str, str] = {}  # by shard
     changes = 0
     while True:
-        # Query migrations before owners: one that ends in between would leave the views outdated.
+        # Query migrations before owners: otherwise a migration that ends in between would leave the
+        # views outdated.
         by_hand = target.unfinished_moves() if isinstance(target, HarnessDrivenMigration) else []
         if by_hand:
             last_by_hand = now()
@@ -102,8 +110,8 @@ async def _count_keys_in_foreign_slots(
 ) -> dict[str, int | None]:
     """Count the keys that each primary has in slots that other shards own.
 
-    Primaries without such keys are omitted, and one that does not respond has None. `owners` must
-    come from `MovesSlots.owners`, because the clients' topology may be outdated.
+    Primaries without such keys are omitted, and a primary that does not respond has the count None.
+    `owners` must come from `MovesSlots.owners`, because the clients' topology may be outdated.
     """
     found: dict[str, int | None] = {}
     for shard in target.topology().shards:

@@ -36,7 +36,11 @@ READ_ATTEMPTS: Final[Sequence[tuple[float, Sequence[Sequence[str]]]]] = (
 
 
 class StalePrimaryProbe:
-    """Probes the old primary after each takeover. `now` returns nanoseconds since clients began."""
+    """Detects split brain by sending reads to the old primary after each takeover.
+
+    Args:
+        now: Returns the time since the clients started, in ns.
+    """
 
     def __init__(
         self,
@@ -81,6 +85,7 @@ class StalePrimaryProbe:
 
     async def _probe(self, shard: Shard, old: str, new: str) -> None:
         key = next(k for n in itertools.count() if shard.serves(slot_of(k := f"rival {n}")))
+        # A read on the old primary is a violation only once the new primary has served a read.
         if not await self._serves_as_primary(new, READ_ATTEMPTS[0][1], key):
             return
         self._serving[shard.name], since = new, self._now()

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-# The command that reads a whole stream, since Redis 6.0. For older servers see `read_in_parts`.
+# The arguments before and after the key of the command that reads a whole stream, since Redis 6.0.
+# For older servers see `read_in_parts`.
 READ: Final = ("XINFO", "STREAM"), ("FULL", "COUNT", 0)
 # The fields of XINFO STREAM FULL to compare. Redis 6.2 calls the pending entries `pel`.
 _STREAM_FIELDS: Final = ("length", "last-generated-id", "entries")
@@ -48,7 +49,8 @@ async def read_in_parts(
 ) -> list[Any]:
     """Emulate XINFO STREAM FULL for a server that lacks it.
 
-    `query` sends commands and returns their array replies.
+    Args:
+        query: Sends commands and returns their array replies.
     """
     stream, entries, groups = await query(
         [("XINFO", "STREAM", key), ("XRANGE", key, "-", "+"), ("XINFO", "GROUPS", key)]

@@ -15,7 +15,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
 T = TypeVar("T")
-Word = Any  # a string, or a list that encodes other bytes; see `Model.bytes_of`
+# a command argument: a string, or a list that encodes other bytes (see `Model.bytes_of`)
+Word = Any
 
 # The number of keys for each kind of data. The first five kinds have the type string.
 KEYS_PER_KIND: Final = {
@@ -44,7 +45,7 @@ PAYLOADS: Final = tuple(
         strict=True,
     )
 )
-PAYLOAD_PERCENT: Final = 4  # share of the values in non-string types
+PAYLOAD_PERCENT: Final = 4  # share of the list, hash and stream values that are large payloads
 # Members of geo keys. Each has its own position, so that no two distances are equal.
 LOCATIONS: Final = {
     "Palermo": ("13.361389", "38.115556"), "Catania": ("15.087269", "37.502669"),
@@ -70,13 +71,13 @@ ADDING: Final = (
     "SADD", "SADD", "ZADD", "ZADD", "ZADD", "HSET", "RPUSH", "XADD", "XADD", "XADD", "XREADGROUP",
     "XREADGROUP",     "XGROUP CREATE", "GEOADD", "SETBIT", "MSET", "MSET", "PFADD",
 )  # fmt: skip
-# Share of the adds and stores that go to a missing key, if there is one.
+# Share of the commands that add or store data which choose a missing key, if there is one.
 FILLING_PERCENT: Final = 50
 KNOWN_PERCENT: Final = 80  # share of the arguments that are taken from the key's contents
 
 
 class Contents(Protocol):
-    """The contents of a key; see `targets.engine.value_summary`."""
+    """A summary of a key's value; see `targets.engine.value_summary`."""
 
     @property
     def kind(self) -> str: ...
@@ -95,7 +96,12 @@ class Contents(Protocol):
 
 
 class KeyPool:
-    """The keys that a command may use. `holds` returns a key's contents, or None."""
+    """The keys that a random command may use, grouped by the kind of data that they hold.
+
+    Args:
+        names: The keys, in the order of `KEYS_PER_KIND`.
+        holds: Returns a key's contents, or None if the key does not exist.
+    """
 
     def __init__(self, names: Sequence[str], holds: Callable[[str], Contents | None]) -> None:
         self.names = names
@@ -108,7 +114,7 @@ class KeyPool:
             first += count
 
     def contents_of(self, name: str) -> Contents | None:
-        """Return what a key contains, None if it is absent."""
+        """Return a key's contents, or None if the key does not exist."""
         if name not in self._held:
             self._held[name] = self._holds(name)
         return self._held[name]
@@ -118,7 +124,7 @@ class KeyPool:
         return self._by_kind[kind]
 
     def existing_keys(self, kind: str) -> Sequence[str]:
-        """Return the keys of a kind that currently have its type, or all of them if none does."""
+        """Return the keys of a kind that currently have the kind's type, or else all its keys."""
         wanted = TYPES.get(kind, kind)
         found = [k for k in self._by_kind[kind] if (c := self.contents_of(k)) and c.kind == wanted]
         return found or self._by_kind[kind]
@@ -126,7 +132,7 @@ class KeyPool:
     def keys_of_other_type(self, name: str) -> Sequence[str]:
         """Return the existing keys whose type differs from that of `name`.
 
-        Payload keys are excluded, because LCS on two of them would take minutes.
+        Payload keys are excluded, because LCS on two large payloads would take minutes.
         """
         contents = self.contents_of(name)
         return [
@@ -146,11 +152,16 @@ def pick(rng: random.Random, choices: Sequence[T]) -> T:
 
 
 def chance(rng: random.Random, percent: int) -> bool:
+    """Return True with a probability of `percent`."""
     return rng.random() * 100 < percent
 
 
 class ArgumentGenerator:
-    """Generates the arguments of one command. `key` is the key that was chosen last."""
+    """Generates the arguments of one command.
+
+    Attributes:
+        key: The key that was chosen last, from whose contents later arguments are taken.
+    """
 
     def __init__(
         self,
@@ -161,7 +172,12 @@ class ArgumentGenerator:
         *,
         times: Mapping[str, Sequence[str]],
     ) -> None:
-        """`kind` selects the keys to use. `times` has the candidate TTLs by argument name."""
+        """Create a generator for `command`.
+
+        Args:
+            kind: The kind of data whose keys the command uses.
+            times: The candidate TTLs, by argument name.
+        """
         self.rng = rng
         self._command = command
         self._keys = keys
@@ -171,9 +187,11 @@ class ArgumentGenerator:
         self._used: dict[str, None] = {}
 
     def choose_key(self, name: str, before: Sequence[Word]) -> str:
-        """Choose a key, preferring one that the command does not use yet.
+        """Choose a key, preferring a key that the command does not use yet.
 
-        `before` holds the preceding arguments.
+        Args:
+            name: The name of the argument in COMMAND DOCS.
+            before: The preceding arguments.
         """
         anywhere = name in DESTINATION_ARGUMENTS or self._command in ADDING
         choices = self._keys.of(self.kind) if anywhere else self._keys.existing_keys(self.kind)
@@ -222,10 +240,10 @@ class ArgumentGenerator:
         known = chance(self.rng, percent) and bool(candidates)
         return pick(self.rng, candidates if known else others)
 
-    # --- one method for each argument name; `choose_value` finds them by `getattr`
+    # --- one method for each argument name in COMMAND DOCS; `draw` finds them by `getattr`
 
     def _longitude(self, contents: Contents | None, before: Sequence[Word]) -> Word:
-        """Choose a longitude. All differ, because servers order equal distances arbitrarily."""
+        """Choose a location's longitude. All differ, since servers order equal distances freely."""
         return pick(self.rng, [longitude for longitude, _ in LOCATIONS.values()])
 
     def _member(self, contents: Contents | None, before: Sequence[Word]) -> Word:
@@ -314,9 +332,7 @@ class ArgumentGenerator:
         )
 
     def _threshold(self, contents: Contents | None, before: Sequence[Word]) -> Word:
-        """Choose a trimming threshold for a stream: a MAXLEN, or for MINID one of its oldest entry
-        ids.
-        """
+        """Choose a trimming threshold for a stream: a MAXLEN, or for MINID an old entry's id."""
         share = self.rng.random()
         length = contents.length if contents else 0
         if "MINID" in before:
@@ -327,10 +343,12 @@ class ArgumentGenerator:
     # --- stream arguments
 
     def _id(self, contents: Contents | None, before: Sequence[Word]) -> Word:
+        """Choose a stream entry id that suits the command."""
         share = self.rng.random()
         ms, seq = contents.last_id if contents and contents.kind == "stream" else (0, 0)
         command = before[0]
         if command == "XADD":
+            # XADD needs an id above the stream's last id.
             return f"{ms + int(share * 2)}-{seq + 1}"
         if command == "XREADGROUP":
             return "0" if share < 0.2 else ">"

@@ -10,11 +10,14 @@ import msgspec
 
 from harness.redis.workloads.command_arguments import ADDING, ArgumentGenerator, Word, chance, pick
 
-# Arguments that give the number of arguments that follow, or of pairs for PAIRED commands.
+# Arguments that give the number of arguments that follow. In PAIR_COUNT_COMMANDS they give the
+# number of pairs.
 COUNT_ARGUMENTS = ("numkeys", "numfields", "numids")
 PAIRED = ("MSETEX", "HSETEX")
 BLOCK_MS = "10"  # equals the timeout of the other blocking commands
+# the chance that an optional argument is included
 OPTIONAL_PERCENT = 30
+# The chance of one more repetition: by default, for source keys, and in commands that add data.
 REPEAT_PERCENT, REPEAT_KEY_PERCENT, REPEAT_ADDED_PERCENT = 45, 80, 75
 MAX_REPEATS = 5
 MAX_KEYS = 3
@@ -36,8 +39,8 @@ class CommandDoc(msgspec.Struct, frozen=True):
     """A command as COMMAND DOCS describes it.
 
     Attributes:
-        words: Its name, and its subcommand if any.
-        group: Its group, such as `string` or `hash`.
+        words: The name of the command, and its subcommand if any.
+        group: The command's group, such as `string` or `hash`.
     """
 
     words: tuple[str, ...]
@@ -49,7 +52,9 @@ class CommandDoc(msgspec.Struct, frozen=True):
 def read_docs(docs: Sequence[Any], info: Sequence[Any]) -> list[CommandDoc]:
     """Return the commands that read or write keys, sorted by name.
 
-    `docs`, `info`: the replies to COMMAND DOCS and COMMAND INFO in RESP2.
+    Args:
+        docs: The reply to COMMAND DOCS, in RESP2.
+        info: The reply to COMMAND INFO, in RESP2.
     """
     flags: dict[str, frozenset[str]] = {}
     for entry in info:
@@ -65,6 +70,7 @@ def _pairs(flat: Sequence[Any]) -> list[tuple[str, Any]]:
 
 
 def _collect_flags(entry: Any, into: dict[str, frozenset[str]]) -> None:
+    """Store the flags of a COMMAND INFO entry and of its subcommands in `into`, by name."""
     if entry:
         into[entry[0]] = frozenset(entry[2])
         for part in entry[9] if len(entry) > 9 else ():
@@ -74,6 +80,7 @@ def _collect_flags(entry: Any, into: dict[str, frozenset[str]]) -> None:
 def _parse_command_doc(
     name: str, doc: dict[str, Any], flags: dict[str, frozenset[str]], into: list[CommandDoc]
 ) -> None:
+    """Append a command and its subcommands to `into`, if they read or write keys."""
     for part, of_part in _pairs(doc.get("subcommands", ())):
         _parse_command_doc(part, dict(_pairs(of_part)), flags, into)
     flagged = flags.get(name, frozenset())
@@ -106,7 +113,7 @@ def has_several_keys(command: CommandDoc) -> bool:
 
 
 def fill_in_subcommands(info: Sequence[Any], fallback: Sequence[Any]) -> list[Any]:
-    """Add subcommands from the COMMAND reply `fallback` to a reply that lists none."""
+    """Add the subcommands from the COMMAND reply `fallback` to entries that list no subcommands."""
     parts = {entry[0]: entry[9] for entry in fallback if len(entry) > 9}
     return [
         [*entry, *[[]] * (9 - len(entry)), parts.get(entry[0], [])] if len(entry) < 10 else entry
@@ -129,8 +136,10 @@ def generate_command(command: CommandDoc, arguments: ArgumentGenerator) -> list[
 def _count_value(argv: Sequence[Word], first: int, keys: Sequence[int], end: int | None) -> int:
     """Return the value of a count argument such as `numkeys`.
 
-    It counts the arguments from `first` to `end`, or without `end` the consecutive keys from
-    `first` on. `keys` lists the positions of the keys.
+    Args:
+        first: The position of the first counted argument.
+        keys: The positions of the keys.
+        end: The position after the counted arguments, or None to count the consecutive keys.
     """
     if end is not None:
         return end - first
@@ -216,7 +225,7 @@ class _CommandBuilder:
 
 
 def _geometric_count(rng: random.Random, limit: int, percent: int) -> int:
-    """Return a count from 1 to `limit`, which keeps growing with a chance of `percent`."""
+    """Return a count from 1 to `limit`; each further increase has a chance of `percent`."""
     times = 1
     while times < limit and chance(rng, percent):
         times += 1
