@@ -61,12 +61,13 @@ async def check_reported_topology(
     open_to: Callable[[str], RedisConnection],
     now: Callable[[], int],
 ) -> RoutesSeen | None:
-    """Poll the nodes until their replies are correct or `AGREE_S` has passed; return any problems.
+    """Poll the nodes until their replies are correct or a timeout expires; return any problems.
 
-    Returns None if the nodes are not a cluster, or do not report their id and role to this user.
+    The timeout is `SLOT_AGREEMENT_TIMEOUT_S`. Returns None if the nodes are not a cluster, or do
+    not report their id and role to this user.
 
     Args:
-        keys: The run's keys.
+        keys: The keys of the run.
         now: Returns the current time, in ns.
     """
     began, sample = now(), keys[:: len(keys) // MAX_SAMPLED_KEYS + 1]
