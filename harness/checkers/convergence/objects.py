@@ -38,11 +38,11 @@ class Call(NamedTuple):
 
 @dataclass
 class Object:
-    """The operations on one key, each list in the order of invocation.
+    """The operations on one set or counter, each list in the order of invocation.
 
     Attributes:
         reads: The reads that returned a value, including the final reads.
-        marked: Whether the file marks its final reads. If not, `final` is the last read.
+        marked: Whether the history file marks its final reads. If not, `final` is the last read.
     """
 
     key: Hashable
@@ -57,8 +57,10 @@ class Object:
         return max((a.end if a.ok else a.start for a in self.adds if not a.failed), default=-1)
 
     def concurrent_with_last(self) -> list[Call]:
-        """Return the unmarked reads that might be final as well as the last read: they overlap it,
-        and they began after the last add."""
+        """Return the reads that could equally be final, in a history without marked final reads.
+
+        These reads overlap the last read, and began after the last add.
+        """
         if self.marked or not self.final:
             return []
         last = self.final[0]
@@ -66,10 +68,10 @@ class Object:
 
 
 class Violation(NamedTuple):
-    """A violation, before it is put into words.
+    """The data of a violation, from which its message and counterexample are built.
 
     Attributes:
-        id: Its type in `harness.violations`.
+        id: The type of the violation; see `harness.violations`.
         wrong: The read whose result is wrong.
         first: The operation that the result contradicts.
         elements: The affected elements of a set.
@@ -87,7 +89,7 @@ class Violation(NamedTuple):
 
 @dataclass
 class Result:
-    """The result for one object.
+    """The result of checking one set or counter.
 
     Attributes:
         undecided: Why the object is not known to have converged; empty if it is.

@@ -28,11 +28,13 @@ def check_set(set_: Object) -> Result:
 
 
 class _SetCheck:
+    """Checks the adds and reads of one eventually consistent set."""
+
     def __init__(self, set_: Object) -> None:
         self._set = set_
         self._result = Result()
         self._attempts: dict[Hashable, list[Call]] = {}
-        # The first operation to prove that an element was added: an acknowledged add or a read.
+        # By element: the first operation to prove that it was added, an acknowledged add or a read.
         self._proofs: dict[Hashable, Call] = {}
         for add in set_.adds:
             self._attempts.setdefault(freeze(add.value), []).append(add)
@@ -56,10 +58,14 @@ class _SetCheck:
             self._proofs[element] = proof
 
     def _impossible_elements(self) -> Iterator[Violation]:
-        """Yield the elements that no read may return, each once, and record the others as read."""
+        """Yield a violation for each duplicated element, and each element without a possible add.
+
+        Every other element that a read returned is recorded as proven to be present.
+        """
         seen: set[Hashable] = set()
         duplicated: set[Hashable] = set()
-        # An element that the earliest read may return is possible in all later reads.
+        # Only the first read of an element to complete needs checking: an add that explains that
+        # read also explains all later reads.
         for read in sorted(self._set.reads, key=attrgetter("end")):
             elements = members(read)
             distinct = set(elements)
@@ -80,7 +86,7 @@ class _SetCheck:
                     self._record_presence_proof(element, read)
 
     def _missing_elements(self) -> Iterator[Violation]:
-        """Yield the elements that a final read lacks, each once, and count the stale reads."""
+        """Yield a violation for each element that a final read lacks, and count stale reads."""
         pending = sorted(self._proofs, key=lambda e: self._proofs[e].end, reverse=True)
         required: set[Hashable] = set()
         for read in self._set.reads:
@@ -105,8 +111,10 @@ class _SetCheck:
         return Violation("observed-element-lost", read, proof, [element])
 
     def _incomparable_final_reads(self) -> Iterator[Violation]:
-        """Yield two final reads of which each lacks an element of the other. An add that takes
-        effect late can explain only that one final read is a subset of another."""
+        """Yield a violation if two final reads each lack an element that the other has.
+
+        An add that takes effect late can explain only that one final read is a subset of another.
+        """
         by_size = sorted(self._set.final, key=lambda read: len(self._final[read.start]))
         for first, wrong in pairwise(by_size):
             smaller, larger = self._final[first.start], self._final[wrong.start]
@@ -116,8 +124,11 @@ class _SetCheck:
                 return
 
     def _unknown_reason(self, unconfirmed: list[Hashable]) -> str:
-        """Return why convergence is not shown. `unconfirmed`: elements that were added, and that
-        some final read lacks."""
+        """Return why convergence cannot be confirmed, or "" if it is confirmed.
+
+        Args:
+            unconfirmed: The elements that were added, and that some final read lacks.
+        """
         if not self._final:
             return (
                 "the history has no final read to confirm that the added elements are in the set"

@@ -35,7 +35,7 @@ class ListedTransfers:
     """
 
     def __init__(self, initial: Mapping[int, int] | None = None) -> None:
-        """`initial` holds the opening balances. If it is None, balances are not checked."""
+        """Set the opening balances by account. If `initial` is None, balances are not checked."""
         self._initial = initial
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -87,6 +87,7 @@ class _TransferList:
             self._check_balances([self._by_number[number] for number in numbers], initial)
 
     def _check_balances(self, transfers: Sequence[Pair], initial: Mapping[int, int]) -> None:
+        """Replay the transfers in their listed order, and compare every returned balance."""
         balances = {str(account): balance for account, balance in initial.items()}
         after = [dict(balances)]
         for p in transfers:
@@ -135,6 +136,7 @@ def _as_set_op(op: Op) -> Op:
     bank, value = op.value
     if op.f == "read":
         return replace(op, value=[bank, None if value is None else value[TRANSFERS]])
+    # A transfer that completed with an amount of 0 moved nothing, so it counts as a failed add.
     moved = op.type != "ok" or value["amount"] > 0
     return replace(op, f="add", value=[bank, value[NUMBER]], type=op.type if moved else "fail")
 

@@ -22,7 +22,11 @@ BACK = TYPES["counter-decreased"]
 
 @dataclass(frozen=True, slots=True)
 class _Observation:
-    """A counter value that an operation returned. `added` is the operation's own increment."""
+    """A counter value that an operation returned.
+
+    Attributes:
+        added: The operation's own increment; 0 for a read.
+    """
 
     pair: Pair
     value: int
@@ -59,7 +63,13 @@ class _BelowLowerBound(NamedTuple):
     last_adds: Mapping[str | None, Pair]
 
     def report(self, findings: Findings, key: Hashable, last_sufficient: int) -> None:
-        """Report a stale read if a later value reached its lower bound, else lost increments."""
+        """Report this value as a stale read or as lost increments.
+
+        It is a stale read if an operation that was invoked later reached its own lower bound.
+
+        Args:
+            last_sufficient: The index of the last invocation whose value reached its lower bound.
+        """
         wrong = self.seen.pair
         assert wrong.done is not None
         type = STALE if last_sufficient > wrong.done.index else LOW
@@ -67,7 +77,8 @@ class _BelowLowerBound(NamedTuple):
         if self.higher is not None or not elsewhere:
             _report(findings, type, key, self.seen, self.higher, least=self.lower_bound)
             return
-        # The sum does not show which increments it lacks; those of another node are the likeliest.
+        # The sum does not show which increments it lacks. The likeliest are the increments that
+        # another node acknowledged, so the counterexample shows the last of them.
         add = max(elsewhere, key=lambda p: p.invoke.index)
         findings.report(
             type, [(add, f"add {_amount(add)}"), self.seen.row()], key=key, first=add, wrong=wrong,
@@ -162,7 +173,7 @@ def _total(adds: list[Pair]) -> int:
 def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_count: bool) -> int:
     """Report the incorrect values of one counter, and return how many values were checked.
 
-    With `reads_count`, a value must not be lower than an earlier read.
+    With `reads_are_binding`, a value must not be lower than the result of an earlier read.
     """
     events: list[tuple[int, str, Pair]] = []
     for p in pairs:
@@ -171,6 +182,8 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
         events.append((p.invoke.index, "call", p))
         if p.type == "ok" and p.done is not None:
             events.append((p.done.index, "return", p))
+    # Sweep the events in history order. `low` sums the acknowledged adds so far, and `high` the
+    # invoked adds.
     low = high = count = 0
     # For each operation in flight, as of its invocation: the lower bound, the highest value seen,
     # and the last add that each node had acknowledged.
@@ -213,6 +226,7 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
             add_results.setdefault(value, seen)
         if (adds or reads_count) and (highest is None or value > highest.value):
             highest = seen
+    # Only the rest of the history shows whether a low value was stale or increments were lost.
     for each in too_low:
         each.report(findings, key, last_sufficient)
     return count

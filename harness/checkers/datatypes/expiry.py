@@ -29,7 +29,7 @@ RELATIVE_TTL_NOTE: Final = (
 DEFAULT_ERROR_MS: Final = 10  # clock error assumed for a history without a run record
 INDEX_SCALE: Final = 1 << 22  # multiplies history indices, to leave gaps for expiries
 EXPIRE: Final = "expire"
-CLOCK_DETAILS: Final = ("ppm", "clock_ms")  # the fields that identify a clock fault's details
+CLOCK_DETAILS: Final = ("ppm", "clock_ms")  # only the details of a clock fault have these fields
 UNBOUNDED_ERROR_NS: Final = 1 << 60
 END_OF_TIME: Final = 1 << 62
 
@@ -52,7 +52,7 @@ class ClockErrors:
         watched = _measured_clock_spread(recorded)
         if watched is not None:
             self.usual = min(self.usual, watched + 2 * DEFAULT_ERROR_MS * 1_000_000)
-        self._faults: list[tuple[int, int, int]] = []  # (from when, until when, error), in ns
+        self._faults: list[tuple[int, int, int]] = []  # (start, end, error), all in ns
         for began, healed in recorded.events.faults():
             if not began.happened or began.what.did.keys().isdisjoint(CLOCK_DETAILS):
                 continue
@@ -77,9 +77,10 @@ class ClockErrors:
 
 
 class WithoutClockTolerance:
-    """Measures what a checker would find if clock faults excused nothing.
+    """Runs a checker as if clock faults did not widen the clock error bounds.
 
-    This shows the effect of clock faults on clients that rely on expiry times.
+    The result is a measurement, not a verdict. It shows the effect of clock faults on clients that
+    rely on expiry times.
     """
 
     def __init__(self, checker: Checker) -> None:
@@ -122,7 +123,8 @@ def _measured_clock_spread(recorded: Recorded) -> int | None:
 class Deadline:
     """The interval in which a TTL or lease ends, in ns.
 
-    `latest` is None if the operation that set it may take effect at any later time.
+    Attributes:
+        latest: None if the operation that set the TTL may take effect at any later time.
     """
 
     earliest: int
@@ -189,8 +191,8 @@ def check_expiring(
         ttls_of: Returns the TTLs that an operation sets.
         rename: Maps a recorded operation to an operation of the model.
         pairs: The operations to check; by default, all operations on the primary.
-        optional: An expiry need not happen, because the model itself removes overdue keys.
-        shown_by: See `ObservedBy`.
+        optional: Whether an expiry may be left out, because the model itself removes overdue keys.
+        shown_by: Returns the first operation to complete that observed an indeterminate write.
     """
     indexer = _ExpiryIndexer(recorded)
     clocks = ClockErrors(recorded)
@@ -223,6 +225,8 @@ class _ExpiryIndexer:
 
     @staticmethod
     def scaled(p: Pair, rename: Callable[[Op], Op]) -> Pair:
+        """Return an operation with its indices multiplied by `INDEX_SCALE`."""
+
         def scaled(op: Op) -> Op:
             return replace(rename(op), index=INDEX_SCALE * op.index)
 
@@ -233,7 +237,7 @@ class _ExpiryIndexer:
 
         It is concurrent with operations recorded at exactly its earliest or latest time.
         """
-        self._offset += 2  # 2, so that a call and its return fit into one gap
+        self._offset += 2  # a step of 2 leaves room for both a call and its return
         index, op_value = p.invoke.index, [p.invoke.value[0], value]
         begins = bisect_left(self._times, deadline.earliest)
         before = self._indices[begins] if begins < len(self._times) else self._indices[-1] + 1

@@ -24,7 +24,13 @@ NO_SUCCESSOR: Final = "no lock was acquired more than once, so there were no gra
 
 
 class Grant(NamedTuple):
-    """A successful acquisition of a lock. `call` and `ret` are history indices."""
+    """A successful acquisition of a lock.
+
+    Attributes:
+        call: The history index of the invocation.
+        ret: The history index of the completion.
+        token: The fencing token.
+    """
 
     call: int
     ret: int
@@ -115,7 +121,7 @@ class FencingTokens:
     @staticmethod
     def _check_order(lock: Hashable, grants: list[Grant], findings: Findings) -> None:
         by_ret = sorted(grants, key=lambda g: g.ret)
-        before: Grant | None = None  # the highest token that was returned before this call
+        before: Grant | None = None  # the highest grant that returned before this call
         i = 0
         tokens: dict[int, Grant] = {}
         for grant in sorted(grants, key=lambda g: g.call):
@@ -166,6 +172,8 @@ class MutualExclusion:
                     if second.pair.invoke.time >= ends[i]:
                         break
                     compared += 1
+                    # Concurrent grants may have taken effect in either order, so they conflict only
+                    # if each lease certainly held when the other was granted.
                     concurrent = second.call < first.ret
                     if still_held(i, second) and (not concurrent or still_held(j, first)):
                         _report(findings, HELD, lock, first, second, lease_ms=self._lease_ms)

@@ -50,7 +50,7 @@ class _Element:
 
     @property
     def entered_by(self) -> int:
-        """The history index by which the element had certainly entered; OPEN if not known."""
+        """The history index by which the element was certainly in the queue; OPEN if unknown."""
         known = self.push is not None and self.push.type == "ok" and self.push.done is not None
         entered = self.push.done.index if known else OPEN  # type: ignore[union-attr]
         seen = (p.done.index for p in (*self.pops, *self.reads) if p.done is not None)
@@ -58,7 +58,10 @@ class _Element:
 
     @property
     def stayed_until(self) -> int:
-        """The history index until which it certainly stayed; OPEN if it was never returned."""
+        """The history index until which the element certainly stayed in the queue.
+
+        It is OPEN if no operation returned the element.
+        """
         if self.pops:
             return self.pops[0].invoke.index
         return max((p.invoke.index for p in self.reads), default=OPEN)
@@ -142,7 +145,11 @@ class QueueAccounting:
 
 
 class _Queue:
-    """The operations of one key."""
+    """The operations on one queue, and the checks that report their violations.
+
+    Attributes:
+        open_pops: The invocation indices of the pops with unknown outcome.
+    """
 
     def __init__(self, key: Hashable, pairs: list[Pair], findings: Findings) -> None:
         self.key = key
@@ -196,7 +203,7 @@ class _Queue:
                 self._report(TWICE, *rows, value=e.name, first=e.pops[0], wrong=other)
 
     def check_order(self) -> None:
-        """Report elements that overtook one that was pushed before them."""
+        """Report elements that left the queue, or were listed, before an element pushed earlier."""
         pushed = sorted(
             (e for e in self.elements.values() if e.push is not None and e.returned),
             key=lambda e: e.entered_by,
@@ -204,7 +211,8 @@ class _Queue:
         entered = sorted(
             (e for e in pushed if e.pops), key=lambda e: e.push.invoke.index if e.push else 0
         )
-        last: _Element | None = None  # the last to leave, of those that entered before `e`
+        # Among the elements that certainly entered before `e` was pushed, the last to leave.
+        last: _Element | None = None
         i = 0
         for e in entered:
             assert e.push is not None
@@ -216,7 +224,8 @@ class _Queue:
             if last is not None and out is not None and last.stayed_until > out.index:
                 self._report_overtaking(e, last)
         for read in self._reads:
-            before: _Element | None = None  # the last pushed, of those nearer to the front
+            # Among the elements nearer to the front of this read, the last to be pushed.
+            before: _Element | None = None
             for name in _result(read):
                 e = self.elements[name]
                 if e.push is None:
@@ -249,7 +258,10 @@ class _Queue:
         )  # fmt: skip
 
     def check_empty_pops(self) -> None:
-        """Report empty pops while the queue held more elements than indeterminate pops explain."""
+        """Report pops that returned nothing although the queue cannot have been empty.
+
+        Each pop with unknown outcome may explain one element that no operation returned.
+        """
         entered = sorted((e for e in self.elements.values() if e.entered_by != OPEN),
                          key=lambda e: e.entered_by)  # fmt: skip
         starts = [e.entered_by for e in entered]
@@ -290,6 +302,8 @@ class _Queue:
                 continue
             length = value[1]
             call, ret = p.invoke.index, p.done.index
+            # The length is smallest if every pop that may have preceded the push did so, and
+            # largest if every push that may have preceded it did so.
             taken = bisect_left(left_call, ret) + bisect_left(self.open_pops, ret)
             min_length = max(0, bisect_left(entered, call) - taken) + 1
             max_length = bisect_left(called, ret) - bisect_left(left_ret, call)

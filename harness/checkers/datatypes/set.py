@@ -26,8 +26,9 @@ MEMBER = TYPES["element-already-member"]
 FAILED = TYPES["failed-add-visible"]
 NEVER = TYPES["element-never-added"]
 KINDS = frozenset({LOST, UNREAD, STALE, GONE, TWICE, MEMBER, FAILED, NEVER})
-READ_ONLY = frozenset({UNREAD, GONE})  # types about elements that were read but not acknowledged
-MISSING = frozenset({LOST, UNREAD})  # types about elements that the final read lacks
+# Violation types for elements that were read, but whose add was not acknowledged.
+READ_ONLY = frozenset({UNREAD, GONE})
+MISSING = frozenset({LOST, UNREAD})  # Violation types for elements that the final read lacks.
 
 
 class SetAccounting:
@@ -210,7 +211,8 @@ class _SetHistory:
             for element in missing:
                 self._reported.add(element)
                 add, seen = self._adds.get(element), seen_by.get(element)
-                # A concurrent read proves nothing.
+                # A read that overlaps this one does not prove that the element was present before
+                # it, so look for an earlier read.
                 if seen is not None and not _precedes(seen, read):
                     seen = self._last_read_with(element, read)
                 known = add is not None and add.type == "ok"
