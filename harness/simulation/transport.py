@@ -33,7 +33,7 @@ class Wire(Protocol):
     def send(self, end: Transport, kind: Kind, data: bytes) -> None: ...
 
     def consumed(self, end: Transport, size: int) -> None:
-        """Acknowledge `size` bytes that the owner of `end` has read."""
+        """Acknowledge `size` bytes that the process at `end` has read."""
         ...
 
     def when_acknowledged(self, end: Transport) -> None:
@@ -45,12 +45,12 @@ class Wire(Protocol):
         ...
 
     def forget_held(self, end: Transport) -> int:
-        """Drop the held segments of an end; return their size in bytes."""
+        """Drop the segments that a partition holds back at `end`; return their size in bytes."""
         ...
 
 
 class FakeSocket:
-    """Stands in for a transport's socket: stores options, and keep-alive takes effect."""
+    """Stands in for a transport's socket. It stores options, of which only keep-alive works."""
 
     family, type, proto = socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP
 
@@ -91,7 +91,11 @@ class FakeSocket:
 
 
 class Transport(asyncio.Transport):
-    """One end of a connection. `process` is None for the harness' clients."""
+    """One end of a simulated TCP connection.
+
+    Attributes:
+        process: The process that owns this end; None for the harness's clients.
+    """
 
     def __init__(
         self,
@@ -102,7 +106,12 @@ class Transport(asyncio.Transport):
         addresses: tuple[Any, Any],
         context: Context,
     ) -> None:
-        """`link`: the link to the peer. `addresses`: (own, the peer's)."""
+        """Create an open connection end.
+
+        Args:
+            link: The link to the peer.
+            addresses: The local address and the peer's address.
+        """
         super().__init__()
         self.network = network
         self.number = number
@@ -111,12 +120,13 @@ class Transport(asyncio.Transport):
         self.context = context
         self.peer: Transport
         self.protocol: Any = None
-        self.gone = False  # closed in its kernel
-        self.last_arrival_ns = 0  # of the last segment sent, to keep segments in order
-        self.unsent = 0  # segments waiting for the process's CPU
-        self.held: list[tuple[Kind, bytes]] = []  # segments held back by a cut link
-        self.acks_held = 0  # bytes whose acknowledgement a cut link holds
-        self.acks: deque[tuple[int, int]] = deque()  # (time of arrival, bytes) in flight
+        self.gone = False  # whether the kernel has closed this end
+        self.last_arrival_ns = 0  # arrival time of the last segment sent; keeps segments in order
+        self.unsent = 0  # the number of segments that wait for the process's CPU
+        self.held: list[tuple[Kind, bytes]] = []  # segments held back by a partition
+        self.acks_held = 0  # bytes whose acknowledgement is held back by a partition
+        # acknowledgements in flight: (arrival time, bytes)
+        self.acks: deque[tuple[int, int]] = deque()
         self.silent_since: int | None = None  # when the retransmission timer started
         self.failed_probes = 0
         self._unread: list[tuple[Kind, bytes]] = []
@@ -198,7 +208,7 @@ class Transport(asyncio.Transport):
     def close(self) -> None:
         if self._closing:
             return
-        if self._unread:  # a kernel resets if it discards unread data
+        if self._unread:  # Linux resets a connection that is closed with unread data
             self.network.send(self, "rst", b"")
         elif not self._eof_sent:
             self.network.send(self, "fin", b"")
@@ -212,7 +222,7 @@ class Transport(asyncio.Transport):
     # --- the kernel
 
     def receive_segment(self, kind: Kind, data: bytes) -> None:
-        """Handle a segment that has arrived; runs in the owner's context."""
+        """Handle a segment that has arrived. Runs in the context of the owning process."""
         if self._closing:
             if kind == "data" and not self.peer.gone:
                 self.network.send(self, "rst", b"")
@@ -246,7 +256,10 @@ class Transport(asyncio.Transport):
             self._inflight -= self.acks.popleft()[1]
 
     def resume_writing_data(self) -> None:
-        """Resume the protocol's writing if enough was acknowledged; runs in the owner's context."""
+        """Resume the protocol's writing if enough bytes were acknowledged.
+
+        Runs in the context of the owning process.
+        """
         self.settle_acks()
         if self.paused and not self._closing and self._inflight <= self._low:
             self.paused = False

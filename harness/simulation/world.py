@@ -35,8 +35,8 @@ EPOCH_NS = 1_767_225_600 * 10**9 - START_NS  # worlds begin on 2026-01-01
 PORT = 6379
 OPERATOR = "operator"
 SERVICE_NS = 20_000
-# A message storm: this many trace events per second, beyond one per byte that clients sent, for
-# this many consecutive seconds.
+# A message storm is detected if the trace grows by more than this many events per second, for this
+# many consecutive seconds. Each byte that clients sent allows one more event.
 STORM_EVENTS_PER_S, STORM_DURATION_S = 50_000, 2
 Main = Callable[[Any], Coroutine[Any, Any, None]]
 
@@ -83,8 +83,9 @@ class World:
 
     Attributes:
         places: The machine of each process, by process name.
-        on_log: Called with (process, text).
-        on_exit: Called with (process, exit code, whether the harness stopped it).
+        on_log: Called with (process, text) when a process logs a message.
+        on_exit: Called with (process, exit code, whether the harness stopped it) when a process
+            exits.
     """
 
     def __init__(
@@ -95,7 +96,11 @@ class World:
         service_ns: int = SERVICE_NS,
         trace: Trace | None = None,
     ) -> None:
-        """`service_ns`: the time that a server needs for one command."""
+        """Create a world without machines.
+
+        Args:
+            service_ns: The time that a server needs for one command.
+        """
         self.seed = str(seed)
         self.service_ns = service_ns
         self.trace = trace or Trace()
@@ -194,7 +199,7 @@ class World:
         return None if process is None else process.listeners.get(port)
 
     def process_at(self, host: str, port: int) -> str:
-        """Return the name of the process at a host and port; `host`: its name or IP address."""
+        """Return the name of the process at a port of a host, given by name or IP address."""
         if host in self.places:
             return host
         for name, machine in self.places.items():
@@ -202,7 +207,7 @@ class World:
                 return name
         return next((n for n, m in self.places.items() if m.ip == host), host)
 
-    named = process_at  # its name in the first release
+    named = process_at  # alias for programs written against the first release
 
     def note(self, what: str) -> None:
         self.trace.text.add(self.loop.now_ns, what)

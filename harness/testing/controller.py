@@ -27,6 +27,7 @@ from harness.spec import NONE
 from harness.streams import stream
 from harness.testing.fault_syntax import parse_fault
 
+# limits the wait for the database to settle after a heal
 SETTLE_S = 60.0
 T = TypeVar("T")
 
@@ -47,7 +48,12 @@ class ActiveFault(msgspec.Struct, kw_only=True):
 
 
 class HealedFault(msgspec.Struct, kw_only=True):
-    """A healed fault. `effective`: whether it had an effect; `effect`: the measurements."""
+    """The result of healing a fault.
+
+    Attributes:
+        effective: Whether the fault had an effect.
+        effect: The measurements of its effect.
+    """
 
     number: int
     fault: str
@@ -56,7 +62,11 @@ class HealedFault(msgspec.Struct, kw_only=True):
 
 
 class Node(msgspec.Struct, kw_only=True):
-    """A process of the database. `role`: None for one that has no data, such as a Sentinel."""
+    """The status of one process of the database.
+
+    Attributes:
+        role: `primary` or `replica`; None for a process that stores no data, such as a Sentinel.
+    """
 
     address: str
     role: str | None
@@ -64,7 +74,11 @@ class Node(msgspec.Struct, kw_only=True):
 
 
 class Status(msgspec.Struct, kw_only=True):
-    """A running database. `variables`: the environment variables for its client programs."""
+    """The status of a running database.
+
+    Attributes:
+        variables: The environment variables by which client programs find the database.
+    """
 
     target: str
     version: str
@@ -74,7 +88,7 @@ class Status(msgspec.Struct, kw_only=True):
 
 
 class Routing(msgspec.Struct, kw_only=True):
-    """Where clients connect. Unlike `Status`, it is known without querying any node.
+    """The primaries and addresses that clients use. Unlike `Status`, it needs no node queries.
 
     Attributes:
         primaries: The primary of each shard; None while none is known.
@@ -89,7 +103,12 @@ class FaultController:
     """Carries out the requests to a running database. Its methods raise `HarnessError`."""
 
     def __init__(self, run: RunContext, *, always_settle: bool = False) -> None:
-        """`always_settle`: wait for all nodes after each heal, even if other faults are active."""
+        """Create a controller with no active faults.
+
+        Args:
+            always_settle: Whether to wait for all nodes after each heal, even if other faults are
+                still active.
+        """
         self._run, self._always_settle = run, always_settle
         self._lock = asyncio.Lock()  # the history cannot hold overlapping nemesis operations
         self._steps: set[asyncio.Task[Any]] = set()
@@ -132,7 +151,13 @@ class FaultController:
         return workload.variables(self._run) if isinstance(workload, RecordingWorkload) else {}
 
     async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> ActiveFault:
-        """Inject a fault, see `harness.testing.fault_syntax`; `for_s`: heal it after that time."""
+        """Inject a fault.
+
+        Args:
+            text: The fault's name and victim; see `harness.testing.fault_syntax`.
+            given: The fault's other arguments.
+            for_s: If set, the fault is healed automatically after this time.
+        """
         active = await self._run_locked(self._inject(text, given, for_s))
         if for_s is not None:
             self._timers[active.number] = asyncio.create_task(
@@ -141,7 +166,10 @@ class FaultController:
         return active
 
     async def heal(self, number: int | None = None) -> list[HealedFault]:
-        """Heal one fault, or all in the same order as a run, and wait until all nodes are back."""
+        """Heal the fault with this number, or all faults in the order that a run uses.
+
+        Waits for all nodes to recover if no fault remains, or if `always_settle` is set.
+        """
         if number is not None and number not in self._active:
             raise UsageError(f"there is no active fault with the number {number}")
         healed = await self._run_locked(self._heal(number))
@@ -150,15 +178,19 @@ class FaultController:
         return healed
 
     async def close(self, *, cancel: bool = False) -> None:
-        """Wait for the steps in flight, or cancel them. Active faults are left to the run."""
+        """Wait for the injections and heals in flight, or cancel them. Active faults stay
+        active."""
         for task in (*self._timers.values(), *(self._steps if cancel else ())):
             task.cancel()
         while self._steps:
             await asyncio.wait(self._steps)
 
     async def _run_locked(self, step: Coroutine[Any, Any, T]) -> T:
-        """Run a step under the lock. It completes even if its request is cancelled, because the
-        history must not contain half of it."""
+        """Run an injection or a heal under the lock.
+
+        The step completes even if its request is cancelled, because the history must not contain
+        half of it.
+        """
 
         async def locked() -> T:
             async with self._lock:
@@ -243,7 +275,7 @@ class FaultController:
         await asyncio.sleep(for_s)
         try:
             await self.heal(number)
-        except HarnessError as e:  # it stays active, and the next `heal` reports the error
+        except HarnessError as e:  # the fault stays active, and the next `heal` reports the error
             echo(f"fault {number} could not be healed: {e}", err=True)
 
     def save_fault_plan(self) -> None:

@@ -5,7 +5,7 @@ is controlled only through `http_api`.
 
     {"progress": "starting 3 nodes"}     {"error": ["UsageError", "…"]}     {"ready": …}
 
-However this process exits, the environment's guard stops the servers that it started.
+However this process exits, the environment's cleanup process stops the servers that it started.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ from harness.testing.state_file import DatabaseState, StateFile, boot_id, clean_
 
 LOOPBACK = "127.0.0.1"
 READY_TIMEOUT_S = STOP_TIMEOUT_S = 60.0
-GRACE_S = 10  # for requests that are in flight at shutdown
-POLL_S = 0.25  # between two checks of the auxiliary processes
+GRACE_S = 10  # time for the requests that are in flight at shutdown to finish
+POLL_S = 0.25  # interval between checks that the auxiliary processes still run
 
 
 class ParentPipe:
-    """The pipe to the process that waits for the startup."""
+    """The pipe on which the daemon reports its startup to the parent process."""
 
     def __init__(self) -> None:
         self._output = os.fdopen(os.dup(1), "w", encoding="utf-8")
@@ -64,7 +64,7 @@ class ParentPipe:
 
     def finish(self, **message: Any) -> None:
         """Send the last message."""
-        self.waiting = False  # first, since the parent may exit as soon as it has the message
+        self.waiting = False  # set this first, since the parent may exit once it has the message
         self.send(**message)
         with contextlib.suppress(OSError):
             self._output.close()
@@ -74,7 +74,10 @@ class ParentPipe:
 
 
 def _serialize_error(error: Exception) -> tuple[str, str]:
-    """Return the name of a class in `harness.errors` and a message. Log an unexpected error."""
+    """Return an error's class name in `harness.errors` and its message.
+
+    The traceback of an unexpected error is also printed.
+    """
     if isinstance(error, HarnessError):
         known = next(kind for kind in type(error).__mro__ if hasattr(errors, kind.__name__))
         return known.__name__, str(error)
@@ -107,8 +110,11 @@ class ApiServer(uvicorn.Server):
 
 
 class BackgroundDatabase:
-    """A database that outlives `harness up`: a run whose recording phase lasts until it is stopped.
-    `file`: its state file, already locked."""
+    """A database that outlives `harness up`: a run that records until it is stopped.
+
+    Args:
+        file: The database's state file, already locked.
+    """
 
     def __init__(self, launch: LaunchRequest, file: StateFile, parent: ParentPipe) -> None:
         self._launch, self._file, self._parent = launch, file, parent
@@ -149,7 +155,7 @@ class BackgroundDatabase:
             await self._serve(run, FaultController(run))
 
     async def _serve(self, run: RunContext, controller: FaultController) -> None:
-        """Serve requests until one of them, or a signal, stops the database."""
+        """Serve the HTTP API until a request or a signal stops the database."""
         await controller.status()  # if this fails, the startup fails
         server = ApiServer(controller)
         self._update(url=server.url, token=server.token)
@@ -165,8 +171,10 @@ class BackgroundDatabase:
 
 
 async def _watch_auxiliary_processes(run: RunContext, stop: Callable[[], None]) -> None:
-    """Stop the database and raise `EnvironmentFailed` when a process exits that is needed to inject
-    or heal faults."""
+    """Stop the database if a process exits that is needed to inject or heal faults.
+
+    Raises `EnvironmentFailed` in that case.
+    """
     lost: list[str] = []
     while not lost:
         await asyncio.sleep(POLL_S)
@@ -179,6 +187,8 @@ async def _watch_auxiliary_processes(run: RunContext, stop: Callable[[], None]) 
 
 def _run_background(name: str, launch: LaunchRequest, parent: ParentPipe) -> None:
     def interrupt_if_abandoned() -> None:
+        # Standard input ends when the parent exits. If it exits during startup, nobody waits for
+        # this database.
         sys.stdin.read()
         if parent.waiting:
             os.kill(os.getpid(), signal.SIGINT)
@@ -206,11 +216,11 @@ def _run_background(name: str, launch: LaunchRequest, parent: ParentPipe) -> Non
 
 class _FixtureServer(ApiServer):
     def handle_exit(self, *_: object, **__: object) -> None:
-        """Ignore signals: see `_run_fixture`."""
+        """Ignore signals: the fixture's database stops only when its standard input ends."""
 
 
 def _run_fixture(launch: LaunchRequest, parent: ParentPipe) -> None:
-    # Only the end of the input stops this database. That also happens if pytest is killed.
+    # Only the end of standard input stops this database. That also happens if pytest is killed.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)
     parts = assemble(launch.spec, Path(launch.folder), password=launch.password)
@@ -222,7 +232,7 @@ def _run_fixture(launch: LaunchRequest, parent: ParentPipe) -> None:
     if isinstance(parts.env, ServesApplications):
         parts.env.admit(None)
     parent.send(ready=True)
-    if sys.stdin.readline():  # the `with` block begins
+    if sys.stdin.readline():  # the parent sends a line when the fixture's `with` block begins
         asyncio.run(_run_until_eof(RunContext(parts, Run(Path(launch.folder))), parent))
 
 
@@ -264,7 +274,7 @@ def main() -> None:
         else:
             _run_background(launch.name, launch, parent)
     except Exception as e:
-        if not parent.waiting:  # standard error is the only place left for it
+        if not parent.waiting:  # the pipe to the parent is closed, so let the error go to stderr
             raise
         parent.fail(e)
         sys.exit(1)

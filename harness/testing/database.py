@@ -26,8 +26,10 @@ _EXITED = "the process that manages the database has exited"
 
 
 class Database:
-    """A target that runs until the `with` block ends. Its methods can be called from any thread.
-    They raise `HarnessError`."""
+    """A database that runs until the `with` block ends, and into which faults can be injected.
+
+    Its methods can be called from any thread, and raise `HarnessError` on failure.
+    """
 
     def __init__(self, spec: Spec, folder: Path, *, password: str | None = None) -> None:
         """Prepare a database, which starts when the `with` block is entered.

@@ -22,6 +22,7 @@ from harness.nemesis.system import System
 from harness.registry import names
 from harness.running.plan import complete_arguments
 
+# Matches `replica` or `helper` without a number, which means the first such process.
 _UNNUMBERED = re.compile(r"(replica|helper)(?=$| of )")
 
 
@@ -71,7 +72,7 @@ def _victim_parameter(fault: Fault) -> str:
 
 
 def _normalize_victim(text: str, system: System[Any, Any]) -> str:
-    """Normalize a victim's name for the faults.
+    """Validate the name of a fault's victim, and return it in the form that faults expect.
 
     Raises `UsageError` for an unknown name, and `NoPrimary` for a primary that is down.
     """
@@ -83,7 +84,7 @@ def _normalize_victim(text: str, system: System[Any, Any]) -> str:
 
 
 def _parse_argument(value: Any, hint: Any) -> Any:
-    """Return the value of an argument, which may have been typed as text."""
+    """Decode an argument that was passed as a string, unless its type `hint` is `str`."""
     if isinstance(value, str) and hint is not str:
         with contextlib.suppress(msgspec.DecodeError):
             return msgspec.json.decode(value)

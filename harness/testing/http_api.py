@@ -36,7 +36,11 @@ Handler = Callable[[Request], Awaitable[Any]]
 
 
 class _Handlers:
-    """The request handlers. `end`: stops the database."""
+    """The request handlers of the HTTP API.
+
+    Args:
+        end: Stops the database.
+    """
 
     def __init__(self, database: FaultController, token: str, end: Callable[[], None]) -> None:
         self._database, self._token, self._end = database, token, end

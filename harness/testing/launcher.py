@@ -23,12 +23,13 @@ REQUEST_TIMEOUT_S = 300.0  # the longest that injecting or healing a fault may t
 
 
 class LaunchRequest(msgspec.Struct, kw_only=True):
-    """The first line of a daemon's input.
+    """The database that a daemon should start, sent as the first line of its standard input.
 
     Attributes:
         name: The name of a background database. None for the fixture, whose database records
             nothing and stops when the daemon's input ends.
-        folder: The folder for the results of runs; for the fixture, that for logs and data.
+        folder: The results folder of a background database, or the fixture's folder for logs and
+            data.
     """
 
     name: str | None
@@ -38,7 +39,11 @@ class LaunchRequest(msgspec.Struct, kw_only=True):
 
 
 class Daemon:
-    """A daemon process, as its parent sees it. `log`: receives its standard error."""
+    """Starts a daemon process and exchanges the startup messages with it.
+
+    Args:
+        log: The file that receives the daemon's standard error.
+    """
 
     def __init__(self, launch: LaunchRequest, log: IO[bytes] | None = None) -> None:
         self._process = subprocess.Popen(
@@ -55,8 +60,13 @@ class Daemon:
             self._process.stdin.flush()
 
     def receive(self, say: Callable[[str], None] = lambda text: None) -> Any:
-        """Return the result of the next startup step; None if the daemon has exited. `say`:
-        receives progress messages. Raises the daemon's `HarnessError`."""
+        """Return the result of the next startup step, or None if the daemon has exited.
+
+        Raises the `HarnessError` that the daemon reports.
+
+        Args:
+            say: Called with each progress message.
+        """
         assert self._process.stdout is not None
         for line in self._process.stdout:
             message = json.loads(line)
@@ -80,8 +90,10 @@ class Daemon:
 def request(
     url: str, token: str, method: str, path: str, body: Mapping[str, Any] | None = None
 ) -> Any:
-    """Send a request to a daemon and return the response. Raises `HarnessError` for an error
-    response, and `ConnectionError` if there is no response."""
+    """Send an HTTP request to a daemon and return the decoded response.
+
+    Raises `HarnessError` for an error response, and `ConnectionError` if there is no response.
+    """
     connection = http.client.HTTPConnection(urlsplit(url).netloc, timeout=REQUEST_TIMEOUT_S)
     text = None if body is None else json.dumps(body)
     try:
@@ -109,8 +121,11 @@ def _deserialize_error(kind: str, message: str) -> Exception:
 def start(
     file: StateFile, spec: Spec, results: Path, password: str | None, say: Callable[[str], None]
 ) -> None:
-    """Start a background database, and return when it accepts writes. `say`: receives progress
-    messages. Raises `HarnessError`."""
+    """Start a background database, and return when it accepts writes. Raises `HarnessError`.
+
+    Args:
+        say: Called with each progress message.
+    """
     launch = LaunchRequest(
         name=file.name, spec=spec, folder=str(results.absolute()), password=password
     )
@@ -150,11 +165,14 @@ def send_control_request(
 
 
 def stop_background_database(file: StateFile) -> DatabaseState:
-    """Stop a background database, wait for its daemon to exit, and return its final state. Raises
-    `HarnessError` if it did not shut down cleanly."""
+    """Stop a background database, wait for its daemon to exit, and return its final state.
+
+    Raises `HarnessError` if the database did not shut down cleanly.
+    """
     state = file.read()
     if file.is_running and not (state is not None and state.ending):
         send_control_request(file, "DELETE", "/")
+    # The daemon holds the lock until it exits, so this waits for its exit.
     file.claim(wait=True)
     state = file.read()
     file.remove()

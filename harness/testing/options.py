@@ -51,6 +51,8 @@ def spec_from_options(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
     if place:
         fields["place"] = place
     workers = fields.get("concurrency")
+    # A concurrency given as text may depend on the number of nodes. Use a placeholder until the
+    # spec is built, and parse the text then.
     if isinstance(workers, str):
         fields["concurrency"] = 10
     try:

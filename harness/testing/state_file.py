@@ -21,9 +21,11 @@ import msgspec
 from harness.errors import UsageError
 from harness.printing import command_line
 
-MAX_NAME_BYTES = 240  # of a file name, without its suffix
+MAX_NAME_BYTES = 240  # limits the state file's name, without its suffix
+# each state is padded to this size
 FILE_BYTES = 1 << 15
-TRIES, RETRY_S = 10, 0.02  # `is_running` holds a shared lock for a moment
+# `claim` retries, because `is_running` in another process briefly holds a shared lock.
+TRIES, RETRY_S = 10, 0.02
 BOOT = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -76,7 +78,11 @@ def _escape_file_name(name: str) -> str:
 
 
 class StateFile:
-    """The state file of one database. `name`: any text, since it defaults to a folder's name."""
+    """The state file of one background database.
+
+    Args:
+        name: The database's name. Any text is allowed, since it defaults to a folder's name.
+    """
 
     def __init__(self, name: str) -> None:
         if not 0 < len(os.fsencode(_escape_file_name(name))) <= MAX_NAME_BYTES:
@@ -87,12 +93,17 @@ class StateFile:
         self._locked_fd: int | None = None
 
     def claim(self, *, wait: bool = False) -> bool:
-        """Create the file if needed and lock it; return whether that succeeded. `wait`: block until
-        the process that holds the lock has exited."""
+        """Create the file if needed and lock it; return whether that succeeded.
+
+        Args:
+            wait: Whether to block until the process that holds the lock has exited.
+        """
         for _ in range(TRIES):
             held = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
             try:
                 fcntl.flock(held, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+                # The previous holder may have removed the file meanwhile. The lock counts only if
+                # the path still names the locked file.
                 if os.path.exists(self.path) and os.path.samestat(
                     os.fstat(held), os.stat(self.path)
                 ):
@@ -128,7 +139,9 @@ class StateFile:
 
     def belongs_to_current_folder(self) -> bool:
         """Return whether the database was started in a folder above or below the current one.
-        Other databases may belong to unrelated work, and are never chosen implicitly."""
+
+        Other databases may belong to unrelated work, and are never chosen implicitly.
+        """
         state = self.read()
         if state is None:
             return False
@@ -139,7 +152,7 @@ class StateFile:
         """Write the state to the locked file."""
         assert self._locked_fd is not None
         text = json.dumps(msgspec.to_builtins(state))  # msgspec rejects paths that are not UTF-8
-        # The fixed size overwrites all of the previous state.
+        # Pad to a fixed size, so that the write overwrites all of the previous state.
         os.pwrite(self._locked_fd, text.encode().ljust(FILE_BYTES), 0)
         os.fsync(self._locked_fd)
 
@@ -164,8 +177,11 @@ def _all_files() -> list[StateFile]:
 
 
 def find_database(name: str | None) -> StateFile:
-    """Return the database of this name. Without a name, return that of the current folder or the
-    only one near it, preferring running databases. Raises `UsageError`."""
+    """Return the state file of the database with this name. Raises `UsageError`.
+
+    Without a name, choose the database that is named after the current folder, or else the only
+    database that was started above or below it. Running databases are preferred.
+    """
     known = _all_files()
     running = [file for file in known if file.is_running] or known
     if name is not None:
@@ -187,8 +203,10 @@ def find_database(name: str | None) -> StateFile:
 
 
 def clean_up_killed(file: StateFile, state: DatabaseState) -> str:
-    """Remove the data of a database whose daemon was killed, and return a message about it. The
-    operating system has already stopped its servers."""
+    """Remove the data of a database whose daemon was killed, and return a message about it.
+
+    The operating system has already stopped the database's servers.
+    """
     shutil.rmtree(Path(state.run) / "data", ignore_errors=True)
     how = "the machine was restarted" if state.boot != boot_id() else "its process was killed"
     return (
