@@ -36,13 +36,17 @@ from harness.models.base import ANY, KEEP, Versioned
 from harness.violations import TYPES
 from harness.violations.wording import render, subject
 
-MAX_LISTED_OPS: Final = 4  # operations listed per prefix
+MAX_LISTED_OPS: Final = 4  # operations listed in the description of a partial linearization
 MAX_LINES: Final = 60
-MAX_OPEN_OPS: Final = 8  # with more operations of unknown outcome, only four are listed
+# A timeline with more operations of unknown outcome than this lists only four of them.
+MAX_OPEN_OPS: Final = 8
 
 
 class Timeline:
-    """Formats a core as a timeline. Without timestamps, times are positions in the history."""
+    """Formats the operations of a counterexample as a timeline, one line per operation.
+
+    If the history has no timestamps, the times are positions in the history.
+    """
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -85,11 +89,15 @@ class Timeline:
         return self.time(*(done.time, done.index) if done is not None else (0, e.ret))
 
     def time(self, nanos: int, position: int) -> str:
+        """Format a time in seconds, or as an event number if the history has no timestamps."""
         return f"{nanos / 1e9:.{self._decimals}f} s" if self._timed else f"event {position}"
 
 
 def prefix_text(prefix: Prefix) -> str:
-    """Return `client 1 wrote 3; cannot be extended by client 2 read 2, because …`."""
+    """Describe a partial linearization, and why no operation can extend it.
+
+    For example: `client 1 wrote 3; cannot be extended by client 2 read 2, because …`.
+    """
     done = [f"{process_text(e)} {action_text(e)}" for e in prefix.order]
     if len(done) > MAX_LISTED_OPS:
         done = [f"{len(done) - MAX_LISTED_OPS} operations", *done[-MAX_LISTED_OPS:]]
@@ -101,7 +109,9 @@ def prefix_text(prefix: Prefix) -> str:
 
 
 READ_ONLY_OPS: Final = READS | {"contains"}
-MAX_OPS_OF_A_PAIR: Final = 3  # in a larger core, two operations rarely contradict each other alone
+# In a larger counterexample, two operations rarely contradict each other on their own, so the
+# diagnosis does not blame a pair.
+MAX_OPS_OF_A_PAIR: Final = 3
 
 Diagnosed = tuple[Diagnosis, str]  # the diagnosis and its one-sentence explanation
 
@@ -109,7 +119,10 @@ Diagnosed = tuple[Diagnosis, str]  # the diagnosis and its one-sentence explanat
 class Diagnoser:
     """Classifies the violation that one counterexample shows, such as a stale read.
 
-    The entries of the core must have their pairs. `key` is None if the history has no keys.
+    Args:
+        core: The minimized operations. Each entry must have its `pair` set.
+        key: The affected key, or None if the history has no keys.
+        history: All operations on that key.
     """
 
     def __init__(
@@ -125,7 +138,11 @@ class Diagnoser:
         self._times = Timeline(core)
 
     def diagnose(self, stuck: Entry) -> Diagnosed:
-        """Return the most specific diagnosis. `stuck` is the completed operation invoked last."""
+        """Return the most specific diagnosis of the counterexample.
+
+        Args:
+            stuck: The completed operation of the counterexample that was invoked last.
+        """
         return (
             self.diagnose_duplicate()
             or self.diagnose_missing_value()
@@ -142,7 +159,11 @@ class Diagnoser:
         )
 
     def diagnose_missing_value(self, prefer: Sequence[Any] = ()) -> Diagnosed | None:
-        """Diagnose a stale or lost value, if there is one. See `missing_value` for `prefer`."""
+        """Diagnose a stale or lost value, or return None if the counterexample shows none.
+
+        Args:
+            prefer: Passed to `find_missing_value`, to choose among several missing values.
+        """
         found = missing_value(self._history, self._core, prefer)
         if found is None:
             return None
@@ -160,6 +181,7 @@ class Diagnoser:
         versions = (
             model.versions(stuck.f, stuck.value, True) if isinstance(model, Versioned) else None
         )
+        # A required state that is a marker, other than ANY, matches no real state.
         impossible = versions is not None and isinstance(versions[0], Marker)
         impossible = impossible and versions is not None and versions[0] is not ANY
         writes = [e for e in self._core if e.ret < stuck.call and e.f not in READ_ONLY_OPS]
@@ -217,7 +239,13 @@ class Diagnoser:
         may_be_lost: bool = False,
         **fields: Any,
     ) -> Diagnosed:
-        """Build the diagnosis of violation type `id`, and render its texts."""
+        """Build the diagnosis of violation type `id`, and render its texts.
+
+        Args:
+            wrong: The operation that returned the incorrect result.
+            first: The earlier operation that `wrong` contradicts, if any.
+            **fields: Further values for the text templates of the violation type.
+        """
         assert wrong.pair is not None
         type, noun = TYPES[id], noun_of_key((e.f for e in self._core), self._model)
         keys = [key for key in (part, self._key) if key is not None][:1]

@@ -30,7 +30,9 @@ from harness.models.base import (
 )
 
 DistinctOp = tuple[str, Hashable, bool]
-_ANY, _OPAQUE, _KEEP = -1, -2, -1  # as in native/history.hpp
+# Special state numbers, as in native/history.hpp. A required state of -3 - n means "any state
+# except n".
+_ANY, _OPAQUE, _KEEP = -1, -2, -1
 _MAX_EXPLORED_STATES: Final = 64  # models with more states are not explored exhaustively
 
 
@@ -71,6 +73,7 @@ class EncodedModel:
         finite = can_revisit_state(model) and not implements_protocol(model, StringModel)
         finite = finite and not any(isinstance(s, Marker) for s in self._by_id)  # such as NEVER
         if _OPAQUE in self.requires and getattr(model, "cost", 1) == 1 and finite:
+            # the limit keeps exploration linear in the size of the history
             self._explore(4 * operations)
         self.needs_step = _OPAQUE in self.requires
 
@@ -87,11 +90,15 @@ class EncodedModel:
             return -2
 
     def reaches(self, state: int, later: int) -> bool:
+        """Return whether the state with number `state` can still lead to state number `later`."""
         assert isinstance(self._model, MonotonicModel)
         return self._model.reaches(self._by_id[state], self._by_id[later])
 
     def decode(self, requires: int, installs: int) -> tuple[Any, Any] | None:
-        """Decode (requires, installs) to what `Versioned.versions` returns."""
+        """Convert encoded state numbers back to the (required, installed) states of the model.
+
+        Returns None for an operation that cannot be summarized by these two states.
+        """
         if requires == _OPAQUE:
             return None
         state = self._by_id
@@ -105,7 +112,7 @@ class EncodedModel:
     def texts(self) -> tuple[list[str], list[str]] | None:
         """Return (states, suffix that each operation appends) for a string model, or None.
 
-        With these, the native search appends strings itself and does not call `step`.
+        With these lists, the native search appends strings itself and does not call `step`.
         """
         if not implements_protocol(self._model, StringModel):
             return None
@@ -117,12 +124,13 @@ class EncodedModel:
         return list(map(str, states)), suffixes
 
     def _versions(self, op: int) -> tuple[int, int]:
+        """Return the encoded (required state, installed state) of a distinct operation."""
         f, value, known = self._distinct_ops[op]
         versions = (
             self._versioned.versions(f, value, known) if self._versioned is not None else None
         )
         if versions is None:
-            if not known and only_reads(self._model, f, value, known):  # constrains nothing
+            if not known and only_reads(self._model, f, value, known):  # a read without a result
                 return _ANY, _KEEP
             return _OPAQUE, op
         requires, installs = versions
@@ -134,6 +142,7 @@ class EncodedModel:
         return _ANY if requires is ANY else self._intern(requires)
 
     def _intern(self, state: Hashable) -> int:
+        """Return the number of a state. A new state is charged to the memory budget."""
         state_id = self._states.get(state)
         if state_id is None:
             state_id = self._states[state] = len(self._by_id)
@@ -147,9 +156,10 @@ class EncodedModel:
         return state_id
 
     def _explore(self, max_steps: int) -> None:
-        """Resolve opaque operations by applying each one in every reachable state.
+        """Try to summarize each opaque operation by applying it in every reachable state.
 
-        Gives up after `max_steps` steps, or if the model has too many states.
+        An operation is opaque if the model does not declare the states that it requires and
+        installs. Gives up after `max_steps` steps, or if the model has too many states.
         """
         after: list[list[int]] = []
         distinct_ops = range(len(self._distinct_ops))
@@ -170,7 +180,10 @@ class EncodedModel:
 
 
 def _size_bytes(state: Hashable) -> int:
-    """Return the memory of a state and its nested collections. Their values are shared."""
+    """Return the bytes that a state and its nested collections occupy.
+
+    The values inside are not counted, because states share them.
+    """
     size = sys.getsizeof(state)
     if isinstance(state, tuple | frozenset):
         size += sum(_size_bytes(each) for each in state if isinstance(each, tuple | frozenset))
@@ -178,7 +191,7 @@ def _size_bytes(state: Hashable) -> int:
 
 
 def _summarize(after: Sequence[int]) -> tuple[int, int] | None:
-    """Return the (requires, installs) pair that summarizes an operation, or None if none does.
+    """Return the (required state, installed state) that describes an operation, or None.
 
     `after[state]` is the result of the operation in that state, or -1 if it is illegal there.
     """

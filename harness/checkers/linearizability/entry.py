@@ -12,18 +12,18 @@ from harness.models.base import Model
 
 
 class Entry(Struct, frozen=True, gc=False):
-    """One operation: an invocation merged with its completion.
+    """One operation of a history: an invocation merged with its completion.
 
     Attributes:
         f: The name of the operation.
-        value: Its argument, and its result if `known`.
-        known: Whether the result is known. An entry that is known but open may have taken effect at
-            any time after `call`, with that result.
+        value: The argument, together with the result if `known`.
+        known: Whether the result is known. An entry that is known but has no completion may have
+            taken effect at any time after `call`, with that result.
         call: The position of the invocation in the history. Positions follow real time, even where
             timestamps are equal.
         ret: The position of the completion, or OPEN if the outcome is unknown.
-        pair: The recorded events, if they have been looked up.
-        keyed: Whether the pair's values are [key, value].
+        pair: The recorded invocation and completion, if they have been looked up.
+        keyed: Whether the values in `pair` are [key, value].
         model: Set in a counterexample, so that the operation is described in the model's terms.
     """
 
@@ -38,7 +38,7 @@ class Entry(Struct, frozen=True, gc=False):
 
 
 def entry_of(columns: Columns, row: int) -> Entry:
-    """Return the entry of a row, without its pair."""
+    """Build the `Entry` for one row of a columnar history. Its `pair` is not set."""
     ret = columns.ret[row]
     return Entry(
         columns.names[columns.f[row]],

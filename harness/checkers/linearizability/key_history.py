@@ -22,12 +22,12 @@ from harness.models.fields import Hash, SortedSet
 
 
 class KeyHistory:
-    """The operations on one key.
+    """All operations on one key, for diagnosing a counterexample on that key.
 
     Attributes:
-        entries: The operations that did not fail, in order of invocation. They lack their pairs,
-            which are costly to build for a large file; `with_pair` adds them.
-        attempts: Returns all operations, including failed ones.
+        entries: The operations that did not fail, in order of invocation. Their `pair` is not set,
+            because pairs are costly to build for a large file; `with_pair` sets it.
+        attempts: Returns all operations, including failed operations.
         model: The model, or None if it is unknown, as for a stored result.
     """
 
@@ -55,7 +55,7 @@ class KeyHistory:
 
     @cached_property
     def is_register(self) -> bool:
-        """Whether every state is the initial one or a value that one operation wrote."""
+        """Whether the key is a register: each state is the initial value or a written value."""
         return isinstance(self.model, Registers) or (
             not isinstance(self.initial, tuple | frozenset)
             and all(f in READS or f in OVERWRITES or f.startswith("cas") for f in self._names)
@@ -63,16 +63,18 @@ class KeyHistory:
 
     @cached_property
     def _has_elements(self) -> bool:
-        """Whether a list that a read returns consists of elements that clients insert."""
+        """Whether reads of the key return a collection of elements that clients inserted."""
         return not INSERTS.isdisjoint(self._names) or self.initial in ((), frozenset())
 
     def accesses(self, e: Entry) -> Iterator[Access]:
-        """Yield the accesses of an entry that has its pair."""
+        """Yield the reads and writes that an operation performs. `e.pair` must be set."""
         if isinstance(self.model, Hash | SortedSet):
-            return  # these share operation names with other models, but not the shape of values
+            # these models reuse other models' operation names with differently shaped values
+            return
         value = _as_lists(shown_value(e))
         for each in accesses(e.f, value):
-            if self.is_text:  # it is treated as a collection of the strings that it contains
+            # Treat a string as the collection of the substrings that were appended to it.
+            if self.is_text:
                 yield each._replace(value=as_text(each.value), collection=True)
             elif each.read and each.part is None and isinstance(value, list):
                 yield each._replace(collection=each.collection and self._has_elements)
@@ -80,16 +82,19 @@ class KeyHistory:
                 yield each
 
     def writes(self, e: Entry) -> Iterator[tuple[Any, Any]]:
-        """Yield the part and the frozen value of each write or insertion of an entry."""
+        """Yield (part of the object, hashable value) for each write or insertion of an entry."""
         return ((a.part, freeze(a.value)) for a in self.accesses(e) if not a.read and not a.removed)
 
     def with_pair(self, e: Entry) -> Entry:
+        """Return a copy of an entry with its recorded events (`pair`) and its model set."""
         return replace(e, pair=self._pairs[e.call], model=self.model)
 
     def operations_involving(self, value: Any, reader: Entry, after: int = -1) -> Iterator[Entry]:
-        """Yield, with their pairs, the operations invoked after `after` that may involve a value.
+        """Yield the operations that may involve a value, each with its `pair` set.
 
-        `reader` is any operation that reads the key.
+        Args:
+            reader: Any operation that reads the key. It reveals the shape of the key's values.
+            after: Only operations invoked after this position in the history are yielded.
         """
         # Bank entries omit the list of transfers that a read returns, so they cannot be filtered.
         every = isinstance(shown_value(reader), dict) or self.is_text
@@ -110,13 +115,16 @@ class KeyHistory:
 
 
 def start(e: Entry) -> int:
-    """Return the recorded position of an invocation."""
+    """Return the position in the history at which an operation was invoked."""
     assert e.pair is not None
     return e.pair.invoke.index
 
 
 def end(e: Entry) -> int:
-    """Return the recorded position of a completion, which a counterexample may have dropped."""
+    """Return the recorded position of an operation's completion, or OPEN unless it succeeded.
+
+    Unlike `e.ret`, this position survives shrinking, which may remove completions.
+    """
     assert e.pair is not None
     return e.pair.done.index if e.pair.done is not None and e.pair.type == "ok" else OPEN
 

@@ -26,19 +26,19 @@ PAST_TENSE: Final = {
     "set": "set", "delete": "deleted", "contains": "checked for", "expire": "saw the expiry of",
     "remove-min": "removed", "pop-min": "popped", "publish": "published",
 }  # fmt: skip
-# operations that return the element they remove
+# Operations that return the element that they remove.
 REMOVALS: Final = frozenset({"dequeue", "pop", "remove-min", "pop-min"})
 LOCKS: Final = frozenset({"acquire", "release"})  # operations whose key is a lock
 MAX_LISTED_VALUES: Final = 6  # longer collections are abbreviated
 
 
 def noun_of_key(fs: Iterable[str], model: Model | None = None) -> str:
-    """Return `lock` or `key`: the noun for the object of the operations named in `fs`."""
+    """Return the noun for the object of the operations named in `fs`: `lock` or `key`."""
     return "key" if LOCKS.isdisjoint(fs) or isinstance(model, Semaphore) else "lock"
 
 
 def clause(e: Entry) -> str:
-    """Return what an operation did, with its process and node: `client 1 wrote 3 at n1`."""
+    """Describe an operation with its client and node, such as `client 1 wrote 3 at n1`."""
     return f"{process_text(e)} {action_text(e)}{node_suffix(e)}"
 
 
@@ -69,7 +69,7 @@ def shown_value(e: Entry) -> Any:
 
 
 def brief(state: Any) -> str:
-    """Return a short text for a state or a value."""
+    """Format a state or a value for a message, abbreviating long collections and strings."""
     if state is None or state in ("", (), frozenset()):
         return "nothing"
     if isinstance(state, (tuple, frozenset)):
@@ -84,13 +84,14 @@ def brief(state: Any) -> str:
 
 
 def action_text(e: Entry) -> str:
-    """Return what an operation did: `wrote 3`, `read [1, 2]`, `compared and set 1 to 2`.
+    """Describe an operation's action, such as `wrote 3` or `compared and set 1 to 2`.
 
     Terms of one model, such as *lease* or *transfer*, are used only for that model. An entry
-    without a model is an operation of a built-in workload, which its name identifies.
+    without a model is an operation of a built-in workload, and is identified by its name.
     """
     value: Any = e.value
-    # The checker stores equal values once, and in Python [0, True] equals [False, 1].
+    # Prefer the recorded value: the checker stores equal values only once, and Python considers [0,
+    # True] equal to [False, 1].
     if e.pair is not None and (recorded := freeze(shown_value(e))) == value:
         value = recorded
     if is_command(value):
@@ -153,7 +154,10 @@ def action_text(e: Entry) -> str:
 
 
 def _result_suffix(f: str, result: Any) -> str:
-    """Return the suffix that describes a result. A boolean means that the collection changed."""
+    """Return the text to append for an operation's result.
+
+    A boolean result reports whether the collection changed.
+    """
     if isinstance(result, bool):
         return "" if result else f", which was already {'absent' if f == 'remove' else 'present'}"
     return "" if result is None else f" (result {result})"
@@ -194,7 +198,8 @@ _WRITE_TEMPLATES: Final = {
 def _steps_text(e: Entry, steps: Sequence[Any]) -> str:
     """Describe a transaction, such as `read nothing from x and wrote 1 to y`.
 
-    The text has the recorded micro-operations on the keys that remain in `steps`.
+    The text shows the micro-operations as recorded, but only for the keys that remain in `steps`
+    after shrinking.
     """
     keys = {key for _, key, _ in steps}
     if e.pair is not None:

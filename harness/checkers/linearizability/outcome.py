@@ -13,11 +13,14 @@ from harness.history.columns import OPEN, Columns
 
 
 class Budget(Struct, frozen=True):
-    """The limits of one check. The first two are deterministic, so verdicts are reproducible.
+    """The resource limits of one linearizability check.
+
+    `configurations` and `bytes` are deterministic, so verdicts that depend on them are
+    reproducible.
 
     Attributes:
-        configurations: The maximum number of configurations that the search visits.
-        bytes: The maximum memory for stored configurations and states.
+        configurations: The maximum number of configurations (search states) that the search visits.
+        bytes: The maximum memory for stored configurations and model states.
         meter: Limits the actual time and memory of the process, which are not reproducible.
     """
 
@@ -27,24 +30,24 @@ class Budget(Struct, frozen=True):
 
 
 def budget_of(operations: int) -> Budget:
-    """Return the default budget for a history of that many operations."""
+    """Return the default budget for a history with the given number of operations."""
     return Budget(configurations=max(5_000_000, 32 * operations))
 
 
 class Outcome(Struct):
-    """The result of checking one key.
+    """The result of checking one key for linearizability.
 
     Attributes:
         valid: Whether the key is linearizable, or None if that is undecided.
         how: The algorithm that decided, or the reason for no decision, such as an exhausted limit.
-        configurations: The number of configurations visited.
+        configurations: The number of configurations (search states) visited.
         bytes: The memory used.
-        order: The indices of a linearization, if one was requested.
+        order: The indices of the entries in a linearization, if one was requested.
         core: The indices of entries that suffice for the violation, if the algorithm finds them.
         stuck: The index of the entry whose completion could not be linearized, or -1.
-        about: Values such that the history restricted to them is still a violation.
-        counted: A size is wrong, and `core` has exactly the operations that it must count. Such a
-            core is not shrunk.
+        about: Values such that the history restricted to these values is still a violation.
+        counted: Whether the violation is an incorrect size, and `core` holds exactly the operations
+            that the size must count. Such a core is not shrunk.
     """
 
     valid: bool | None
@@ -73,11 +76,14 @@ def with_indices_mapped(outcome: Outcome, to: Callable[[int], int]) -> Outcome:
 
 
 def hardness(columns: Columns, rows: Sequence[int], outcome: Outcome) -> dict[str, Any]:
-    """Return statistics that explain why a key was hard to decide.
+    """Return statistics that explain why the search could not decide a key.
 
-    `at_once` is the peak concurrency of completed operations, `unknown` counts operations of
-    unknown outcome, `explained` counts the completed operations that a partial linearization
-    covers, and `spent` names the exhausted limit.
+    The less obvious entries of the result are:
+
+    - `at_once`: the peak concurrency of completed operations.
+    - `unknown`: the number of operations of unknown outcome.
+    - `explained`: the number of completed operations that a partial linearization covers.
+    - `spent`: the name of the exhausted limit.
     """
     returned = sorted(columns.ret[row] for row in rows if columns.ret[row] != OPEN)
     called = sorted(columns.call[row] for row in rows if columns.ret[row] != OPEN)
@@ -99,7 +105,7 @@ def hardness(columns: Columns, rows: Sequence[int], outcome: Outcome) -> dict[st
 
 
 def hardness_text(hard: dict[str, Any]) -> str:
-    """Format the statistics that `hardness` returns."""
+    """Format the statistics that `difficulty_statistics` returns as part of a sentence."""
     unknown = f", {hard['unknown']} with unknown outcome" if hard["unknown"] else ""
     return (
         f"{hard['operations']} operations, up to {hard['at_once']} concurrent{unknown}; a "

@@ -1,6 +1,6 @@
-"""Finds the longest linearizable prefixes of a core, and why no operation can extend them.
+"""Finds the longest linearizable prefixes of a counterexample, and why each is a dead end.
 
-These are Porcupine's partial linearizations, with a reason for each rejected operation.
+These prefixes are Porcupine's partial linearizations, with a reason for each rejected operation.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from harness.models.base import ANY, INCONSISTENT, KEEP, AllBut, FormatsStates, 
 
 MAX_CONFIGURATIONS: Final = 20_000
 MAX_PREFIXES: Final = 3
-MAX_CORE_OPS: Final = 64  # the prefixes of a larger core would not be readable
+MAX_CORE_OPS: Final = 64  # the prefixes of a larger counterexample would not be readable
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,16 +41,17 @@ class Prefix:
 
 
 def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
-    """Return up to `MAX_PREFIXES` prefixes with the most completed operations.
+    """Return up to `MAX_PREFIXES` partial linearizations with the most completed operations.
 
-    The result is empty for a large core. The search stops after `MAX_CONFIGURATIONS`.
+    The result is empty for a core of more than `MAX_CORE_OPS` operations. The search stops after
+    `MAX_CONFIGURATIONS` states.
     """
     entries = [as_recorded(e) for e in core.entries]
     if len(entries) > MAX_CORE_OPS:
         return []
     completed = sum(1 << i for i, e in enumerate(entries) if e.ret != OPEN)
-    all_but_one = completed.bit_count() - 1  # the upper bound, as the core is a violation
-    longest = 0  # the number of prefixes found that reach this bound
+    all_but_one = completed.bit_count() - 1  # a violation cannot linearize all of them
+    longest = 0  # prefixes found with `all_but_one` completed operations
     ends: list[tuple[int, int, list[int], Any]] = []
     tried = 0
     for first in core.initial if core.initial is not None else [model.init()]:
@@ -117,13 +118,21 @@ def as_recorded(e: Entry) -> Entry:
 
 
 def _next_candidates(entries: list[Entry], done: int) -> list[int]:
-    """Return the indices of the entries that real time allows next."""
+    """Return the indices of the entries that real-time order allows to be linearized next.
+
+    `done` is the bit set of the entries that are already linearized.
+    """
     left = [i for i in range(len(entries)) if not done >> i & 1]
     deadline = min((entries[i].ret for i in left), default=OPEN)
     return [i for i in left if entries[i].call <= deadline]
 
 
 def _step(model: Model, state: Any, e: Entry) -> Any:
+    """Apply an operation to a state, which may be the placeholder `OTHER`.
+
+    `OTHER` stands for a state that no operation requires, so only operations that do not require
+    one specific state are legal in it.
+    """
     if state is not OTHER:
         return model.step(state, e.f, e.value, e.known)
     versions = model.versions(e.f, e.value, e.known) if isinstance(model, Versioned) else None

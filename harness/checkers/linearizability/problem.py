@@ -1,4 +1,4 @@
-"""The input of a decider: the operations on some keys, with a model and a budget.
+"""The input of a linearizability algorithm: the operations on some keys, a model and a budget.
 
 Python algorithms work on `Entry` objects. The native code works on columns of integers, and decides
 a million operations faster than Python can create that many objects. `Keys` offers both forms and
@@ -51,7 +51,7 @@ class Keys:
         return self._entries[key]
 
     def only(self, key_numbers: Sequence[int]) -> Keys:
-        """Return the subset with the given key numbers."""
+        """Return the operations of only the keys with the given numbers."""
         return self if len(key_numbers) == len(self) else Keys(map(self.of, key_numbers))
 
     @cached_property
@@ -59,7 +59,7 @@ class Keys:
         return [range(*ends) for ends in pairwise(accumulate(map(len, self.entries), initial=0))]
 
     def times(self) -> tuple[Any, Any]:
-        """Return the call and the return of each row."""
+        """Return two arrays: the position of each row's invocation, and of its completion."""
         all_rows = [e for entries in self.entries for e in entries]
         return array("q", [e.call for e in all_rows]), array("q", [e.ret for e in all_rows])
 
@@ -70,7 +70,7 @@ class Keys:
         return array("i", [k for k, entries in enumerate(self.entries) for _ in entries])
 
     def letters(self) -> tuple[Any, list[DistinctOp]]:
-        """Return the number of each row's distinct operation, and the distinct operations."""
+        """Number the distinct (f, value, known) triples. Return (number of each row, triples)."""
         found: dict[DistinctOp, int] = {}
         numbers = [
             found.setdefault((e.f, e.value, e.known), len(found))
@@ -87,7 +87,8 @@ class Keys:
         return None
 
     def contents(self, model: Container) -> tuple[Any, Any]:
-        """Return (INSERT or REMOVE, the number of the value) of each row. See `_number_values`."""
+        """Return two arrays for a container model: each row's INSERT or REMOVE, and its value
+        number."""
         all_rows = [e for entries in self.entries for e in entries]
         kinds = array("i", [model.container_roles[e.f] for e in all_rows])
         values = array("i")
@@ -104,7 +105,7 @@ class Keys:
 
 
 class ColumnKeys(Keys):
-    """`Keys` backed by the columns of a recorded history."""
+    """Operations by key that are stored in the columns of a recorded history."""
 
     def __init__(self, columns: Columns) -> None:
         self._columns = columns
@@ -118,7 +119,7 @@ class ColumnKeys(Keys):
         return [[entry_of(self._columns, row) for row in rows] for rows in self.rows]
 
     def of(self, key: int) -> Sequence[Entry]:
-        """Return the operations of one key. Entries are created on access."""
+        """Return the operations of one key. Each `Entry` is created when it is accessed."""
         cached = self.__dict__.get("entries")
         return _Rows(self._columns, self.rows[key]) if cached is None else cached[key]
 
@@ -160,7 +161,7 @@ class ColumnKeys(Keys):
         columns = self._columns
         roles = [model.container_roles[name] for name in columns.names]
         kinds = array("i", [roles[f] for f in columns.f])
-        if model.discipline == LEAST and columns.keys:  # values are ranked within each key
+        if model.discipline == LEAST and columns.keys:  # a priority queue ranks values per key
             values = array("i", bytes(4 * len(columns)))
             for rows in self.rows:
                 ranks = _number_values([columns.value(row) for row in rows], model)
@@ -175,7 +176,10 @@ class ColumnKeys(Keys):
 
 
 def _number_values(values: Sequence[Any], model: Container) -> list[int]:
-    """Return a number per value, its rank where the model compares values; -1 for None."""
+    """Map each value to an integer, and None to -1.
+
+    For a priority queue, the integer is the value's rank in sorted order.
+    """
     distinct = list(dict.fromkeys(v for v in values if v is not None))
     if model.discipline == LEAST:
         try:
@@ -190,7 +194,7 @@ def _number_values(values: Sequence[Any], model: Container) -> list[int]:
 
 
 class _Rows(Sequence[Entry]):
-    """The entries of some rows, created on access."""
+    """A sequence of `Entry` objects that are created from columnar rows on access."""
 
     def __init__(self, columns: Columns, rows: Sequence[int]) -> None:
         self._columns = columns

@@ -1,9 +1,9 @@
 """Decides most histories of a list used as a queue, with unique elements, without a search.
 
 If pushes return no lengths, the list is a FIFO queue, and four conditions decide it (Henzinger,
-Sezgin & Vafeiadis 2013; see native/linearizability/fifo.hpp). A history that violates them is also
-invalid with lengths. But no sufficient conditions are known for lengths, so this module constructs
-an order of all operations and verifies it against the queue's semantics.
+Sezgin & Vafeiadis 2013; see native/linearizability/fifo.hpp). A history that violates these
+conditions is also invalid with lengths. But no sufficient conditions are known for lengths, so this
+module constructs an order of all operations and verifies it against the queue's semantics.
 
 Example: `push a` returned length 1, `push b` returned 2, `push c` returned 2, and `pop` returned a.
 The nth push, with length k, comes after exactly n - k pops. So the push order a, b, c puts the pop
@@ -11,7 +11,7 @@ between b and c. It remains to check that real time allows this.
 
 The choice of the next element is a heuristic. Backtracking seldom repairs an early mistake, so the
 construction restarts soon, with random perturbations and with a higher priority for elements that
-came too late. If it finds no order, the key is left to the general search.
+were pushed too late. If no order is found, the key is left to the general search.
 """
 
 from __future__ import annotations
@@ -32,18 +32,19 @@ from harness.models.base import FIRST, INSERT, REMOVE, last_read
 from harness.models.list_queue import parse_push
 from harness.native import _core
 
-MAX_ELEMENTS: Final = 1_000  # larger keys are left to the search
-TRIES_PER_ELEMENT: Final = 1.4  # before the construction restarts
-RANK_JITTER: Final = 16  # random change of an element's rank on a restart
-RANK_BOOST: Final = 3  # ranks by which an element that came too late moves forward
-MAX_ATTEMPTS: Final = 120  # constructions per key
+MAX_ELEMENTS: Final = 1_000  # keys with more pushes are left to the general search
+TRIES_PER_ELEMENT: Final = 1.4  # steps per element before an attempt to order the pushes restarts
+RANK_JITTER: Final = 16  # maximum random change of an element's rank in the push order, per restart
+RANK_BOOST: Final = 3  # ranks by which a restart moves forward an element that was pushed too late
+MAX_ATTEMPTS: Final = 120  # attempts to construct a linearization, per key
 MAX_RESTART_WORK: Final = 700_000  # elements inspected by all restarts together: about 1 s
 
 
 def decide(keys: Sequence[Sequence[Entry]]) -> list[Outcome | None]:
     """Return the outcome of each `ListQueue` key, or None for a key that needs the search.
 
-    Every key gets one construction. The keys share the budget for restarts.
+    Every key gets one attempt to construct a linearization. The keys share one budget for further
+    attempts.
     """
     found: list[Outcome | None] = []
     hard: dict[int, _OrderFinder] = {}
@@ -67,7 +68,11 @@ def decide(keys: Sequence[Sequence[Entry]]) -> list[Outcome | None]:
 
 
 def _decide_or_prepare(entries: Sequence[Entry]) -> Outcome | _OrderFinder | None:
-    """Return one key's outcome, an `_OrderFinder` if it needs a construction, or else None."""
+    """Decide one key by the FIFO conditions, or prepare to construct a linearization.
+
+    Returns the outcome, an `_OrderFinder` if the FIFO conditions do not suffice, or None if the key
+    needs the general search.
+    """
     names = [parse_push(e.value)[0] for e in entries if e.f == "push"]
     if len(set(names)) != len(names):
         return None
@@ -87,7 +92,8 @@ def _decide_or_prepare(entries: Sequence[Entry]) -> Outcome | _OrderFinder | Non
     if len(names) > MAX_ELEMENTS or any(e.f == "read" and e.known and e is not last
                                         for e in entries):  # fmt: skip
         return None
-    # A construction indexes its tables by length, so an impossible one is left to the search.
+    # `_PushOrderAttempt` indexes tables by queue length, so a history with an impossible length is
+    # left to the general search.
     lengths = (parse_push(e.value)[1] for e in entries if e.f == "push")
     if any(n is not None and not (0 < n <= len(names) and type(n) is int) for n in lengths):
         return None
@@ -95,7 +101,7 @@ def _decide_or_prepare(entries: Sequence[Entry]) -> Outcome | _OrderFinder | Non
 
 
 def final_elements(last: Entry | None) -> tuple[Hashable, ...]:
-    """Return the elements that the final read returned; none if there is no final read."""
+    """Return the elements that the final read `last` returned, or () if there is no such read."""
     return cast(tuple[Hashable, ...], last.value) if last is not None else ()
 
 
@@ -123,6 +129,8 @@ class _OrderFinder:
             for e in entries
             if e.f == "push"
             for name in parse_push(e.value)[:1]
+            # A push of unknown outcome whose element was never observed is assumed not to have
+            # happened.
             if e.ret != OPEN or name in pops or name in left
         ]
         self.work = len(self._elements) ** 2
@@ -138,7 +146,8 @@ class _OrderFinder:
 
 
 def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
-    """Return whether an order has all completed operations, respects real time, and is legal."""
+    """Return whether an order includes all completed operations, respects real time, and is legal
+    for a queue."""
     if sum(e.ret != OPEN for e in order) != sum(e.ret != OPEN and e.known for e in entries):
         return False
     queue: deque[Hashable] = deque()
@@ -167,7 +176,7 @@ def _check_as_fifo(entries: Sequence[Entry], last: Entry | None) -> Outcome:
     The final read becomes one pop for each of its elements, and then a pop of the empty queue.
     """
     left = final_elements(last)
-    scale = 2 * len(left) + 3  # scale positions to leave space for those pops
+    scale = 2 * len(left) + 3  # spread the positions, to fit the final read's pops in between
     numbers: dict[Hashable, int] = {}
     call, ret, kind, value = array("q"), array("q"), array("i"), array("i")
 
@@ -194,12 +203,12 @@ class _Element:
     """A pushed element, with the intervals in which it entered and left the queue.
 
     Attributes:
-        in_call, in_ret: The positions between which it entered.
-        out_call, out_ret: The positions between which it left.
+        in_call, in_ret: The positions in the history between which the element entered.
+        out_call, out_ret: The positions in the history between which the element left.
         length: The length of the queue after the push, or None if it is unknown.
-        taken: Whether only a pop of unknown outcome can have removed it.
-        latest: Its latest possible rank among the pushes, perturbed on restarts.
-        earlier: The number of ranks by which failed constructions have moved it forward.
+        taken: Whether only a pop of unknown outcome can have removed the element.
+        latest: The element's latest possible rank among the pushes, perturbed on restarts.
+        earlier: The number of ranks by which failed attempts have moved the element forward.
     """
 
     __slots__ = (
@@ -218,18 +227,19 @@ class _Element:
         if pop is not None:
             self.out_call, self.out_ret = pop.call, pop.ret
         elif final_index is not None:
-            self.out_call = self.out_ret = OPEN + final_index  # in the order of the last read
+            # The element stays queued past the end of the history, in the order of the final read.
+            self.out_call = self.out_ret = OPEN + final_index
         self.in_ret = min(self.in_ret, self.out_ret, last)
 
 
 class _Step(NamedTuple):
-    """The state of a construction after a push.
+    """The state of an attempt to order the pushes, after one more push.
 
     Attributes:
         element: The element that was pushed.
-        now: The earliest position at which the push can have taken effect.
-        gone: The number of elements popped before it.
-        others: The untried alternatives, as (element, now, gone), the best one last.
+        now: The earliest position in the history at which the push can have taken effect.
+        gone: The number of elements popped before this push.
+        others: The untried alternatives, as (element, now, gone), with the best alternative last.
     """
 
     element: _Element
@@ -241,9 +251,9 @@ class _Step(NamedTuple):
 class _PushOrderAttempt:
     """One attempt to order the pushes of a key, with limited backtracking.
 
-    Each length implies how many pops preceded its push, so the order of pushes orders all
-    operations. The element with the lowest latest rank goes first. That rank is its length plus the
-    number of pops that can have happened before its push returned.
+    The length that a push returned implies how many pops preceded it, so the order of the pushes
+    orders all operations. The element whose latest possible rank is lowest goes first. That rank is
+    the returned length plus the number of pops that can have happened before the push returned.
     """
 
     def __init__(
@@ -253,11 +263,14 @@ class _PushOrderAttempt:
         unknown_pops: Sequence[Entry],
         attempt: int,
     ) -> None:
-        """`empty_pops` found the queue empty, and `unknown_pops` have an unknown outcome.
+        """Rank the elements for this attempt.
 
-        Attempt 0 follows the heuristic exactly. Other attempts perturb it.
+        Args:
+            empty_pops: The pops that found the queue empty.
+            unknown_pops: The pops of unknown outcome.
+            attempt: 0 follows the heuristic exactly. Any other number seeds a random perturbation.
         """
-        self._pending = sorted(elements, key=lambda e: e.in_call)  # not pushed yet
+        self._pending = sorted(elements, key=lambda e: e.in_call)  # elements not pushed yet
         self._empty_pops = empty_pops
         self._unknown_pops = sorted(unknown_pops, key=lambda e: e.call)
         calls = [e.out_call for e in elements if not e.taken] + [e.call for e in unknown_pops]
@@ -280,6 +293,8 @@ class _PushOrderAttempt:
                 late.add(min(self._pending, key=lambda e: e.in_ret))
             while not found:
                 if not self._steps or tries < 0:
+                    # The elements are shared between attempts, so the next attempt pushes the late
+                    # elements earlier.
                     for e in late:
                         e.earlier += RANK_BOOST
                     return False
@@ -309,12 +324,16 @@ class _PushOrderAttempt:
         return times
 
     def _candidates(self, now: int, gone: int) -> list[tuple[_Element, int, int]]:
-        """Return the elements that can be pushed next, the most urgent one last."""
+        """Return the elements that can be pushed next, with the most urgent element last."""
         times = self._pop_times(now, gone)
         queue = [step.element.out_ret for step in self._steps[gone:]]
-        # `due[n]` is the deadline of the next pop, after n more elements have been popped.
+        # `due[n]` is the position by which the next pop must happen, once n more elements are
+        # popped.
         due = [*accumulate(reversed(queue), min, initial=OPEN)][::-1]
         deadline = min(e.in_ret for e in self._pending)
+        # Find the two earliest pop completions among the pending elements. In FIFO order, an
+        # element cannot be pushed next if another pending element was popped before its own pop
+        # began.
         (first, *_), second = self._pending, 2 * OPEN
         for e in self._pending:
             if e.out_ret < first.out_ret:
@@ -343,6 +362,7 @@ class _PushOrderAttempt:
         the only such push too early, a pending push with a greater length becomes impossible.
         """
         max_length = max((e.length or 0 for e in self._pending), default=0)
+        # Each table is indexed by the length that a pending push returned.
         calls, returns = [OPEN] * (max_length + 2), [OPEN] * (max_length + 2)
         count = [0] * (max_length + 2)
         leaves, goes_in, comes_out = (
@@ -370,7 +390,7 @@ class _PushOrderAttempt:
                 comes_out[n] = e.out_call
         early = set()
         if free == OPEN:
-            # indexed by n: the minimum over lengths below n
+            # Indexed by n: the earliest push and pop completions among lengths below n.
             entered = [OPEN, *accumulate(returns, min)]
             left = [2 * OPEN, *accumulate(leaves, min)]
             called = out = -1
@@ -386,7 +406,7 @@ class _PushOrderAttempt:
         return 0, early
 
     def order(self) -> list[Entry]:
-        """Return the order of the pushes, with every pop that fits merged into it."""
+        """Return the pushes in their constructed order, interleaved with the pops."""
         now, gone = self._steps[-1][1:3] if self._steps else (-1, 0)
         leave = gone + len(self._pop_times(now, gone)) - 1
         unknown_pops = iter(self._unknown_pops)
