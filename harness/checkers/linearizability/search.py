@@ -1,4 +1,12 @@
-"""The interface to the native zone algorithm and depth-first search."""
+"""Runs the native (C++) linearizability algorithms: the zone test and the depth-first search.
+
+The zone algorithm (Gibbons & Korach 1997) decides registers with unique values without a search.
+Otherwise, the search (Wing & Gong 1993) repeatedly picks an operation that real time allows next,
+applies it to the model, and backtracks if the model rejects it.
+
+For example, `write 1`, `write 2` and `read 1` all overlap on a register. The order `write 1, write
+2` leaves the read illegal, but `write 1, read 1, write 2` is legal, so the history is linearizable.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +38,7 @@ _ret = attrgetter("ret")
 
 
 def search(problem: Problem) -> list[Outcome]:
-    """Decide each key natively: by the zone algorithm if it applies, or else by search."""
+    """Decide each key in native code, by the zone algorithm if it applies, or else by search."""
     keys, model, budget = problem.keys, problem.model, problem.budget
     if not len(keys):
         return []
@@ -39,9 +47,8 @@ def search(problem: Problem) -> list[Outcome]:
     call, ret = keys.times()
     op_numbers = step = reaches = texts = None
     states = None
-    if (
-        implements_protocol(model, Registers) and model.init() is None
-    ):  # the native encoding starts from None
+    # The native encoding of registers assumes that the initial value is None.
+    if implements_protocol(model, Registers) and model.init() is None:
         states = keys.states(cast(Registers, model))
     if states is None:
         op_numbers, distinct = keys.letters()
@@ -83,7 +90,8 @@ def search(problem: Problem) -> list[Outcome]:
 def _merge_unobserved(entries: Sequence[Entry], model: Any) -> Sequence[Entry]:
     """Give the unobserved operations of unknown outcome one shared value per operation name.
 
-    In a collection that only grows they are interchangeable, so the search need not try each one.
+    In a collection that only grows, such operations are interchangeable, so the search need not try
+    each of them.
     """
     observed = {
         v
@@ -115,17 +123,22 @@ def outcome_of(
 class SubsetChecker:
     """Decides subsets of one key's operations, for shrinking, without encoding them again.
 
-    An operation in a subset may have lost its completion.
+    An operation in a subset may have had its completion removed.
     """
 
     def __init__(self, entries: Sequence[Entry], model: Model) -> None:
-        """Encode the entries. The model must satisfy `needs_search`. Raises `OutOfMemory`."""
+        """Encode the entries once, for all later subsets.
+
+        `needs_search(model)` must be true. Raises `OutOfMemory` if the states exceed the default
+        budget.
+        """
         numbers: dict[DistinctOp, int] = {}
         op_numbers = array("i", [numbers.setdefault((e.f, e.value, e.known), len(numbers))
                              for e in entries])  # fmt: skip
         encoded = EncodedModel(model, list(numbers), len(entries), Budget())
         texts = encoded.texts() if encoded.needs_step else None
-        # Shrinking changes operation values only for projectable models.
+        # Shrinking changes values only for `Projectable` models. For other models, the position of
+        # the invocation identifies an operation.
         names = ("call", "f", "value") if implements_protocol(model, Projectable) else ("call",)
         self._identity = attrgetter(*names)
         self._rows = {identity: i for i, identity in enumerate(map(self._identity, entries))}
@@ -146,9 +159,10 @@ class SubsetChecker:
         )
 
     def decide(self, subset: Sequence[Entry], budget: Budget) -> tuple[bool | None, int] | None:
-        """Return (whether the subset is linearizable, configurations visited).
+        """Return (whether the subset is linearizable, number of configurations visited).
 
-        Returns None if the entries cannot be matched to the encoded ones, as after a value changed.
+        Returns None if the subset cannot be matched to the encoded entries, for example because
+        shrinking changed a value.
         """
         rows = array("i", map(self._rows.get, map(self._identity, subset), repeat(-1)))
         if -1 in rows or not subset or not self._distinct:

@@ -1,4 +1,4 @@
-"""Infers when each element of a set was added and removed, from the operations that saw it.
+"""Infers when each element of a set was added and removed, from the operations that observed it.
 
 Each element must be added once, and removed at most once.
 """
@@ -44,7 +44,7 @@ def result_matches(subject: Hashable, result: Any, members: Set[Any]) -> bool:
 
 
 class Snapshot(NamedTuple):
-    """A read of all members, or an `any` that found the set empty."""
+    """An operation that observed all members of a set: a read, or an `any` on an empty set."""
 
     entry: Entry
     members: frozenset[Any]
@@ -54,9 +54,9 @@ class Lifetime:
     """The period in which an element was in the set, as bounds on positions in the history.
 
     Attributes:
-        add, remove: The operations that added and removed it.
-        begins, begun: The earliest and the latest position of the addition.
-        ending, ended: The earliest and the latest position of the removal.
+        add, remove: The operations that added and removed the element.
+        begins, begun: The earliest and the latest position at which the addition took effect.
+        ending, ended: The earliest and the latest position at which the removal took effect.
     """
 
     __slots__ = ("add", "begins", "begun", "ended", "ending", "remove")
@@ -69,14 +69,14 @@ class Lifetime:
 
 
 class UnsupportedHistory(Exception):
-    """The history does not meet this module's assumptions, as when an element is added twice."""
+    """The history breaks an assumption of the set algorithm, such as by adding an element twice."""
 
 
 class SetObservations:
     """The operations on one set, grouped into element lifetimes, snapshots and other queries."""
 
     def __init__(self, entries: Sequence[Entry]) -> None:
-        """Raises `UnsupportedHistory` if the history needs another decider."""
+        """Group the operations. Raises `UnsupportedHistory` if they need another algorithm."""
         self.lifetimes: dict[Hashable, Lifetime] = {}
         self.snapshots: list[Snapshot] = []
         # In order of invocation: (entry, element, whether it is present) or (entry, SIZE, size).
@@ -105,7 +105,8 @@ class SetObservations:
         if lifetime is None or lifetime.remove is not None:
             raise UnsupportedHistory
         if removed is None and e.ret != OPEN and e.call <= lifetime.add.ret:
-            raise UnsupportedHistory  # it may have come first, and removed nothing
+            # The removal may have preceded the addition, and so removed nothing.
+            raise UnsupportedHistory
         lifetime.remove, lifetime.ending, lifetime.ended = e, e.call, e.ret
         if removed:
             lifetime.begun = min(lifetime.begun, e.ret)
@@ -115,6 +116,7 @@ class SetObservations:
             self.queries.append((e, subject, result))
         elif len(result) == len(e.value or ()):  # type: ignore[arg-type]
             self.snapshots.append(Snapshot(e, result))
+        # The read returned an element twice.
         else:
             raise UnsupportedHistory
 
@@ -131,13 +133,16 @@ class SetObservations:
             lifetime = None if inside else lifetimes.get(element)
             if lifetime is None:
                 continue
+            # An element that is absent after its addition must have been removed. An element that
+            # is absent before its removal cannot have been added yet.
             if e.call > lifetime.begun:
                 lifetime.ended = min(lifetime.ended, e.ret)
             elif e.ret < lifetime.ending:
                 lifetime.begins = max(lifetime.begins, e.call)
 
     def seen(self) -> list[tuple[Entry, Hashable]]:
-        """Return each (operation, element) in which the operation saw the element present."""
+        """Return (operation, element) for each time that an operation observed an element
+        present."""
         seen = [(e, element) for e, element, inside in self.queries
                 if inside and element is not SIZE]  # fmt: skip
         return seen + [(s.entry, element) for s in self.snapshots for element in s.members]
@@ -147,7 +152,7 @@ class SetObservations:
 
         The element is wrapped in a tuple because None can be an element.
         """
-        last = dict.fromkeys(self.lifetimes, -1)  # the latest invocation that saw each element
+        last = dict.fromkeys(self.lifetimes, -1)  # by element: the last invocation that saw it
         for e, element in self.seen():
             if element not in last or e.ret < self.lifetimes[element].add.call:
                 return (element,)
@@ -165,6 +170,8 @@ class SetObservations:
             absent = None if inside else self.lifetimes.get(element)
             if absent is not None and absent.begun < e.call and e.ret < until[element]:
                 return (element,)
+        # Sweep the snapshots in order of invocation. `required` holds the elements that were
+        # certainly added before the current snapshot began.
         waiting = sorted(self.lifetimes, key=lambda element: -self.lifetimes[element].begun)
         required: dict[Hashable, int] = {}
         for s in sorted(self.snapshots, key=lambda s: s.entry.call):
@@ -179,17 +186,17 @@ class SetObservations:
         return ()
 
     def find_impossible_size(self) -> list[Entry]:
-        """Find a `size` whose result was impossible throughout its interval.
+        """Find a `size` operation whose result was impossible throughout its interval.
 
-        Returns the changes that prove it, if any do alone, followed by that operation. Returns an
-        empty list if every size is possible.
+        Returns the additions and removals that prove the size wrong, if they do so on their own,
+        followed by the `size` operation. Returns an empty list if every size is possible.
         """
         lifetimes = [*self.lifetimes.values()]
-        sure = [
-            lifetime for lifetime in lifetimes if lifetime.begun < lifetime.ending
-        ]  # certainly present once
+        # The elements that were certainly present during some interval.
+        sure = [lifetime for lifetime in lifetimes if lifetime.begun < lifetime.ending]
         begins, ended = sorted(s.begins for s in lifetimes), sorted(s.ended for s in lifetimes)
         begun, ending = sorted(s.begun for s in sure), sorted(s.ending for s in sure)
+        # The bounds on the size change only at these positions.
         moments = sorted({*begins, *begun, *ending, *ended})
         for e, element, size in self.queries:
             if element is not SIZE:
@@ -205,10 +212,11 @@ class SetObservations:
         return []
 
     def _changes_refuting_size(self, e: Entry, size: int) -> list[Entry]:
-        """Return the changes that prove a size wrong, or an empty list.
+        """Return the additions and removals that prove a size wrong, or an empty list.
 
-        If the size is too small, these are `size + 1` additions of elements that were present
-        throughout. If it is too large, they are all changes invoked before it completed.
+        If the size is too small, the result is `size + 1` additions of elements that were present
+        throughout `e`. If the size is too large, the result is all changes invoked before `e`
+        completed.
         """
         inside, before = [], []
         max_size = 0

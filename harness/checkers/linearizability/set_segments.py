@@ -23,20 +23,20 @@ from harness.checkers.linearizability.set_observations import (
 )
 from harness.models.presence import split
 
-MAX_CHANGES: Final = 2_000  # tried before the search gives up
+MAX_CHANGES: Final = 2_000  # additions and removals that one search may try
 
 
 class _Change(NamedTuple):
-    """An addition or a removal. Sets of operations are bit masks.
+    """An addition or a removal in a segment. Sets of operations are bit masks.
 
     Attributes:
         bit: The bit of this operation.
-        call: The position of its invocation.
-        element: The element that it adds or removes.
-        adds: Whether it is an addition.
-        spoils: The queries whose results are impossible after it.
-        unless: The removal that would make those queries possible again.
-        after: The addition that must precede it.
+        call: The position of the operation's invocation.
+        element: The element that the operation adds or removes.
+        adds: Whether the operation is an addition.
+        spoils: The queries whose results are impossible after this change.
+        unless: For an addition, the removal that would make these queries possible again.
+        after: For a removal, the addition that must precede it.
     """
 
     bit: int
@@ -49,7 +49,13 @@ class _Change(NamedTuple):
 
 
 class _State(NamedTuple):
-    """A search node: the bit mask of linearized operations, the members, and the order's length."""
+    """A node of the search for an order of a segment.
+
+    Attributes:
+        done: The bit mask of the linearized operations.
+        members: The members of the set after these operations.
+        operations: The number of linearized operations.
+    """
 
     done: int
     members: frozenset[Any]
@@ -65,10 +71,14 @@ def linearize_segment(entries: Sequence[Entry], members: frozenset[Any]) -> list
 
 
 class _SegmentSearch:
+    """A depth-first search for a legal order of a few operations on a set."""
+
     def __init__(self, entries: Sequence[Entry]) -> None:
+        # Sorted by completion, so the lowest pending bit is the operation that must be placed
+        # first.
         self._entries = sorted(entries, key=lambda e: e.ret)
         self._all = (1 << len(entries)) - 1
-        self._queries: dict[int, tuple[Hashable, Any]] = {}  # by bit
+        self._queries: dict[int, tuple[Hashable, Any]] = {}  # (subject, result) by operation bit
         change_bits: dict[tuple[Hashable, bool], int] = {}  # by (element, is addition)
         for i, e in enumerate(self._entries):
             query = as_query(e)
@@ -146,7 +156,8 @@ class _SegmentSearch:
         return self._entry(pending & -pending).ret
 
     def _next_changes(self, state: _State) -> Iterator[_Change]:
-        """Yield the possible next changes, starting with those that help the most urgent query."""
+        """Yield the possible next changes. Changes that help the earliest pending query go
+        first."""
         if state.done == self._all:
             return
         due, pending = self._earliest_pending_completion(state.done), self._all & ~state.done

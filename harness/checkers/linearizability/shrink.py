@@ -71,27 +71,29 @@ from harness.models.base import (
     only_reads,
 )
 
-# Limits of one check of a candidate. A core that is harder to refute would not be easier to read.
+# Limits of the check of one candidate counterexample. A candidate that is harder to refute would
+# not be easier to read.
 MAX_CONFIGURATIONS = 200_000
 MAX_BYTES = 1 << 28
-STEP_COST = 20  # of a model that is not Versioned, relative to one that is
-OTHER = Marker("OTHER")  # a state that no operation requires
+STEP_COST = 20  # cost of a step of a model that is not `Versioned`, relative to a `Versioned` step
+OTHER = Marker("OTHER")  # stands for every state that no operation requires
+# In a long history, shrinking first tries windows with this many operations before the failure.
 WINDOW_SIZES = (
     32,
     128,
     512,
     2048,
-)  # sizes, in operations, of the windows tried first in a long history
+)
 
 
 class Core(Struct, frozen=True):
-    """A set of operations that is not linearizable.
+    """A minimized set of operations that is not linearizable.
 
     Attributes:
         entries: The operations, in order of invocation.
         initial: The possible initial states if earlier operations were dropped, or None for the
             model's initial state.
-        minimal: Whether every single relaxation would remove the violation.
+        minimal: Whether every single further shrinking step would remove the violation.
     """
 
     entries: list[Entry]
@@ -140,14 +142,14 @@ def shrink_to_core(
 
 
 def _steps_in_python(entries: Sequence[Entry], model: Model) -> bool:
-    """Return whether a `Versioned` model needs `step` for some operations, as a set does."""
+    """Return whether the search must call a `Versioned` model's Python `step`, as for a set."""
     if not implements_protocol(model, Versioned) or implements_protocol(model, StringModel):
         return False
     return any(cast(Versioned, model).versions(e.f, e.value, e.known) is None for e in entries)
 
 
 class _Shrinker:
-    """Tries relaxations of a violation and keeps those that are still violations."""
+    """Shrinks a violation by weakening it step by step, and keeps each step that still violates."""
 
     def __init__(self, core: list[Entry], model: Model, work: int) -> None:
         self.core = core
@@ -162,10 +164,11 @@ class _Shrinker:
         self.needed = _needed_for(model)
         step_cost = 1 if self.versioned else STEP_COST
         self.work_left = work // (getattr(model, "cost", 1) * step_cost)
-        self.weight = 1  # units of work per configuration
-        self.cheap_checks = False  # limit each check to about twice the cost of refuting the core
-        self.undecided = False  # whether a check reached its limit
-        self.core_cost = MAX_CONFIGURATIONS  # configurations it took to refute the core
+        self.weight = 1
+        # If set, each check is limited to about twice the configurations that refuted the core.
+        self.cheap_checks = False
+        self.undecided = False  # whether a check of a candidate ran out of budget
+        self.core_cost = MAX_CONFIGURATIONS  # configurations that refuted the current core
         self._subsets: SubsetChecker | None = None
 
     @property
@@ -198,7 +201,7 @@ class _Shrinker:
     def _decide(
         self, candidate: list[Entry], model: Model, budget: Budget
     ) -> tuple[bool | None, int]:
-        """Return (whether the candidate is linearizable, configurations)."""
+        """Return (whether the candidate is linearizable, number of configurations visited)."""
         found = None
         if self._subsets is not None and model is self.model:
             found = self._subsets.decide(candidate, budget)
@@ -217,10 +220,11 @@ class _Shrinker:
         return True
 
     def start(self, entries: Sequence[Entry], outcome: Outcome) -> None:
-        """Choose the first core.
+        """Choose the operations from which shrinking starts.
 
-        This is the core that the decider reported, or else the operations up to the completion that
-        could not be linearized. In a long history, a final window of those is used if it suffices.
+        These are the operations that the deciding algorithm reported, or else all operations up to
+        the completion that could not be linearized. In a long history, a window at the end of that
+        range is used if it suffices.
         """
         if outcome.about and self._restrict_to(entries, outcome.about):
             return
@@ -247,7 +251,8 @@ class _Shrinker:
             self.core_cost = outcome.configurations
 
     def slice(self, entries: Sequence[Entry], stuck: int) -> bool:
-        """Try the backward slice of the stuck operation as the core, first without other reads."""
+        """Try the operations that entry `stuck` depends on as the core, first without other
+        reads."""
         last, model = entries[stuck], cast(ReportsAccessedKeys, self.model)
         truncated = self._truncate([e for e in entries if e.call < last.ret], last.ret)
         return self.try_candidate(
@@ -263,7 +268,7 @@ class _Shrinker:
         return self.try_candidate(_remove_values(list(entries), model, [*others]))
 
     def _truncate(self, entries: Sequence[Entry], end: int) -> list[Entry]:
-        """Truncate the history at `end`: open the writes in flight, and drop such reads."""
+        """Cut the history at `end`. Writes in flight lose their completion; reads are dropped."""
         return [
             e if e.ret <= end else replace(e, ret=OPEN)
             for e in entries
@@ -284,7 +289,8 @@ class _Shrinker:
             fewest = size + 1
         else:
             return False
-        while fewest < size:  # if a window suffices, so does every larger one
+        # Binary search: if a window is a violation, so is every larger window.
+        while fewest < size:
             half = (fewest + size) // 2
             if self._try_window(entries, stop - half, stop, end):
                 size = half
@@ -295,7 +301,7 @@ class _Shrinker:
     def _try_window(self, entries: Sequence[Entry], begin: int, stop: int, end: int) -> bool:
         """Make `entries[begin:stop]` the core if it is a violation from every initial state.
 
-        Writes in flight at `begin` are included as open operations. Always returns False for
+        Writes in flight at `begin` are included without their completions. Always returns False for
         collections, whose state depends on everything inserted before.
         """
         if not self.supports_windows:
@@ -325,9 +331,12 @@ class _Shrinker:
         return Core(core, self.initial, not self.exhausted and not self.undecided)
 
     def _shrink(self) -> None:
-        """Apply relaxations until none succeeds: first with cheap checks, then with full ones."""
+        """Apply shrinking steps until none succeeds, first with cheap checks, then with full
+        checks."""
         if self.initial is None and self._subsets is None:
             self.prepare()
+        # Measure the cost of refuting the core, from which the limit of the cheap checks is
+        # derived.
         if self.core_cost == MAX_CONFIGURATIONS:
             self.is_violation(self.core, self.initial)
         self.cheap_checks = True
@@ -353,16 +362,16 @@ class _Shrinker:
         )
 
     def open_all(self) -> bool:
-        """Try opening all writes, so that only reads contradict each other."""
+        """Try removing the completions of all writes, so that only reads contradict each other."""
         return self.try_candidate(
             [e if self._is_read_only(e) else replace(e, ret=OPEN) for e in self.core]
         )
 
     def _relax_all(self, items: Sequence[Any], relax: Callable[[Any], list[Entry] | None]) -> None:
-        """Relax every item that the violation does not need.
+        """Apply `relax` to every item that the violation does not need.
 
-        Items are relaxed in batches, from first to last. If a batch removes the violation,
-        bisection finds the needed item.
+        `relax` maps a batch of items to a candidate core. Batches are tried from first to last. If
+        a batch removes the violation, bisection finds the item that is needed.
         """
         pending = list(reversed(items))
         size = len(pending)
@@ -396,7 +405,7 @@ class _Shrinker:
                 if id(e) not in found and (versions := versions_of(e)) and versions[1] is KEEP
             ]  # fmt: skip
         reads.sort(key=lambda e: e.ret, reverse=True)
-        if not self.try_candidate(self._without(reads[1:])):  # the last one often suffices
+        if not self.try_candidate(self._without(reads[1:])):  # the last read alone often suffices
             self._relax_all(reads, self._without)
 
     def _without(self, chunk: list[Entry]) -> list[Entry]:
@@ -430,7 +439,7 @@ class _Shrinker:
         self._relax_all(list(values), lambda chunk: _remove_values(self.core, model, chunk))
 
     def _open_outcomes(self) -> None:
-        """Open operations; drop those that could not make any other operation legal."""
+        """Try removing each write's completion, or the whole write if no operation needs it."""
         needed = self.needed(self.core, self.model)
         returned = [e for e in self.core if e.ret != OPEN and not self._is_read_only(e)]
         opened = {id(e): replace(e, ret=OPEN) if needed(e) else None for e in returned}
@@ -443,7 +452,7 @@ class _Shrinker:
         self._relax_all(returned, open_some)
 
     def _drop_unneeded(self) -> None:
-        """Drop open operations that make no other operation legal."""
+        """Drop the operations without a completion that make no other operation legal."""
         needed = self.needed(self.core, self.model)
         unneeded = [e for e in self.core if e.ret == OPEN and not needed(e)]
         self._relax_all(unneeded, self._without)
@@ -457,10 +466,10 @@ def beginning_with(model: Model, state: Hashable) -> Model:
 
 
 def _limit_copies(opened: list[Entry], limit: int) -> list[Entry]:
-    """Keep at most `limit` copies of each distinct open operation.
+    """Keep at most `limit` copies of each distinct operation that has no completion.
 
     `limit` is the number of other operations in the core. At most one copy has to take effect
-    before each of those, so further copies cannot help.
+    before each of the other operations, so further copies cannot help.
     """
     retained: list[Entry] = []
     count: dict[Any, int] = {}
@@ -492,9 +501,9 @@ Versions = tuple[Any, Any]  # (required state, installed state); see `Versioned.
 
 
 def _versions_of(core: Sequence[Entry], model: Model) -> Callable[[Entry], Versions | None]:
-    """Return a function that maps an entry to its `Versions`, or to None if they are unknown.
+    """Return a function from an entry to its (required state, installed state), or to None.
 
-    The versions come from the model, or from exploring its states.
+    The states come from the model's `versions` method, or from exploring the model's states.
     """
     if isinstance(model, Versioned):
         versioned = model
@@ -526,7 +535,7 @@ def _remove_values(
 
 
 def _needed_for(model: Model) -> Callable[[Sequence[Entry], Any], Callable[[Entry], bool]]:
-    """Choose the model's test for whether an open operation could help to linearize a core."""
+    """Choose how to test whether an operation without a completion could make a core legal."""
     if implements_protocol(model, Projectable) and not implements_protocol(model, Registers):
         return _needed_in_a_collection
     return _needed_in_a_text if implements_protocol(model, StringModel) else _needed_by_states
@@ -554,7 +563,10 @@ def _needed_by_states(core: Sequence[Entry], model: Model) -> Callable[[Entry], 
 
 
 def _needed_in_a_collection(core: Sequence[Entry], model: Any) -> Callable[[Entry], bool]:
-    """Return a predicate: whether another operation mentions an entry's element or has a result."""
+    """Return a predicate: whether other operations may depend on an entry's change to a collection.
+
+    That is the case if another operation mentions the entry's element, or has a result.
+    """
     unused_value = frozenset({object()})
     if any(model.without(e.f, e.value, e.known, unused_value) is REMOVED for e in core):
         return lambda e: True  # some result depends on every element, as a size does

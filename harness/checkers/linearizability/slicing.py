@@ -1,8 +1,8 @@
 """Computes the backward slice of an operation (Weiser 1981), for models with many keys.
 
-A result depends on the operations that may have changed its keys before it returned, and those
-depend in turn on the earlier writers of their keys. Any linearization of the whole history gives
-the slice the same results, so a slice that is not linearizable is a violation.
+A result depends on the operations that may have changed its keys before it returned, and these
+operations depend in turn on the earlier writers of their keys. Any linearization of the whole
+history gives the slice the same results, so a slice that is not linearizable is a violation.
 
 Partitioning by locality (Herlihy & Wing 1990) is too coarse here: it joins all keys that operations
 ever used together, which soon means every key.
@@ -24,8 +24,11 @@ def backward_slice(
 ) -> list[Entry] | None:
     """Return `last` and the operations that it depends on, in the order of `entries`.
 
-    `include` selects the operations that may join the slice, and must accept every possible write.
-    Returns None if one of them may touch any key.
+    Returns None if an included operation does not declare its keys, and so may touch any key.
+
+    Args:
+        include: Selects the operations that may join the slice. It must accept every possible
+            write.
     """
     candidates = [
         (e, model.touched(e.f, e.value)) for e in reversed(entries) if e == last or include(e)

@@ -21,17 +21,20 @@ from typing import Final, NamedTuple
 
 from harness.checkers.linearizability.set_observations import Lifetime, Snapshot
 
-FAILURES_PER_SNAPSHOT: Final = 4  # average failed attempts allowed per snapshot
+# The search gives up after this many failed attempts per snapshot on average, but not before
+# MIN_FAILURE_LIMIT failures in total.
+FAILURES_PER_SNAPSHOT: Final = 4
 MIN_FAILURE_LIMIT: Final = 5_000
-FAILURES_BEFORE_TEST: Final = 50  # before testing whether the blocking elements refute the history
+# After this many failures, test whether the elements that block the search refute the history.
+FAILURES_BEFORE_TEST: Final = 50
 
 
 class Order(NamedTuple):
-    """The result of ordering the snapshots.
+    """The result of ordering the snapshots of a set.
 
     Attributes:
-        snapshots: The snapshots in order, each with the elements added since the previous one. None
-            if no order was found.
+        snapshots: The snapshots in order, each with the elements added since the previous snapshot.
+            None if no order was found.
         about: Elements that prove that no order exists. Empty if the search gave up.
     """
 
@@ -53,11 +56,12 @@ class _Step(NamedTuple):
     """A snapshot that was appended to the order, with the state to restore on backtracking."""
 
     snapshot: int
-    others: Iterator[int]  # the untried alternatives
+    others: Iterator[int]  # the snapshots not yet tried at this position
     members: frozenset[Hashable]
     now: int
     cursors: _Cursors
-    begun: list[Hashable]  # elements new in it, or added and removed unseen before it
+    # Elements that first appear in this snapshot, or were added and removed unobserved before it.
+    begun: list[Hashable]
 
 
 def order_snapshots(guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]) -> Order:
@@ -83,7 +87,7 @@ def _has_no_order(
 ) -> bool:
     """Return whether the history restricted to the elements in `about` has no order.
 
-    This search is fast, because it does not branch where those elements do not change.
+    This search is fast, because it branches only where these elements change.
     """
     elements = frozenset(about)
     search = _Search(
@@ -101,7 +105,7 @@ class _Search:
     def __init__(self, guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]) -> None:
         self._guess = guess
         self._lifetimes = lifetimes
-        self._showing: dict[Hashable, list[int]] = {}  # by element: the snapshots that show it
+        self._showing: dict[Hashable, list[int]] = {}  # snapshot indices, by element
         for i, s in enumerate(guess):
             for element in s.members:
                 self._showing.setdefault(element, []).append(i)
@@ -116,7 +120,9 @@ class _Search:
         self._cursors = _Cursors()
         self.steps: list[_Step] = []
         self.failures = 0
-        self._blocking: dict[Hashable, int] = {}  # by element: the depth at which it last blocked
+        # By element: the search depth at which the element last prevented a snapshot from being
+        # placed.
+        self._blocking: dict[Hashable, int] = {}
         self._failed: set[tuple[int, bytes, int]] = set()  # memoized dead ends
         self._others = self.candidates()
 
@@ -146,6 +152,7 @@ class _Search:
         return tuple(e for e, depth in self._blocking.items() if depth >= len(self.steps))
 
     def state(self, last: int) -> tuple[int, bytes, int]:
+        """Return a key for the set of placed snapshots, of which `last` was placed last."""
         first = self._cursors.guess
         return first, bytes(self._is_placed[first:]).rstrip(b"\0"), last
 
@@ -157,7 +164,7 @@ class _Search:
         likely = cursors.guess
         yield likely
         if guess[likely].members == self._members:
-            return  # it changes nothing, so placing it first is always safe
+            return  # the snapshot needs no change, so placing it next is always safe
         due = guess[self._by_ret[cursors.by_ret]].entry.ret
         others = []
         for i in self._by_call[cursors.by_call :]:
@@ -173,6 +180,7 @@ class _Search:
         lifetimes, is_placed, cursors = self._lifetimes, self._is_placed, self._cursors
         now, cause = max(self._now, entry.call), None
         for element in self._members - members:
+            # A removed element never returns, so all snapshots that contain it must be placed.
             if not all(map(is_placed.__getitem__, self._showing[element])):
                 return self._record_blockers(element)
             if lifetimes[element].ending > now:
@@ -183,6 +191,8 @@ class _Search:
                 return self._record_blockers(element)
             if lifetimes[element].begins > now:
                 now, cause = lifetimes[element].begins, element
+        # Every element whose addition had to take effect by `now` must be added before this
+        # snapshot.
         by_begun, at_begun = self._by_begun, cursors.by_begun
         while at_begun < len(by_begun) and lifetimes[by_begun[at_begun]].begun < now <= entry.ret:
             element = by_begun[at_begun]
@@ -196,12 +206,14 @@ class _Search:
                 now, cause = lifetimes[element].ending, element
         if now > entry.ret:
             return self._record_blockers(cause)
+        # The snapshot cannot contain an element whose removal had to take effect by `now`.
         by_ended, at_ended = self._by_ended, cursors.by_ended
         while at_ended < len(by_ended) and lifetimes[by_ended[at_ended]].ended < now:
             if by_ended[at_ended] in members:
                 return self._record_blockers(by_ended[at_ended], cause)
             at_ended += 1
         is_placed[index] = True
+        # No unplaced snapshot may have completed before `now`.
         at_ret = _next_unplaced(self._by_ret, cursors.by_ret, is_placed)
         if at_ret < len(is_placed) and self._guess[self._by_ret[at_ret]].entry.ret < now:
             is_placed[index] = False
@@ -219,7 +231,7 @@ class _Search:
     def _snapshots_before_add(self, element: Hashable) -> list[int]:
         """Return the snapshots that must precede an element's addition.
 
-        They lack the element, and completed before it can have been removed.
+        These snapshots lack the element, and completed before the element can have been removed.
         """
         lifetime, found = self._lifetimes[element], []
         for i in self._by_call[self._cursors.by_call :]:

@@ -43,8 +43,8 @@ from harness.checkers.linearizability.snapshot_order import order_snapshots
 from harness.history.columns import OPEN
 from harness.models.presence import split
 
-SHORT_SEGMENT_OPS: Final = 12  # the length of the segments that are tried first
-SEGMENT_MARGINS: Final = (8, 32, 128)  # operations added on both sides for longer segments
+SHORT_SEGMENT_OPS: Final = 12  # operations in the segments that are reordered first
+SEGMENT_MARGINS: Final = (8, 32, 128)  # operations added on each side for longer segments
 
 
 def decide(entries: Sequence[Entry]) -> Outcome | None:
@@ -84,6 +84,7 @@ def _guess_order(
     def changes(s: Snapshot) -> tuple[int, int]:
         call = s.entry.call
         gone = bisect_left(begun, call) - sum(lifetimes[e].begun < call for e in s.members)
+        # Each member took one change (its addition), and each element that is gone took two.
         return len(s.members) + 2 * gone, call + s.entry.ret
 
     return sorted(snapshots, key=changes)
@@ -140,10 +141,10 @@ def _removal(lifetime: Lifetime) -> _Change:
 
 
 class _Linearization:
-    """A linearization under construction.
+    """A linearization of a set's operations, into which queries are inserted.
 
-    Index i is the gap before operation i, or the end. `_called[i]` is the latest invocation before
-    that gap, and `_due[i]` is the earliest completion after it.
+    Index i is the gap before operation i, or the end. `_latest_call_before[i]` is the latest
+    invocation before that gap, and `_earliest_return_after[i]` is the earliest completion after it.
     """
 
     def __init__(self, order: list[Entry]) -> None:
@@ -173,6 +174,7 @@ class _Linearization:
         placed: list[tuple[int, int]] = []  # a heap of (completion, index) of placed queries
         least, left = 0, []
         for e, subject, result in queries:
+            # A query cannot be placed before another query that completed before it was invoked.
             while placed and placed[0][0] < e.call:
                 least = max(least, heappop(placed)[1])
             first = max(least, bisect_left(self._due, e.call))
@@ -235,9 +237,10 @@ def _can_reach_size(segment: Sequence[Entry], size: int, wanted: int) -> bool:
 
 
 def _first_match(first: int, lifetime: Sequence[int], *, present: bool) -> int:
-    """Return the first index from `first` at which an element's presence equals `present`.
+    """Return the first index from `first` on at which an element's presence equals `present`.
 
-    `lifetime` has the indices of its addition and removal. Returns OPEN if there is no such index.
+    `lifetime` holds the indices of the element's addition and removal. Returns OPEN if there is no
+    such index.
     """
     begin, end = lifetime[0], lifetime[1] if len(lifetime) > 1 else OPEN
     if present:
@@ -247,7 +250,8 @@ def _first_match(first: int, lifetime: Sequence[int], *, present: bool) -> int:
 
 
 def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
-    """Return whether an order has all completed operations, respects real time, and is legal."""
+    """Return whether an order includes all completed operations, respects real time, and is legal
+    for a set."""
     if sum(e.ret != OPEN for e in order) != sum(e.ret != OPEN for e in entries):
         return False
     members: set[Any] = set()

@@ -1,4 +1,7 @@
-"""Builds a counterexample from a core: its operations, longest prefixes and explanation."""
+"""Builds a readable counterexample from the minimized operations of a violation.
+
+The counterexample has the operations, their longest linearizable prefixes and an explanation.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +34,12 @@ class RankedWitness(NamedTuple):
 def _build_witness(
     entries: Sequence[Entry], stuck: Entry, prefixes: Sequence[Prefix] = (), **fields: Any
 ) -> RankedWitness:
-    """Build a counterexample. `entries` have their pairs; `stuck` is the last completed one
-    invoked.
+    """Build a counterexample and its sort key.
+
+    Args:
+        entries: The operations to show, each with its `pair` set.
+        stuck: The completed operation that was invoked last.
+        **fields: Further fields of the `Witness`.
     """
     read_at = {
         e.pair.done.node
@@ -55,6 +62,8 @@ def _build_witness(
         shown=[_as_json(e, e is stuck) for e in entries],
         **fields,
     )
+    # Sort first by the most nodes read from, then by a non-nil final value, the fewest operations
+    # and the shortest time span.
     return RankedWitness((-len(read_at), stuck.value is None, len(entries), span), witness)
 
 
@@ -81,7 +90,7 @@ def _index(e: Entry) -> int:
 
 
 def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> RankedWitness:
-    """Return the counterexample for a core whose entries have their pairs."""
+    """Return the counterexample for a minimized violation. Each entry must have its `pair` set."""
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
     diagnosis, sentence = Diagnoser(core, key, history).diagnose(stuck)
@@ -103,7 +112,8 @@ def witness_of_transactions(
 ) -> RankedWitness:
     """Return the counterexample for transactions whose dependencies contradict each other.
 
-    `entries` are all transactions of one key, with their pairs. They are shown as recorded.
+    `entries` are all transactions of one key, each with its `pair` set. The counterexample shows
+    the transactions as they were recorded.
     """
     involved, anomaly = dependencies.find_conflicting_transactions(entries, model)
     outcome = dependencies.decide(involved, model)
