@@ -1,4 +1,4 @@
-"""Generates random commands: mostly effective ones, some invalid ones, and follow-up reads."""
+"""Generates random commands: most have an effect, some are invalid, and some read back a key."""
 
 from __future__ import annotations
 
@@ -25,20 +25,23 @@ from harness.redis.workloads.command_arguments import (
 from harness.redis.workloads.command_docs import CommandDoc, generate_command
 from harness.registry import load
 
-CANDIDATES: Final = 4  # commands sampled; the one with the fewest effects so far is used
-# The kinds of invalid call, and the number of attempts to build each.
+# Of this many sampled commands, the generator uses the one that has had the fewest effects so far.
+CANDIDATES: Final = 4
+# The ways to make a valid call invalid.
 OTHER_TYPE, ABSENT, TOO_FEW, TOO_MANY, NONSENSE = INVALID_KINDS = (
     "a key of another type", "an absent key", "too few words", "a word too many", "nonsense",
 )  # fmt: skip
+# How often to try each way before giving up on it.
 CORRUPTION_ATTEMPTS: Final = 4
 A_KEY: Final = "a key"
-# How many random argument lists to try in search of one with which the command has an effect.
+# How many random argument lists to try until the command has an effect.
 EFFECT_ATTEMPTS: Final = 8
-ADDING_PERCENT: Final = 30  # share of the writes
-# Share of the ineffective writes that are replaced by one that adds data.
+ADDING_PERCENT: Final = 30  # share of the writes that are chosen from the commands that add data
+# Share of the ineffective writes that are replaced by a command that adds data.
 FILLING_PERCENT: Final = 80
-INVALID_PERCENT: Final = 10  # share of all commands
-READ_BACK_PERCENT: Final = 25  # share of the writes; invalid calls are always read back
+INVALID_PERCENT: Final = 10  # share of all commands that are made invalid
+# share of the writes whose key is read next; invalid calls always are
+READ_BACK_PERCENT: Final = 25
 # The replies of these writes do not show what they stored, or where.
 ALWAYS_READ_BACK: Final = frozenset(
     {"LINSERT", "LREM", "LSET", "LTRIM", "SETRANGE", "ZADD", "GEOADD"}
@@ -52,7 +55,7 @@ ANY_STRING_COMMANDS: Final = frozenset(
 JUNK: Final = ("x", "", "-1", "1.5", "99999999999999999999", "inf")
 # An additional replacement for increments and decrements, to provoke an overflow.
 INT64_MAX: Final = "9223372036854775807"
-# Candidate TTLs by argument name. With SHORT_TIMES, keys may expire during the run.
+# Candidate TTLs by argument name. With SHORT_TTLS, keys may expire during the run.
 Times = Mapping[str, Sequence[str]]
 LONG_TIMES: Final[Times] = {
     "seconds": ("1000", "100000", "100000", "-1"), "milliseconds": ("1000000", "100000000", "-1"),
@@ -68,6 +71,7 @@ READ_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
 }  # fmt: skip
 
 
+# A command that modifies a value without changing its type, by type.
 CHANGE_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     "string": ("SETRANGE", "0", "7"), "list": ("RPUSH", "w"), "hash": ("HSET", "a", "7"),
     "set": ("SADD", "w"), "sorted-set": ("ZINCRBY", "1", "a"), "hyperloglog": ("PFADD", "w"),
@@ -79,8 +83,8 @@ CHANGE_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
 NONDETERMINISTIC_PREFIXES: Final = ("X", "PF", "SPOP")
 
 
-# By command name, how often it had an effect; and by `CommandGenerator.outcome`, how often each
-# error occurred.
+# How often each outcome occurred. The key is the name of a command that had an effect, or the
+# result of `CommandGenerator.outcome` for an error.
 Counts = Mapping[str, int]
 ACCEPTED: Final = "accepted"  # the outcome of an invalid call that returns no error
 NO_COUNTS: Final[Counts] = {}
@@ -94,12 +98,12 @@ class GeneratedCommand(NamedTuple):
 
 
 class GenerationContext(NamedTuple):
-    """What a client knows when it generates a command.
+    """The information that a client has when it generates a command.
 
     Attributes:
         known: The model's state of the keys, as inferred from replies.
         times: The candidate TTLs, by argument name.
-        counts: The outcomes so far; rare ones are preferred.
+        counts: How often each outcome has occurred. Rare outcomes are preferred.
     """
 
     known: Any
@@ -118,12 +122,16 @@ class Candidate(NamedTuple):
 
 
 class CommandGenerator:
-    """Generates commands, out of those that the server has and the model supports."""
+    """Generates random calls of the commands that the server has and the model supports."""
 
     def __init__(
         self, model: Any, commands: Sequence[CommandDoc], *, of_fields: bool = False
     ) -> None:
-        """With `of_fields`, hash fields may get short TTLs too."""
+        """Create a generator for `commands`.
+
+        Args:
+            of_fields: Whether hash fields may get short TTLs too.
+        """
         self._model = model
         self._expire_fields = of_fields
         commands = [each for each in commands if model.supports_name(each.words)]
@@ -137,7 +145,10 @@ class CommandGenerator:
         self, rng: random.Random, known: Any, names: Sequence[str], *,
         reads: bool, time_ms: int, times: Times, counts: Counts = NO_COUNTS,
     ) -> GeneratedCommand:  # fmt: skip
-        """Generate a command on the keys `names`. See `GenerationContext` for the rest."""
+        """Generate a read or a write on the keys `names`.
+
+        The arguments `known`, `times` and `counts` are described in `GenerationContext`.
+        """
         keys = KeyPool(names, lambda name: self._model.contents(known, name, time_ms))
         context = GenerationContext(known, keys, time_ms, times, counts)
         is_invalid, reads_back = chance(rng, INVALID_PERCENT), chance(rng, READ_BACK_PERCENT)
@@ -146,6 +157,7 @@ class CommandGenerator:
         if not reads and chance(rng, ADDING_PERCENT):
             command = pick(rng, self._adding)
         candidate = self._find_effective_call(command, rng, context)
+        # A write usually has no effect because its keys are empty, so add data of that kind.
         if (
             candidate
             and not (candidate.effect or reads or is_invalid)
@@ -184,9 +196,13 @@ class CommandGenerator:
         context: GenerationContext,
         kind: str | None = None,
     ) -> Candidate | None:
-        """Search for arguments with which a command has an effect, or settle for ineffective ones.
+        """Search for arguments with which a command has an effect.
 
-        Returns None if the model supports none of the attempts. `kind` restricts the keys to use.
+        Falls back to an ineffective call, or returns None if the model supports none of the
+        attempts.
+
+        Args:
+            kind: The kind of keys to use; by default, any kind that suits the command.
         """
         fallback = None
         if command.group == "hash" and not self._expire_fields:
@@ -249,6 +265,7 @@ class CommandGenerator:
             elif invalid_kind == TOO_MANY:
                 corrupted.append("x")
             elif at < len(args) and args[at] not in keys.names:
+                # Blocking commands get no huge numbers, which as a timeout would block the client.
                 junk = (*JUNK, INT64_MAX) if "INCR" in args[0] or "DECR" in args[0] else JUNK
                 corrupted[at] = pick(
                     rng, JUNK[:3] if "BLOCK" in args or args[0][0] == "B" else junk

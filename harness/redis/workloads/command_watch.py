@@ -2,7 +2,7 @@
 
 Between WATCH and EXEC the client itself modifies the key, changes its TTL or lets it expire. EXEC
 must then abort, whatever other clients do. If the client only reads the key, EXEC may succeed, but
-only on the value that was read.
+only if the key still has the value that was read.
 """
 
 from __future__ import annotations
@@ -19,11 +19,12 @@ from harness.redis.client import DEFINITE_CODES, RedisConnection, error_code, re
 from harness.redis.workloads.command_arguments import Word, pick
 
 WATCH: Final = "WATCH"
-# Errors of a node that did not execute the command; other errors are replies of the command.
+# Error codes with which a node refuses to execute a command. Any other error is checked as the
+# command's reply.
 ROUTING: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT"}
 SHORT_TTL_MS: Final = 30
 EXPIRY_WAIT_S: Final = 0.06  # long enough for SHORT_TTL_MS to expire
-# Changes to the key between WATCH and MULTI.
+# Commands that may modify the watched key between WATCH and MULTI.
 CHANGES: Final = (
     ("EXPIRE", "100000"), ("PERSIST",), ("PEXPIREAT", "4000000000000"), ("DEL",)
 )  # fmt: skip
@@ -98,7 +99,7 @@ async def _send_first(
     connection: RedisConnection, command: Sequence[Word], encode: Callable[[Word], bytes],
     first_replies: list[Any],
 ) -> None:  # fmt: skip
-    """Send a command and append its reply. Raises an error that means "not executed"."""
+    """Send a command and append its reply. Raises the error if the node did not execute it."""
     (reply,) = await connection.calls([*map(encode, command)])
     if isinstance(reply, Exception) and error_code(reply) in ROUTING:
         raise reply

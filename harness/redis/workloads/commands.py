@@ -62,11 +62,13 @@ WORKERS_PER_GROUP = 4
 OPERATIONS_PER_GROUP = 400
 FIELD_OPERATIONS = 100  # The number of operations on a key group whose hash fields have short TTLs.
 KEYS_PER_GROUP = sum(KEYS_PER_KIND.values())
-STRING_KEYS = sum(KEYS_PER_KIND[kind] for kind in STRINGS)  # the first keys of a group
+STRING_KEYS = sum(KEYS_PER_KIND[kind] for kind in STRINGS)  # string keys come first in a group
 READS_PERCENT = 40
-EXPIRING_GROUPS = 2  # one in this many groups has short TTLs on its keys
-FIELD_GROUPS = 4  # one in this many has short TTLs on hash fields, if the server supports them
-SPREAD_GROUPS = 3  # one in this many spans several slots, unless the server is a cluster
+EXPIRING_GROUPS = 2  # one in this many key groups has short TTLs on its keys
+# One in this many key groups has short TTLs on hash fields, if the server supports them.
+FIELD_GROUPS = 4
+# One in this many key groups spans several slots, unless the server is a cluster.
+SPREAD_GROUPS = 3
 # Commands that carry an expiry time to another key, which the model does not support with short
 # TTLs.
 MOVING = frozenset({"COPY", "RENAME", "RENAMENX", "SORT", "GEORADIUS", "GEORADIUSBYMEMBER"})
@@ -77,7 +79,7 @@ WATCHED_PERCENT = 3
 STATE_READS_PERCENT = 60  # share of the operations after a failover that re-read the earlier state
 IN_FLIGHT_PERCENT = 70  # chance of reading a key with a write in flight, if there is one
 FINAL_GROUPS = 4  # the keys of this many newest groups are read in full at the end
-# Each script reads the undeclared key ARGV[1]. COPY also copies the value.
+# Each script reads the undeclared key ARGV[1]. COPY_SCRIPT also copies its value to KEYS[1].
 NOTHING = "nothing"
 COPY = (
     "local v = redis.pcall('GET', ARGV[1]) if type(v) == 'string' then "
@@ -105,11 +107,11 @@ class RandomCommands(msgspec.Struct, frozen=True):
         known: The model's state of the group's keys, as inferred from replies.
         looks: By worker, the index of the key to read back next. None while that read is in flight,
             so that a failed read-back does not trigger another.
-        counts: The outcomes so far, in all groups. Rare ones are generated more often.
+        counts: How often each outcome has occurred, in all groups. Rare outcomes are preferred.
         node: The node that replied last.
         views: After a failover, the remaining commands that re-read the state of all keys.
-        under_way: By worker, the keys of its write in flight. Other workers prefer to read them,
-            because no read may expose a write before it is durable.
+        under_way: By worker, the keys of its write in flight. Other workers prefer to read these
+            keys, because no read may expose a write before it is durable.
     """
 
     workload: CommandsWorkload
@@ -169,6 +171,7 @@ class RandomCommands(msgspec.Struct, frozen=True):
         if key_to_read is not None and ctx.worker not in read_backs:
             read_backs = {**read_backs, ctx.worker: key_to_read}
         views = self.views
+        # A reply from another node suggests a failover, which may have lost data.
         if op.node != self.node and self.node is not None and not views:
             views = tuple(self.workload.views(self.group, state))
         return replace(
@@ -261,15 +264,20 @@ class CommandsWorkload(KeyedWorkload):
         return [at for at, name in enumerate(self._names(group)) if name in args]
 
     def state_read_invocation(self, ctx: Context, group: int, args: Sequence[Any]) -> Op:
-        """Return the invocation of one command from `full_state_reads`."""
+        """Return the invocation of one of the commands that read the full state of a group's
+        keys."""
+        # XREADGROUP may change the consumer group, so it counts as a write.
         f = "write" if args[0] == "XREADGROUP" else "read"
         return invocation(ctx, f, [group, self.asked(group, f, list(args))])
 
     def outcome_of(self, op: Op, before: Any, after: Any) -> tuple[str | None, int | None]:
         """Return the name under which to count an outcome, and the index of a key to read back.
 
-        Either may be None. A key is read back after an error. `before` and `after` are the group's
-        states around the operation.
+        Either may be None. A key is read back after an error.
+
+        Args:
+            before: The group's state before the operation.
+            after: The group's state after the operation.
         """
         if op.f not in ("read", "write"):
             return None, None
@@ -303,7 +311,9 @@ class CommandsWorkload(KeyedWorkload):
     ) -> tuple[str, list[Any], int | None]:
         """Return (kind of operation, command, index of the key to read back afterwards or None).
 
-        `key_to_read` is the read-back that the client's previous operation requested.
+        Args:
+            known: The model's state of the group's keys.
+            key_to_read: The index of a key whose value must be read instead of a random command.
         """
         names, time_ms, may_expire = self._names(group), self.time_ms(), _has_short_ttls(group)
         if key_to_read is not None:
@@ -377,7 +387,7 @@ class CommandsWorkload(KeyedWorkload):
         return AnyOf(tuple(parts))
 
     def _names(self, group: int) -> tuple[str, ...]:
-        """Return the keys of a group. They usually share a slot; see `SPREAD_GROUPS`."""
+        """Return the keys of a group. They usually share a slot; see `MULTI_SLOT_GROUP_PERIOD`."""
         several = self._spreads and group % SPREAD_GROUPS == SPREAD_GROUPS - 1
         tag = f"{group}:" if several else f"{{{group}}}"
         return tuple(f"{self.options.prefix}{tag}{k}" for k in range(KEYS_PER_GROUP))

@@ -55,14 +55,19 @@ from harness.redis.workloads.server_info import model_of, query_server
 from harness.topology import slot_of
 from harness.workloads.base import Workload, WorkloadOptions
 
-MIN_INTERVAL_NS: Final = NANOS // 40  # between dialogues, which have about thirty commands each
-# Within each PERIOD dialogues, the windows that may use FLUSHALL and loops.
+MIN_INTERVAL_NS: Final = NANOS // 40  # between scenarios, which have about thirty commands each
+# Scenarios may use FLUSHALL, or scripts with loops, only if their number modulo the period is in
+# the respective window.
 PERIOD, FLUSHING, LOOPING = 800, range(15, 40), range(68, 92)
 ROLE: Final = ["ROLE"]
 
 
 class DialogueOps(msgspec.Struct, frozen=True):
-    """Generates numbered dialogues. `draw(rng, number)` returns the steps of one."""
+    """Generates numbered multi-connection scenarios.
+
+    Attributes:
+        draw: Returns the steps of a scenario, given a random generator and the scenario's number.
+    """
 
     draw: Callable[[random.Random, int], Sequence[Step]]
     count: int = 0
@@ -142,6 +147,8 @@ class Dialogues(Workload):
         return [self._name(key, op) for key in KEYS]
 
     def _name(self, key: str, op: Op) -> str:
+        """Return the server's name for a scenario's key, with the scenario's number in its hash
+        tag."""
         return self.options.prefix + key.replace("}", f"{op.value[0]}}}")
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
@@ -185,7 +192,7 @@ class Dialogues(Workload):
     def _normalize_exchanges(
         self, steps: Sequence[Step], exchanges: Sequence[StepResult | None]
     ) -> Iterable[StepResult | None]:
-        """Yield the exchanges with their replies in the model's form. Raises `WrongReply`."""
+        """Yield the step results with their replies in the model's form. Raises `WrongReply`."""
         queued: dict[str, list[Words]] = {}  # commands queued since MULTI, by connection
         for step, exchange in zip(steps, exchanges, strict=True):
             if exchange is None or exchange.answered is None:
@@ -237,7 +244,7 @@ class Dialogues(Workload):
         return Pair(pair.invoke, replace(pair.done, time=max(time, pair.invoke.time)))
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return nothing: the log is audited only as a whole."""
+        """Return no effects, because this workload audits the log only as a whole."""
         return []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
@@ -259,7 +266,7 @@ def _check_cross_slot_rejected(answered: Iterable[tuple[Step, Any]]) -> None:
 def _is_data_reply(step: Step, reply: Any) -> bool:
     """Return whether a reply shows that a command on keys was executed.
 
-    The reply may be in the player's form or in the transcript's.
+    The reply may be in the form of `ScenarioExecutor` or in that of the transcript.
     """
     error = reply.get("error") if isinstance(reply, dict) else error_in(reply)
     refused = reply == "QUEUED" or error in (REFUSED, "EXECABORT")

@@ -26,16 +26,21 @@ from harness.redis.client import RedisConnection, WrongReply, replies, with_role
 from harness.workloads.base import Workload, WorkloadOptions, final_reads, results_by_variant
 
 READS_PERCENT = 60
-LIVE_KEYS = 24  # about this many exist at a time
+LIVE_KEYS = 24  # about this many keys exist at a time
 CONTAINS_WINDOW = 40  # `contains` queries one of this many newest keys
-SCAN_COUNT = 100_000  # more than there are keys, so that one call returns all
+SCAN_COUNT = 100_000  # larger than the number of keys, so that one SCAN returns all keys
 ALL = 0  # the history models the keyspace as one set, with this id
 LISTING = ("KEYS", "SCAN")
 READ_KINDS = ("contains", "contains", "size", "any", "read", "read")
 
 
 class KeyspaceOps(msgspec.Struct, frozen=True):
-    """Generates reads, creations of new keys, and one deletion for each acknowledged key."""
+    """Generates reads, creations of new keys, and one deletion for each acknowledged key.
+
+    Attributes:
+        count: The number of keys created so far, which is also the number of the next key.
+        live: The keys whose creation was acknowledged, and whose deletion has not been invoked.
+    """
 
     reads_percent: int
     count: int = 0
@@ -50,6 +55,7 @@ class KeyspaceOps(msgspec.Struct, frozen=True):
             )
             how = LISTING[randrange(len(LISTING))] if f == "read" else None
             return invocation(ctx, f, [ALL, element], how=how), self
+        # The more keys exist, the likelier a deletion. The two balance at LIVE_KEYS.
         index = randrange(2 * LIVE_KEYS)
         if index < len(self.live):
             remaining = self.live[:index] + self.live[index + 1 :]
@@ -80,7 +86,7 @@ class Keyspace(Workload):
         return KeyspaceOps(self.options.reads_or(READS_PERCENT))
 
     async def prepare(self, connection: RedisConnection) -> None:
-        """Refuse servers that have other keys: KEYS would block them, and DBSIZE counts them."""
+        """Refuse a server that has other keys: KEYS could block it, and DBSIZE would count them."""
         others = replies.integer("DBSIZE", await connection.call("DBSIZE"), least=0)
         if others:
             raise UsageError(
@@ -170,11 +176,11 @@ class Keyspace(Workload):
     async def _keyless_read(
         self, connection: RedisConnection, *command: Any
     ) -> tuple[Any, str | None]:
-        """Send a command that names no key.
+        """Send a command that names no key; return its reply and the node's role.
 
-        Any cluster node would execute it, so an EXISTS precedes it, which other nodes redirect.
-        During a slot migration, ASK leads to a node that has only some of the keys, so the read
-        fails.
+        Any cluster node would execute such a command. So an EXISTS precedes it, which a node
+        redirects unless it owns the slot. During a slot migration, ASK leads to a node that has
+        only some of the keys, so the read fails.
         """
         if connection.asking:
             raise rx.ResponseError(

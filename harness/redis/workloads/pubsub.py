@@ -58,7 +58,11 @@ def live_key(ctx: Context) -> int:
 
 
 class PublishOps(msgspec.Struct, frozen=True):
-    """Generates numbered messages. `commands` is PUBLISH, and SPUBLISH if the server has it."""
+    """Generates the operations that publish numbered messages.
+
+    Attributes:
+        commands: PUBLISH, and SPUBLISH if the server has it.
+    """
 
     commands: tuple[str, ...]
     count: int = 0
@@ -106,8 +110,8 @@ class MessagesOfChannels(KeyedWorkload):
         super().__init__(options)
         self._values = options.values
         self._commands = ["SUBSCRIBE", "PSUBSCRIBE"]
-        # If MULTI is forbidden for this user, the message of an aborted transaction would be
-        # published.
+        # If this user may not send MULTI, the message of an aborted transaction would be published.
+        # So on an unknown server, abort transactions only after one has succeeded.
         self._has_multi = options.owned
 
     async def prepare(self, connection: RedisConnection) -> None:
@@ -141,7 +145,7 @@ class MessagesOfChannels(KeyedWorkload):
         return f"{self.options.prefix}{{m{key}}}"
 
     def keys_of(self, op: Op) -> list[str]:
-        """Return the list of a key."""
+        """Return the Redis key of the list to which the operation's messages are appended."""
         return [f"{self._name(op.value[0])}list"]
 
     def _watched_key(self, key: int) -> str:
