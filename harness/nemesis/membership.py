@@ -27,7 +27,8 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 from harness.topology import SLOTS, Shard
 
-NEW_SHARD_TIMEOUT_NS = 10**9  # until the other shards know of a new shard
+NEW_SHARD_TIMEOUT_NS = 10**9  # how long to wait for the other shards to learn of a new shard
+# how long to wait for all slots to leave a shard that is being removed
 DRAIN_TIMEOUT_NS = 20 * 10**9
 
 
@@ -176,7 +177,7 @@ def _can_form_shard(system: System[Any, Any], node: str) -> bool:
 
 
 class DepartedNode:
-    """A node that has left its shard, `home`."""
+    """An active `membership` fault: a node that has left its original shard, `home`."""
 
     def __init__(
         self, system: System[CanKill, ChangesMembers], node: str, home: str, arguments: Arguments
@@ -219,7 +220,8 @@ class DepartedNode:
             shard = None
         if shard is None:
             await system.target.join(node, self._home)
-        elif await system.env.state(node) == "dead":  # it could not leave
+        # the node was killed, but not removed from its shard
+        elif await system.env.state(node) == "dead":
             await system.target.restart(node)
         system.down.discard(node)
         return Effect(True, {"node": node, "joined": self._home})

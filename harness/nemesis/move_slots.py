@@ -27,8 +27,10 @@ from harness.points import sometimes
 from harness.topology import SLOTS, slot_of
 
 POLL_S = 0.05
+# how long healing waits for a first migration to finish
 FINISH_TIMEOUT_NS = 10**9
-PROPAGATION_TIMEOUT_NS = 5 * 10**8  # until the topology shows the result of a migration
+# How long to wait for the topology to show the result of a migration.
+PROPAGATION_TIMEOUT_NS = 5 * 10**8
 
 
 def _choose_destination(chance: DrawContext, system: System[Any, Any]) -> int:
@@ -86,12 +88,16 @@ class MoveSlots(Definition):
 def resolve_migration(
     system: System[Any, MovesSlots], arguments: Arguments, to: str | None = None
 ) -> SlotMigration:
-    """Return the migration that the arguments denote in the current topology. Raises `Skipped`.
+    """Return the migration that a fault's arguments select in the current topology.
 
-    `to` overrides the destination shard.
+    Args:
+        to: Overrides the destination shard.
+
+    Raises:
+        Skipped: The slots have no owner, or there is no other shard.
     """
     slot, half = arguments["slot"], arguments["count"] // 2
-    # Skip shards that another fault has created: they must be empty when it is healed.
+    # Skip shards that another fault has created: they must be empty when that fault is healed.
     shards = [s for s in system.target.topology().shards if s.name not in system.borrowed]
     slots = sorted({slot_of(key) for key in system.keys}) if arguments.get("aimed") else []
     used = [each for each in slots if any(shard.serves(each) for shard in shards)]
@@ -105,7 +111,8 @@ def resolve_migration(
     first = max(first, slot - half)
     last = min(last, first + arguments["count"] - 1)
     inside = [each for each in used if first <= each <= last]
-    # A wide range also covers future keys.
+    # Trim the range to slots with keys only if more than half of it remains, because a wide range
+    # also covers keys that are written later.
     if inside and 2 * (inside[-1] - inside[0]) > last - first:
         first, last = inside[0], inside[-1]
     others = [shard.name for shard in shards if shard is not owner]
@@ -163,7 +170,8 @@ class RepeatingMigration:
             self._check_arrival()
         if self._in_flight:
             sometimes("slots that moved were taken back")
-        self._rolled_back += self._in_flight  # the migration was rolled back
+        # a migration that did not finish in time counts as rolled back
+        self._rolled_back += self._in_flight
         self._in_flight = False
 
     def _check_arrival(self) -> None:
@@ -177,8 +185,8 @@ class RepeatingMigration:
     async def heal(self) -> Effect:
         """Stop migrating; the shards complete or abort the last migration.
 
-        If other faults, which are healed by now, kept every migration from finishing, wait briefly
-        for one.
+        Other faults may have kept every migration from finishing. They are healed by now, so in
+        that case wait briefly for one migration to finish.
         """
         self._task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
@@ -188,7 +196,7 @@ class RepeatingMigration:
             await asyncio.sleep(POLL_S)
             self._check_arrival()
         shard = self._system.target.topology().shard_named(self._next.target)
-        # Slots that migrate one by one change their owner long before the last one arrives.
+        # When slots migrate one by one, the first slot changes its owner long before the last.
         begun = self._in_flight and shard is not None and shard.serves(self._next.first)
         measured = {"moves": self._moves, "taken_back": self._rolled_back}
         # Simulated migrations finish within a second.

@@ -30,7 +30,8 @@ class Nemesis:
     def __init__(
         self, faults: Sequence[Fault], system: System[Any, Any], election_s: float = ELECTION_S
     ) -> None:
-        """`election_s` is how long a fault waits for a primary; other faults wait meanwhile."""
+        """`election_s` limits how long a fault waits for a primary, which delays all later
+        faults."""
         self._election_s = election_s
         self._faults = {f.name: f for f in faults}
         self._system = system
@@ -88,6 +89,7 @@ class Nemesis:
         if number not in self._injected:
             return FaultEnded(fault=name, number=number)
         effect = await self._injected[number][1].heal()
+        # Remove the fault only after it has healed, so that a failed attempt can be retried.
         del self._injected[number]
         return FaultEnded(
             fault=name, number=number, effective=effect.effective, effect=effect.measured

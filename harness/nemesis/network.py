@@ -54,6 +54,7 @@ def links_of(system: System[Any, Any], process: str, way: Way = "both") -> Links
     everyone = (*system.env.processes, *system.env.client_hosts)
     others = [n for n in everyone if n != process]
     pairs = [pair for other in others for pair in ((process, other), (other, process))]
+    # `pair[way == "in"]` is the receiver for `in`, and the sender for `out`.
     return [pair for pair in pairs if way == "both" or pair[way == "in"] == process]
 
 
@@ -61,9 +62,10 @@ class LinkFault(Definition):
     """A fault that changes a setting of a process's links until it is healed.
 
     Attributes:
-        level: The parameter with the setting's value; None if the setting is only on or off.
-        counter: The counter in `Network.stats` whose increase is the effect.
-        default_way: What `did` records if the arguments have no `way`.
+        level: The name of the parameter that holds the setting's value; None if the setting is only
+            on or off.
+        counter: The counter in `Network.stats` whose increase is the fault's effect.
+        default_way: The direction to record in the history if the arguments have no `way`.
     """
 
     traits = replace(ON_LINKS, in_all=False)
@@ -75,11 +77,14 @@ class LinkFault(Definition):
     default_way: ClassVar[Way | None] = None
 
     async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
-        """Change the setting of some links. Level 0 restores them."""
+        """Set the fault's setting on `links` to `level`. Level 0 restores the links."""
         raise NotImplementedError
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
-        """Return which links are affected, if not all are. May raise `Skipped`."""
+        """Describe which links the fault affects, or return None if it affects all of them.
+
+        May raise `Skipped`.
+        """
         return None
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injection:
@@ -106,7 +111,7 @@ class LinkFault(Definition):
 
 
 async def _update_traffic_shaping(system: System[Any, Any], links: Links, **changes: float) -> None:
-    """Change some arguments of `Network.shape`, and keep those that other faults have set."""
+    """Change some arguments of `Network.shape`, preserving the values that other faults set."""
     for source, sink in links:
         settings = system.shapes.setdefault((source, sink), {})
         settings |= changes
@@ -114,7 +119,7 @@ async def _update_traffic_shaping(system: System[Any, Any], links: Links, **chan
 
 
 def _why_only_clients(system: System[Any, Any]) -> str | None:
-    """Return why the links between nodes cannot be shaped, or None if they can."""
+    """Return why traffic between nodes cannot be delayed or throttled, or None if it can."""
     if not system.cuts_nodes:
         return f"the {system.env.name} environment cannot affect traffic between nodes"
     network = system.network
@@ -319,6 +324,8 @@ class Disconnect(Definition):
 
         disconnected = Injection(victim_fields(system, node), heal)
         async with rolled_back_on_failure(disconnected):
+            # Other faults must treat a disconnected node like a paused one: running, but
+            # unreachable.
             system.paused.add(node)
             await system.env.disconnect(node)
         return disconnected

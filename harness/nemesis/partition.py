@@ -1,12 +1,12 @@
 """Network partitions: blocked links hold their bytes while connections stay open.
 
-A grudge is drawn among roles (`primary`; `replica 1`, the first of the other nodes) and the names
-of hosts, log replicas and client hosts. Roles are resolved on injection, and a host is partitioned
-with all its processes.
+A random grudge refers to roles (`primary`; `replica 1`, the first of the other nodes) and to the
+names of hosts, log replicas and client hosts. Roles are resolved on injection, and a host is
+partitioned with all its processes.
 
 Many random grudges would test nothing: two Redis replicas do not talk to each other, and a log
-whose replicas are all isolated only waits. So grudges are drawn until one blocks a link in use and
-stays within the target's fault tolerance, whichever node is the primary by then.
+whose replicas are all isolated only waits. So grudges are generated until one blocks a link in use
+and stays within the target's fault tolerance, whichever node is the primary by then.
 """
 
 from __future__ import annotations
@@ -49,9 +49,8 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 
-MAX_ATTEMPTS = (
-    50  # attempts to draw a grudge that blocks a link in use and is tolerated by the target
-)
+# The most attempts to generate a grudge that blocks a link in use and that the target tolerates.
+MAX_ATTEMPTS = 50
 
 
 class PartitionShape(NamedTuple):
@@ -60,7 +59,8 @@ class PartitionShape(NamedTuple):
     Attributes:
         doc: The description of the preset `partition-KIND`.
         draw: Returns a random grudge among hosts. The first host is a primary.
-        group: "log" shapes separate single processes. The others separate whole hosts.
+        group: Selects the requirements in `GROUP_REQUIRES`. Shapes in the group "log" partition
+            single processes; all other shapes partition whole hosts.
         min_hosts: The number of hosts that the shape needs.
         requires: Requirements in addition to those of the group.
     """
@@ -134,7 +134,8 @@ GROUP_REQUIRES: Mapping[str, Sequence[Requirement]] = {
     "cluster": (NODE_LINKS, CLUSTER),
     "log": (NODE_LINKS, LOG),
 }
-# `partition` chooses by position in this table, so another order changes every seed's plan.
+# The fault `partition` picks a shape by its position in this table, so reordering the table changes
+# the plan of every seed.
 SHAPES: Mapping[str, PartitionShape] = {
     "one": PartitionShape(
         "Partition one node from all other nodes.",
@@ -213,7 +214,7 @@ SHAPES: Mapping[str, PartitionShape] = {
 
 
 def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None:
-    """Raise `UsageError` for names that are neither a host, a process nor a role of a node."""
+    """Raise `UsageError` if a grudge has a name that is not a host, a process or a node's role."""
     shards = system.target.topology().shards
     roles = [role for shard in shards for role in _role_names(shard, of_several=len(shards) > 1)]
     known = (*roles, *system.hosts, *system.env.processes, *system.env.client_hosts)
@@ -242,7 +243,8 @@ class Partition(Definition):
     records = ("kind", "primaries", "grudge")
     measures = ("bytes_held", "by_link")
     effective_if = "the blocked links held or dropped bytes"
-    kind: ClassVar[str | None] = None  # the fixed shape of a preset
+    # the fixed shape of a `partition-KIND` preset; None for a random shape
+    kind: ClassVar[str | None] = None
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
@@ -256,7 +258,7 @@ class Partition(Definition):
             )
 
     def draw(self, chance: DrawContext, system: System[Environment, Database]) -> Arguments:
-        """Choose a grudge that cuts a link in use and that the target tolerates.
+        """Choose a grudge that blocks a link in use and that the target tolerates.
 
         Both must hold whichever node is the primary at injection. Raises `UsageError` if no such
         grudge is found.
@@ -330,8 +332,13 @@ async def prepare_partition(
 ) -> ActivePartition:
     """Register a partition, which takes effect when the system's grudge is next applied.
 
-    Raises `Skipped` if the target would not tolerate it together with the active faults and the
-    loss of the processes in `lost`. `did` has further fields to record.
+    Args:
+        did: Further details to record in the history.
+        lost: Processes that the caller is about to kill.
+
+    Raises:
+        Skipped: The target would not tolerate the partition together with the active faults and the
+            loss of the processes in `lost`.
     """
     if not system.tolerated(lost, grudges.join([*system.grudges.values(), grudge])):
         raise Skipped(
@@ -343,7 +350,12 @@ async def prepare_partition(
 
 
 class ActivePartition:
-    """An active partition. `before`: the counters of the links when it began."""
+    """An active partition.
+
+    Args:
+        number: The key of its grudge in `System.grudges`.
+        before: The traffic counters of the links when the partition began.
+    """
 
     def __init__(
         self,
@@ -361,12 +373,13 @@ class ActivePartition:
         self._is_healed = False
 
     async def heal(self) -> Effect:
-        """Heal the partition; the effect is the number of bytes held on the links that it cut."""
+        """Heal the partition. Its effect is the number of bytes held on the blocked links."""
         network = self._system.network
         try:
             after = await network.stats()
         finally:
-            if not self._is_healed:  # on a retry, the number may belong to another partition
+            # Remove the grudge only once: on a retry, its number may belong to another partition.
+            if not self._is_healed:
                 self._system.grudges.pop(self._number, None)
             self._is_healed = True
             await network.apply(self._system.grudge())
@@ -381,7 +394,10 @@ class ActivePartition:
 
 
 def _hosts_by_role(system: System[Any, Any], first: Shard) -> list[str]:
-    """Return the hosts: nodes by role, the primary of `first` first, others by name."""
+    """Return all hosts, starting with the primary of the shard `first`.
+
+    Nodes are listed by role, and other hosts by name.
+    """
     shards = system.target.topology().shards
     roles: list[str] = []
     for shard in sorted(shards, key=lambda shard: shard.name != first.name):
@@ -390,15 +406,22 @@ def _hosts_by_role(system: System[Any, Any], first: Shard) -> list[str]:
 
 
 def _role_names(shard: Shard, *, of_several: bool) -> list[str]:
-    """Return the roles in a shard, the primary first."""
+    """Return the role names of a shard's nodes, the primary first.
+
+    Args:
+        of_several: The target has several shards, so each role names its shard.
+    """
     suffix = f" of {shard.name}" if of_several else ""
     replicas = (f"replica {i}{suffix}" for i in range(1, len(shard.nodes)))
     return [f"primary{suffix}", *replicas]
 
 
 def _applicable_shapes(chance: DrawContext, system: System[Any, Any]) -> list[str]:
-    """Return the shapes that can block a link here. If the primary moves in the same cycle, they
-    must block a link between servers."""
+    """Return the partition shapes that can block a link in this system.
+
+    If another fault of the same cycle changes the primary, only shapes that block a link between
+    servers qualify.
+    """
     if not system.cuts_nodes:
         return ["client"]
     hosts = len(system.hosts)
@@ -424,7 +447,10 @@ def _links_in_use(system: System[Any, Any], topology: Topology) -> set[tuple[str
 def _resolve_grudge(
     system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology
 ) -> Grudge:
-    """Resolve a grudge to processes. Raises `Skipped` if a primary that it names is not known."""
+    """Convert a grudge among roles and hosts to a grudge among processes.
+
+    Raises `NoPrimary` if the grudge names a role in a shard whose primary is unknown.
+    """
     names: dict[str, str] = {}
     mentioned = {*grudge, *(source for sources in grudge.values() for source in sources)}
     for shard in topology.shards:
@@ -448,9 +474,10 @@ def _resolve_grudge(
 def _is_effective_and_tolerated(
     system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology, chance: DrawContext
 ) -> bool:
-    """Return whether, in this topology, a grudge cuts a link in use and is tolerated.
+    """Return whether, in this topology, a grudge blocks a link in use and is tolerated.
 
-    If the primary moves, its replication stream to some replica must be cut.
+    If another fault of the same cycle changes the primary, the grudge must block replication from a
+    primary to one of its replicas.
     """
     found = _resolve_grudge(system, kind, grudge, topology)
     cut = grudges.blocked_links(found)

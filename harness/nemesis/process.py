@@ -100,7 +100,8 @@ class KilledProcess:
     async def heal(self) -> Effect:
         system, node = self._system, self._node
         dead = await system.env.state(node) == "dead"
-        effective = self._died = self._died or dead  # an earlier attempt may have started it
+        # Remember the death: an earlier attempt to heal may already have restarted the process.
+        effective = self._died = self._died or dead
         codes = [e.code for e in system.env.exits if e.process == node]
         if dead:
             await system.target.restart(node)
@@ -142,8 +143,8 @@ class Restart(Definition):
 class PauseProbe:
     """Verifies pauses by sending a request to each paused node.
 
-    A node that replies before it is resumed was not paused, whatever the state of its processes:
-    the server may not be a descendant of them.
+    A node that replies before it is resumed was not paused, whatever the state of the processes
+    that were stopped: the server may not be one of their descendants.
     """
 
     def __init__(self, system: System[Environment, Database]) -> None:
@@ -153,13 +154,19 @@ class PauseProbe:
         self._requests: dict[str, asyncio.Task[None]] = {}
 
     def start(self, node: str) -> None:
-        """Call this after the node was paused. Simulated pauses are exact, and auxiliary processes
-        may use other protocols, so neither is probed."""
+        """Send a request to a node that has just been paused.
+
+        Simulated pauses are exact, and auxiliary processes may use other protocols, so neither is
+        probed.
+        """
         if self._ping and not self._env.simulated and node in self._env.nodes:
             self._requests[node] = asyncio.create_task(self._request(node))
 
     def stop(self, node: str) -> None:
-        """Call this before the node is resumed."""
+        """Cancel the request to a node.
+
+        Call this before resuming the node, or its reply would count.
+        """
         if (request := self._requests.pop(node, None)) is not None:
             request.cancel()
 
@@ -172,7 +179,7 @@ class PauseProbe:
                     self.replied.append(node)
 
     def effect(self, effective: bool, measured: dict[str, Any]) -> Effect:
-        """Return the effect of a fault, which has none if a paused node replied."""
+        """Return a fault's effect, marked as ineffective if a paused node replied."""
         if self.replied:
             return Effect(False, {**measured, REPLIED: self.replied})
         return Effect(effective, measured)
@@ -283,7 +290,7 @@ class PauseAtLease(Definition):
 
 
 def _running_primary(system: System[CanPause, Database]) -> str | None:
-    """Return the primary of the first shard whose primary is known and runs."""
+    """Return the first known primary that no fault has killed or paused, or None."""
     stopped = system.down | system.paused
     primaries = system.target.topology().primaries
     return next((node for node in primaries if node not in stopped), None)
@@ -335,6 +342,7 @@ class Upgrade(Definition):
         if not target.features.upgradable:
             raise Skipped("there is no later version to upgrade to")
         primaries = target.topology().primaries
+        # Replicas come first, because False sorts before True.
         nodes = sorted(env.nodes, key=primaries.__contains__)
         others = [p for p in target.features.upgradable if p not in nodes]
         version = target.upgrade()
@@ -358,8 +366,10 @@ class Upgrade(Definition):
 
     @staticmethod
     async def _transfer_leadership(node: str, system: System[Any, Any]) -> None:
-        """Perform a planned failover if the node is a primary, as an operator would. Raises
-        `EnvironmentFailed`."""
+        """Perform a planned failover if the node is a primary, as an operator would.
+
+        Raises `EnvironmentFailed`.
+        """
         target = system.target
         shard = target.topology().of_node(node)
         if not isinstance(target, HandsOver) or shard is None or shard.primary != node:
@@ -372,7 +382,7 @@ class Upgrade(Definition):
                 return
             except EnvironmentFailed as e:
                 if "unknown command" in str(e).lower() and isinstance(target, Failover):
-                    await target.promote(candidates[0])  # Redis before 6.2
+                    await target.promote(candidates[0])  # Redis before 6.2 has no FAILOVER command
                     await target.repoint(shard.nodes)
                     return
                 if system.env.now() > deadline:
@@ -398,7 +408,11 @@ class PowerLoss(Definition):
     sentence = "{nodes:list} lost power"
 
     def hosts(self, system: System[CanCutPower, Database], arguments: Arguments) -> list[str]:
-        """Return the victim's host or, if its loss is not tolerated, the first whose loss is."""
+        """Return the hosts that lose power.
+
+        This is the victim's host or, if the target cannot tolerate losing it, the first host whose
+        loss is tolerated.
+        """
         host = system.env.processes[victims.resolve(arguments["victim"], system)]
         tolerated = [h for h in system.hosts if system.tolerated(system.on(h))]
         if not tolerated:
@@ -433,8 +447,10 @@ class PowerLoss(Definition):
 
 
 async def _restart_all(system: System[CanCutPower, Database], pending: list[str]) -> None:
-    """Restart the dead processes in `pending`, and remove those that run from the list. Raises
-    `EnvironmentFailed`, but only after trying all of them."""
+    """Restart the dead processes in `pending`, and remove every running process from that list.
+
+    Raises `EnvironmentFailed`, but only after trying all processes.
+    """
     failed: EnvironmentFailed | None = None
     for node in list(pending):
         try:

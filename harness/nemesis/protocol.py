@@ -1,9 +1,9 @@
-"""The protocol of a fault.
+"""The interface that every fault implements.
 
-A fault is a class without arguments, registered as an entry point in the group `harness.faults`,
-or given as `module:Class`. It is stateless: every injection returns an object of its own, so that
-faults can overlap, also several of one kind. The built-in faults implement this protocol by
-subclassing `harness.nemesis.definition.Definition`.
+A fault is a class whose constructor takes no arguments. It is registered as an entry point in the
+group `harness.faults`, or named as `module:Class`. It is stateless: every injection returns its own
+object, so that faults can overlap, even several of one kind. The built-in faults implement this
+protocol by subclassing `harness.nemesis.definition.Definition`.
 """
 
 from __future__ import annotations
@@ -68,8 +68,7 @@ class Traits:
 
     @property
     def known_to_disturb(self) -> frozenset[Disturbance]:
-        """The parts of the environment that the fault is known to disturb; empty if its effect is
-        unknown.
+        """The parts of the environment that the fault is known to disturb; empty if unknown.
 
         A fault with an unknown effect, such as a user's command, lists every part in `disturbs` so
         that it is never omitted as harmless.
@@ -85,7 +84,7 @@ class Traits:
 
 
 class Skipped(Exception):
-    """A fault could not be injected in the present state; the text is the reason."""
+    """Raised when the system's current state does not allow a fault. The message is the reason."""
 
 
 class NoPrimary(Skipped):
@@ -96,14 +95,23 @@ class NoPrimary(Skipped):
 
 
 class Effect(NamedTuple):
-    """The measurements of a fault, taken when it heals, and whether it was `effective`."""
+    """The measured result of a fault, taken when it is healed.
+
+    Attributes:
+        effective: Whether the fault affected the system.
+        measured: The measurements, such as the bytes that a partition held back.
+    """
 
     effective: bool
     measured: dict[str, Any]
 
 
 class Injected(Protocol):
-    """A fault that was injected. `did`: what was done, as JSON that fits a history line (4 kB)."""
+    """A fault that was injected.
+
+    Attributes:
+        did: The details of the injection, as JSON that fits into a history line (4 kB).
+    """
 
     did: dict[str, Any]
 
@@ -126,7 +134,7 @@ class DrawContext:
     together: Sequence[Fault] = ()
 
     def scaled(self, most: int) -> int:
-        """Return a maximum scaled by the strength, at least 1."""
+        """Scale an argument's maximum by `strength_percent`. The result is at least 1."""
         return max(1, most * self.strength_percent // 100)
 
     @property
@@ -147,8 +155,10 @@ async def roll_back(injected: Injected) -> None:
 
 @contextlib.asynccontextmanager
 async def rolled_back_on_failure(injected: Injected) -> AsyncIterator[None]:
-    """Undo a partly injected fault if the rest of its injection fails or times out. The fault then
-    counts as not injected, so the nemesis will not heal it."""
+    """Undo a partly injected fault if the rest of its injection fails or times out.
+
+    The fault then counts as not injected, so the nemesis will not heal it.
+    """
     try:
         yield
     except BaseException:
@@ -157,19 +167,27 @@ async def rolled_back_on_failure(injected: Injected) -> AsyncIterator[None]:
 
 
 class Fault(Protocol):
-    """One kind of fault. `takes`: the type of its arguments, a TypedDict; a user's arguments are
-    validated against it."""
+    """One kind of fault.
+
+    Attributes:
+        name: The name in --nemesis, plans and histories.
+        traits: How the planner combines the fault with others.
+        takes: The TypedDict of the fault's arguments. A user's arguments are validated against it.
+    """
 
     name: str
     traits: Traits
     takes: type[Any]
 
     def available(self, target: Database, env: Environment) -> str | None:
-        """Return why it is not available for this target in this environment, None if it is."""
+        """Return why the fault is unavailable for this target and environment, or None."""
         ...
 
     def draw(self, chance: DrawContext, system: System[Any, Any], /) -> Arguments:
-        """Return random arguments, as JSON. Nothing runs yet, so victims are roles or names."""
+        """Return random arguments for the fault, as JSON.
+
+        This is called before any process has started, so victims are chosen by role or name.
+        """
         ...
 
     async def inject(self, system: System[Any, Any], arguments: Arguments, /) -> Injected:
@@ -182,5 +200,6 @@ class SlowToInject(Fault, Protocol):
     """A fault whose injection takes a while."""
 
     def injection_ms(self, arguments: Arguments, target: Database, /) -> int:
-        """Return the approximate duration in ms. A plan begins no other fault meanwhile."""
+        """Return the approximate duration of the injection. A plan starts no other fault
+        meanwhile."""
         ...
