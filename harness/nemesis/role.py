@@ -1,7 +1,7 @@
 """Faults that change the role of a node, as an operator would.
 
-A replica is usually up to date, so that promoting it loses nothing. A replica that other faults
-separate from the primary is therefore preferred.
+A replica is usually up to date, so promoting it loses nothing. A replica that other faults have
+partitioned from the primary is therefore preferred.
 """
 
 from __future__ import annotations
@@ -85,7 +85,8 @@ class PromoteReplica(Definition):
         running_replicas = [n for n in shard.replicas if n in system.up]
         separated = [n for n in running_replicas if (shard.primary, n) in cut]
         candidates = separated or running_replicas
-        if not candidates and target.features.hands_over:  # it needs no running replica
+        # a planned failover by the target itself needs no running replica
+        if not candidates and target.features.hands_over:
             candidates = shard.replicas
         if not candidates:
             raise Skipped("no replica is available for promotion")

@@ -28,12 +28,13 @@ class PlanStep(msgspec.Struct, frozen=True):
 
 
 class FaultSchedule(msgspec.Struct, frozen=True):
-    """Begins and heals the faults of a plan, in order.
+    """A generator that starts and heals the faults of a plan, in order.
 
     A fault that begins late, because the nemesis was busy, keeps its duration. A fault that was
     skipped or could not be injected is not healed.
 
     Attributes:
+        steps: The remaining starts and ends, in order of time.
         limit: The time, in ns, from which no fault begins.
         began: The actual start times, by fault number.
     """
@@ -42,7 +43,7 @@ class FaultSchedule(msgspec.Struct, frozen=True):
     steps: tuple[PlanStep, ...]
     limit: int | None = None
     began: dict[int, int] = {}
-    beginning: int | None = None  # the fault that is being injected
+    beginning: int | None = None  # the number of the fault whose injection is in flight
 
     def next(self, ctx: Context, /) -> Step:
         if not self.steps:
@@ -86,7 +87,7 @@ class FaultSchedule(msgspec.Struct, frozen=True):
 
 
 def schedule_faults(faults: Sequence[PlannedFault], limit: int | None = None) -> FaultSchedule:
-    """Return the generator for a plan. For `limit`, see `FaultSchedule`.
+    """Return the generator that executes a fault plan. No fault begins at or after `limit` ns.
 
     Faults with the same end time are healed in the order in which they began, and before any fault
     that begins at that time.

@@ -12,7 +12,7 @@ from harness.spec import ALL
 
 
 def in_order(faults: Iterable[Fault]) -> list[Fault]:
-    """Return the faults by layer; those of one layer keep their order."""
+    """Sort faults by `Layer`. Faults of the same layer keep their order."""
     return sorted(faults, key=lambda f: f.traits.layer)
 
 
@@ -25,6 +25,7 @@ def select_available_faults(
     """
     if text == ALL:
         found = [f for f in faults if f.traits.in_all and f.available(target, env) is None]
+        # `all` omits faults that need a library to be preloaded into real server processes.
         found = [f for f in found if not (f.traits.preloads and isinstance(env, Preloads))]
         if not found:
             raise UsageError(f"--nemesis all: no fault is available in the {env.name} environment")

@@ -49,7 +49,8 @@ class System(Generic[E_co, T_co]):
 
     @property
     def network(self) -> Network:
-        """The links that faults may disturb: all, or those of clients."""
+        """The network that faults can disturb: all links if possible, otherwise only client
+        links."""
         env = self.env
         if isinstance(env, CanPartition):
             return env.network
@@ -60,7 +61,7 @@ class System(Generic[E_co, T_co]):
 
     @property
     def cuts_nodes(self) -> bool:
-        """Whether links between nodes can be cut, not only those of clients."""
+        """Whether the environment can block links between nodes, and not only client links."""
         return isinstance(self.env, CanPartition)
 
     @property
@@ -81,13 +82,15 @@ class System(Generic[E_co, T_co]):
         return round((self.env.now() - began_ns) / 1e6)
 
     def on(self, host: str) -> list[str]:
-        """Return the processes of a host."""
+        """Return the processes that run on a host."""
         return [p for p, h in self.env.processes.items() if h == host]
 
     def tolerated(self, more: Iterable[str], grudge: Grudge | None = None) -> bool:
-        """Return whether the target tolerates the active faults plus the loss of `more`.
+        """Return whether the target tolerates the active faults plus the loss of further processes.
 
-        `grudge` replaces the union of the active grudges.
+        Args:
+            more: The further processes.
+            grudge: The partitions to assume, instead of the union of the active grudges.
         """
         if self.beyond_tolerance:
             return True
@@ -101,7 +104,7 @@ class System(Generic[E_co, T_co]):
         return join(self.grudges.values())
 
     def hold(self, grudge: Grudge) -> int:
-        """Add a grudge and return its key in `grudges`."""
+        """Register an active grudge, without applying it. Return its key in `grudges`."""
         number = max(self.grudges, default=0) + 1
         self.grudges[number] = grudge
         return number

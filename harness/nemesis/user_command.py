@@ -28,9 +28,10 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 
-COMMAND_TIMEOUT_S = 9.0  # healing runs three commands within a fault's timeout
-HEAL_TIMEOUT_S = 2.0  # for the effect to disappear after healing
-MAX_OUTPUT_CHARS = 200  # of a command's output, in the history
+# Limit for one shell command. Healing runs three commands, which must fit into `FAULT_TIMEOUT_S`.
+COMMAND_TIMEOUT_S = 9.0
+HEAL_TIMEOUT_S = 2.0  # how long the probe command may keep succeeding after the heal command
+MAX_OUTPUT_CHARS = 200  # how much of a command's output the history stores
 _PART = re.compile(r"(?:^|;)\s*(begin|heal|probe)=")
 PARTS = ("begin", "heal", "probe")
 
@@ -58,9 +59,9 @@ def _check_not_simulated(target: Database, env: Environment) -> str | None:
 class UserCommand(Definition):
     """A fault that the user's shell commands inject and heal, run by `sh` on this machine.
 
-    A third command, the probe, succeeds while the fault is in effect. Commands find the addresses
-    of all nodes in HARNESS_NODES (`n1=host:port n2=…`), that of the primary in HARNESS_PRIMARY, and
-    `begin`, `heal` or `probe` in HARNESS_STEP.
+    A third command, the probe, succeeds while the fault is in effect. The commands get the
+    addresses of all nodes in HARNESS_NODES (`n1=host:port n2=…`), the primary's address in
+    HARNESS_PRIMARY, and `begin`, `heal` or `probe` in HARNESS_STEP.
     """
 
     requires = (Requirement("real servers", _check_not_simulated),)
@@ -111,6 +112,8 @@ class ActiveUserFault:
         self._effect: Effect | None = None  # measured once, even if healing is retried
 
     async def begin(self) -> None:
+        # Register the heal command with the guard first, so that the fault is healed even if the
+        # harness dies after injecting it.
         if self._guard is not None:
             assignments = [f"{name}={value}" for name, value in self._variables.items()]
             heal = ["env", *assignments, "HARNESS_STEP=heal", "sh", "-c", self._commands["heal"]]
@@ -125,7 +128,8 @@ class ActiveUserFault:
         try:
             await _run(self._commands["heal"], "heal", self._variables)
         except EnvironmentFailed:
-            # If `begin` failed, there may be nothing to heal; the guard retries at the end.
+            # If `begin` failed, there may be nothing to heal. The heal command stays registered
+            # with the guard, which retries it at the end of the run.
             healed = False
             if self._begun or (await self._probe()).effective:
                 raise
@@ -136,7 +140,10 @@ class ActiveUserFault:
         return self._effect or Effect(False, {})
 
     async def _wait_until_healed(self) -> None:
-        """Wait until the probe fails. Raises `EnvironmentFailed`."""
+        """Wait until the probe command fails, which shows that the fault is healed.
+
+        Raises `EnvironmentFailed` on a timeout.
+        """
         deadline = self._system.env.now() + round(HEAL_TIMEOUT_S * 1e9)
         while (await self._probe()).effective:
             if self._system.env.now() > deadline:
@@ -171,7 +178,8 @@ async def _run(command: str, step: str, variables: Mapping[str, str]) -> str:
 
     Processes that it starts in the background keep running.
     """
-    # A pipe would stay open as long as its background processes.
+    # Capture the output in a file: a pipe would stay open as long as the command's background
+    # processes run.
     with tempfile.TemporaryFile() as output:
         process = await asyncio.create_subprocess_shell(
             command,
@@ -189,7 +197,7 @@ async def _run(command: str, step: str, variables: Mapping[str, str]) -> str:
                 f"the fault command `{command}` timed out after {COMMAND_TIMEOUT_S:g} s"
             ) from e
         finally:
-            if process.returncode is None:  # also kill the processes that it started
+            if process.returncode is None:  # kill the command and the processes that it started
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
                 await process.wait()

@@ -26,12 +26,12 @@ from harness.nemesis.protocol import DrawContext, NoPrimary, Skipped
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 
-AUXILIARY_PERCENT = 40  # the chance of choosing an auxiliary process, if there is one
+AUXILIARY_PERCENT = 40  # the chance of choosing an auxiliary process as the victim, if there is one
 _ROLE = re.compile(r"(primary|replica ([1-9]\d*)|helper ([1-9]\d*))(?: of (\S+))?")
 
 
 def choose_shard(rng: random.Random, topology: Topology) -> tuple[Shard, str]:
-    """Choose a shard at random. Return it and the suffix for its roles."""
+    """Choose a shard at random. Return it with the suffix of its role names, such as ` of s2`."""
     shards = topology.shards
     if len(shards) == 1:
         return shards[0], ""
@@ -53,8 +53,9 @@ def choose_replica_role(chance: DrawContext, system: System[Any, Any]) -> str:
 def draw_node(chance: DrawContext, system: System[Any, Any]) -> str:
     """Return the role of a random node, which is a primary at least half of the time.
 
-    If the primary moves in the same cycle, it is always the primary, or always a replica if the
-    primary itself performs the planned failover.
+    If another fault of the same cycle changes the primary, the victim is always the primary. The
+    exception is a target whose primary performs the planned failover itself: then the victim is
+    always a replica.
     """
     rng, target = chance.rng, system.target
     shard, suffix = choose_shard(rng, target.topology())
@@ -78,7 +79,7 @@ def choose_process_role(chance: DrawContext, system: System[Any, Any]) -> str:
 
 
 def resolve(victim: str, system: System[Any, Any]) -> str:
-    """Return the process that a victim denotes now. Raises `Skipped` if there is none."""
+    """Return the process that a victim's name or role refers to now. Raises `Skipped` if none."""
     if victim in system.env.processes:
         if victim in system.down | system.paused:
             raise Skipped(f"{victim} is already stopped")
@@ -113,7 +114,10 @@ def primary_of(shard: Shard, system: System[Any, Any]) -> str | None:
 
 
 def _can_elect_without(process: str, system: System[Any, Any]) -> bool:
-    """Return whether some Sentinel would still reach a majority, if the target has any."""
+    """Return whether a Sentinel would still reach a majority of Sentinels without `process`.
+
+    Always True for a target without Sentinels.
+    """
     if not system.target.features.sentinels:
         return True
     sentinels, cut = system.target.features.sentinels, blocked_links(system.grudge())
@@ -149,7 +153,7 @@ def _select_by_role_number(processes: list[str], role: str) -> str:
 
 
 def check(victim: str, system: System[Any, Any]) -> None:
-    """Raise `UsageError` for a text that is neither a role nor the name of a process."""
+    """Raise `UsageError` if a victim is neither a valid role nor the name of a process."""
     found = _ROLE.fullmatch(victim)
     if victim not in system.env.processes and found is None:
         raise UsageError(

@@ -1,4 +1,7 @@
-"""Finds a server binary: option, environment variable, PATH, wheel, in that order."""
+"""Finds a Redis or Valkey server binary.
+
+The search order is the --binary option, an environment variable, PATH, and installed wheels.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +40,7 @@ def find_server(kind: str, option: str | None = None) -> Path:
 
 
 def _executable(name: str, source: str) -> Path:
+    """Find an executable by path, on PATH or in a wheel. `source` names the setting, for errors."""
     found = shutil.which(name)
     if found is not None:
         # Do not resolve symlinks: some binaries choose their mode by the name that they are run
@@ -60,7 +64,8 @@ def wheel_binaries(package: str) -> Iterator[Path]:
 
 
 def version_of(binary: Path) -> str:
-    """Return what `--version` prints, as in `Redis 7.0.15`; raises `UsageError`."""
+    """Run a server with `--version`, and return text such as `Redis 7.0.15`. Raises
+    `UsageError`."""
     try:
         output = subprocess.run(
             [binary, "--version"], capture_output=True, text=True, timeout=10, check=True

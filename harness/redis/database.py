@@ -35,7 +35,10 @@ UNLINK_BATCH: Final = 500
 
 
 class _FeaturesFromAttributes:
-    """Builds `Features` from the attributes of the same names, of an instance or of a class."""
+    """A descriptor that builds `Features` from a database's attributes of the same names.
+
+    It works on an instance and on a class. On a class, properties are skipped.
+    """
 
     def __get__(self, database: object, kind: type) -> Features:
         source = kind if database is None else database
@@ -65,7 +68,11 @@ class RedisDatabase(Database):
         return isinstance(self, SupportsDiscovery)
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> RedisConnection:
-        """Return a new, unopened connection to a node. `readonly`: for reads in any role."""
+        """Return a new, unopened connection to a node.
+
+        Args:
+            readonly: The connection is for reads, whether the node is a primary or a replica.
+        """
         address = self.env.address(node, seen_from=client_host)
         return RedisConnection(address, self.options.credentials, self.options.timeout_s)
 
@@ -79,22 +86,23 @@ class RedisDatabase(Database):
         found = re.search(r"^monotonic_clock:(.*)", str(info), re.MULTILINE)
         return found[1].strip() if found else ""
 
-    # --- optional input of the probes
+    # --- optional hooks that supply data to the probes
 
     async def roles(self) -> Sequence[NodeRole]:
-        """See `Probes.roles`."""
+        """Return the role that each node reports. The default reports none; see `Probes.roles`."""
         return ()
 
     async def lag(self) -> Mapping[str, int]:
-        """See `Probes.lag`."""
+        """Return the replication lag of each replica. The default reports none; see
+        `Probes.lag`."""
         return {}
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
-        """See `Probes.bug_hits`."""
+        """Return how often the deliberate bug was triggered, or None; see `Probes.bug_hits`."""
         return None
 
     async def doubts(self) -> list[str]:
-        """Return the reasons why the run cannot be valid, such as split brain at its end."""
+        """Return the reasons for an unknown verdict, such as split brain at the end of the run."""
         return []
 
     async def evicted(self) -> Sequence[Evicted]:
@@ -102,8 +110,11 @@ class RedisDatabase(Database):
         return ()
 
     async def audit(self) -> tuple[list[LogEntry], list[Digests]] | None:
-        """Return the entries of all transaction logs, and for each log the digests of its nodes,
-        replicas and snapshots. `Digests.error` is set if a log could not be read."""
+        """Return the entries and the digests of all transaction logs; None if there is no log.
+
+        Each log has digests of its nodes, replicas and snapshots. `Digests.error` is set if a log
+        could not be read.
+        """
         return None
 
 
@@ -137,6 +148,7 @@ class RedisProbes(Probes):
         ask: Callable[[RedisConnection], Awaitable[None]],
         timeout_s: float = QUERY_TIMEOUT_S,
     ) -> None:
+        """Call `ask` with a connection to a shard's primary. Raises `EnvironmentFailed`."""
         if shard.primary is None:
             raise EnvironmentFailed("no node reports that it is the primary")
         connection = self._connection(shard.primary)

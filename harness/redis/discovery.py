@@ -1,8 +1,8 @@
-"""Identifies Redis, Valkey and Sentinel servers that are already running, for environments.
+"""Identifies Redis, Valkey and Sentinel servers in containers that are already running.
 
-Names and images of containers are unreliable, so each container is queried: a reply to INFO shows
-a server, and whether it is a Sentinel. If Sentinels monitor some of the nodes, the other nodes are
-ignored, because a cache in the same project is another database.
+Names and images of containers are unreliable, so each container is queried: a reply to INFO shows a
+server, and whether it is a Sentinel. If Sentinels monitor some of the nodes, the other nodes are
+ignored, because they belong to another database, such as a cache in the same project.
 
 The module implements `harness.environments.plugins.Discovery`.
 """
@@ -40,9 +40,11 @@ from harness.redis.client.tls import tls_arguments
 SENTINEL_PORT = 26379
 PROBE_TIMEOUT_S = 2.0
 _NO_REPLY = (rx.RedisError, OSError, ValueError)  # redis-py raises ValueError for a malformed MOVED
-STARTUP_TIMEOUT_S = 25  # for a container's server to respond, on a busy machine
-POLL_INTERVAL_S = 0.5  # polling takes CPU time from the servers that are starting
-Kind = Literal["node", "sentinel", "refusing"]  # refusing: the server rejects the login
+# How long after its start a container's server may take to respond, allowing for a busy machine.
+STARTUP_TIMEOUT_S = 25
+# Do not poll more often: polling takes CPU time from the servers that are starting.
+POLL_INTERVAL_S = 0.5
+Kind = Literal["node", "sentinel", "refusing"]  # "refusing" means a server that rejects the login.
 _ANNOUNCE_QUERIES = (
     ("CLUSTER", "NODES"),
     ("CONFIG", "GET", "replica-announce-ip"),
@@ -51,7 +53,10 @@ _ANNOUNCE_QUERIES = (
 
 
 def find(containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
-    """Return the roles of running containers. Raises `UsageError` if none is a node."""
+    """Sort running containers into nodes, Sentinels and others.
+
+    Raises `UsageError` if none is a node.
+    """
     # Probe in parallel, because an unreachable container takes seconds to time out.
     with ThreadPoolExecutor() as pool:
         kinds = list(pool.map(lambda c: _identify_container(c, port, credentials), containers))
@@ -114,7 +119,8 @@ def _check_logins(
             f"{', '.join(c.name for c in refusing)}: authentication failed; pass --user and "
             "--password"
         )
-    for container in refusing:  # may also be a Sentinel or an unrelated server
+    # Such a container may be a Sentinel or an unrelated server, which is not an error.
+    for container in refusing:
         if _is_replication_peer(container, nodes, credentials):
             raise UsageError(
                 f"{container.name} rejects the credentials that {nodes[0].container.name} accepts; "
@@ -245,7 +251,7 @@ def _kind_of(address: Address, credentials: Credentials) -> Kind | None:
     for login in _logins(credentials):
         client = _client(address, login)
         try:
-            info = client.info("server")  # Valkey has its own name for the mode
+            info = client.info("server")  # Valkey reports the mode as `server_mode`
             modes = info.get("redis_mode"), info.get("server_mode")
             return "sentinel" if "sentinel" in modes else "node"
         except rx.AuthenticationError as e:

@@ -1,4 +1,7 @@
-"""The Redis plug-in's hooks that apply without a database object: see `registry.plugins`."""
+"""Hooks of the Redis plug-in that need no database object, such as parsing log timestamps.
+
+`harness.registry.plugins` loads this module.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ def log_time(line: str) -> datetime | None:
 
 
 def installed() -> Iterator[tuple[str, bool, str]]:
-    """Yield each server's name, whether it is installed, and its version or the remedy."""
+    """Yield (name, whether it is installed, its version or how to install it) for each server."""
     for kind in ("redis", "valkey"):
         try:
             binary = find_server(kind)

@@ -9,6 +9,9 @@ The rewriter searches for known addresses instead of parsing each command's repl
 host is followed by its port, or both are named fields. CLUSTER NODES and SLOTS also contain a
 node's other host name or address, which clients combine with the same port, so that is rewritten
 too.
+
+For example, if the proxy for 10.0.0.2:6379 listens on 127.0.0.1:7002, the reply `-MOVED 42
+10.0.0.2:6379` becomes `-MOVED 42 127.0.0.1:7002`.
 """
 
 from __future__ import annotations
@@ -32,11 +35,14 @@ MESSAGES: Final = (b"message", b"pmessage")
 
 
 class AddressRewriter:
-    """Maps the addresses that servers announce to the proxy's; a `plugins.Rewriter`."""
+    """Replaces the addresses that servers announce with the addresses of their proxies.
+
+    Implements `harness.environments.plugins.Rewriter`.
+    """
 
     def __init__(self) -> None:
         self._public: dict[tuple[bytes, bytes], tuple[bytes, bytes]] = {}
-        self._own: dict[str, bytes] = {}  # the host of each process
+        self._own: dict[str, bytes] = {}  # substituted for an empty host in a process's replies
         self._known: re.Pattern[bytes] | None = None
 
     def add(self, process: str, hosts: Iterable[str], port: int, public: Address) -> None:
@@ -56,7 +62,8 @@ class AddressRewriter:
         if reply[:1] == b"-" and not reply.startswith(REDIRECTIONS):
             return reply
         part, end = parse_tree(reply, 0)
-        # Trailing data follows attributes, which no server sends in these replies.
+        # Extra data after the first value means that the reply starts with RESP3 attributes. No
+        # server sends those in the replies that contain addresses.
         if end < len(reply) or _is_user_message(part):
             return reply
         return encode_tree(self._rewrite(part, self._own.get(process, b"")))
