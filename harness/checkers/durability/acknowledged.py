@@ -2,6 +2,10 @@
 
 With asynchronous replication a primary exposes a write at once, so a reply may depend on a write
 that too few replicas have, and that a failover loses.
+
+For example, client 1 sets x = 1 and waits for the replicas. Client 2 reads x = 1, and then a
+failover loses the write before it is acknowledged. The write concern was not violated, so the read
+is removed from the history before the checker runs.
 """
 
 from __future__ import annotations
@@ -27,7 +31,8 @@ class ReportsDependencies(TraceableWorkload, Protocol):
 
     Attributes:
         reads: The read-only kinds of operation.
-        blind: The kinds whose replies depend on writes without identifying them, such as a sum.
+        blind: The kinds of operation whose replies depend on writes without identifying them, such
+            as a sum.
         protected: The checks that ignore replies which depend on unconfirmed writes.
     """
 
@@ -46,7 +51,9 @@ class ReportsDependencies(TraceableWorkload, Protocol):
 class AppendOnlyWorkload(Protocol):
     """A workload with append-only lists.
 
-    `shown` returns the effects whose action is `append_action` in execution order.
+    Attributes:
+        append_action: The action name of an append's effect. The workload's `shown` method returns
+            these effects in execution order.
     """
 
     append_action: str
@@ -62,18 +69,23 @@ class ListReadWorkload(Protocol):
 
 
 class AcknowledgedOnly:
-    """Runs a checker without the exposed replies: those that depend on an unconfirmed write.
+    """Runs a checker on a history without the replies that depend on an unconfirmed write.
 
-    A write is confirmed when it is acknowledged, when a final read shows it, or when an
-    acknowledged write has observed it, because the replicas of that write also have all earlier
-    writes. An operation that did not write confirms nothing: a write concern covers only the writes
-    of its own connection.
+    Such a reply is called exposed. A write is confirmed when it is acknowledged, when a final read
+    shows it, or when an acknowledged write has observed it, because the replicas of that write also
+    have all earlier writes. An operation that did not write confirms nothing: a write concern
+    covers only the writes of its own connection.
     """
 
     def __init__(
         self, checker: Checker, workload: ReportsDependencies, *, alone: bool = True
     ) -> None:
-        """`alone`: no other check covers the same property, so an unknown verdict counts."""
+        """Wrap a checker.
+
+        Args:
+            alone: Whether no other check covers the same property. If so, an unknown result of this
+                check affects the run's verdict.
+        """
         self._checker = checker
         self._workload = workload
         self._alone = alone
@@ -118,6 +130,7 @@ class AcknowledgedOnly:
         """
         if missing and isinstance(self._workload, ListReadWorkload):
             return {done.index: self._workload.without(done, missing)}
+        # An operation that may have written cannot be deleted, so its outcome becomes unknown.
         if self._workload.wrote(done) is None:
             return {done.index: replace(done, type="info", value=invoke.value)}
         return {invoke.index: None, done.index: None}
@@ -131,7 +144,7 @@ class _Confirmations:
         traced = Ledger.by_effects(recorded.primary_pairs, workload)
         possible = (write for write in traced.writes if write.pair.type != "fail")
         self._same_write = {effect: write.effects for write in possible for effect in write.effects}
-        self._predecessor: dict[Effect, Effect] = {}  # the preceding element of a list
+        self._predecessor: dict[Effect, Effect] = {}  # the preceding element in the same list
         self._confirmed_at: dict[Effect, int] = {}
         acks = [(w.op.index, effect) for w in traced.acknowledged for effect in w.effects]
         for index, effect in sorted([*acks, *self._observations(recorded)]):
@@ -140,7 +153,8 @@ class _Confirmations:
         for write in Ledger.by_kind(recorded.primary_pairs, workload.reads).writes:
             for key in workload.keys_of(write.pair.invoke) if write.pair.type != "fail" else ():
                 by_key.setdefault(key, []).append(write)
-        # By key, for each write: its invocation, and when it and all earlier ones were confirmed.
+        # By key, in parallel lists: the invocation index of each write, and the index by which that
+        # write and all earlier writes were confirmed.
         self._invoked = {key: [w.pair.invoke.index for w in ws] for key, ws in by_key.items()}
         self._all_confirmed_at = {
             key: list(accumulate(map(self._confirmation_index, ws), max))
@@ -148,7 +162,7 @@ class _Confirmations:
         }
 
     def _observations(self, recorded: Recorded) -> Iterator[tuple[int, Effect]]:
-        """Yield (reply index, effect) for what acknowledged writes and final reads observed.
+        """Yield (reply index, effect) for each effect that an acknowledged write or final read saw.
 
         As a side effect, record the order of the list elements in all replies.
         """
@@ -172,7 +186,8 @@ class _Confirmations:
         waiting = [effect]
         while waiting:
             each = waiting.pop()
-            if each in self._confirmed_at:  # earlier, because indices arrive in order
+            # indices arrive in ascending order, so the stored index is earlier
+            if each in self._confirmed_at:
                 continue
             self._confirmed_at[each] = index
             waiting += self._same_write.get(each, [])
@@ -180,6 +195,7 @@ class _Confirmations:
                 waiting.append(self._predecessor[each])
 
     def _confirmation_index(self, write: Write) -> int:
+        """Return the history index at which a write was confirmed, or OPEN if it never was."""
         if write.pair.type == "ok":
             return write.op.index
         effects = self._workload.effects(write.op)
@@ -194,7 +210,7 @@ class _Confirmations:
         }
 
     def all_confirmed_by(self, done: Op) -> bool:
-        """Return whether all writes to the keys invoked before a reply were confirmed by then."""
+        """Return whether every earlier write to a reply's keys was confirmed before that reply."""
         for key in self._workload.keys_of(done):
             count = bisect_left(self._invoked.get(key, ()), done.index)
             if count and self._all_confirmed_at[key][count - 1] > done.index:

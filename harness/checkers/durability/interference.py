@@ -16,7 +16,7 @@ from harness.history.events import Evicted
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 
-MAX_NAMED = 3  # of commands and connections in the sentence; the evidence has more
+MAX_NAMED = 3  # commands or connections in a message; the evidence has more
 
 
 class UnrecordedTraffic:

@@ -1,7 +1,7 @@
 """The ledger: the writes of a history, with their outcomes and acknowledgements.
 
 Every check for lost writes reads or filters a ledger. Checks that only count writes build it from
-the kinds of operation. Checks that follow single writes build it from their effects.
+the kinds of operation. Checks that follow individual writes build it from their effects.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Final, NamedTuple, Protocol
 from harness.history.columns import OPEN
 from harness.history.operations import Op, Pair
 
-# The trace of a write: (action, key, value). Checkers compare effects for equality and use their
-# keys. The names of the actions are up to the workload or its binding.
+# An observable change that identifies a write, as (action, key, value). Checkers only compare
+# effects for equality and use their keys, so a workload or its binding may choose any action names.
 Effect = tuple[str, ...]
 
 _TIME: Final = attrgetter("time")
@@ -35,12 +35,12 @@ class TraceableWorkload(Protocol):
 
 
 class Write(NamedTuple):
-    """An operation that wrote, or tried to.
+    """An operation that wrote, or tried to write.
 
     Attributes:
         pair: The invocation and its completion.
         op: The completion if the write was acknowledged, else the invocation.
-        effects: Its effects; empty in a ledger that was not built from effects.
+        effects: The write's effects; empty in a ledger that was not built from effects.
     """
 
     pair: Pair
@@ -59,7 +59,7 @@ class Write(NamedTuple):
 
 
 class Ledger:
-    """A collection of writes of any outcome. `writes` is in order of invocation."""
+    """The writes of a history, with any outcome, in order of invocation."""
 
     def __init__(self, writes: Iterable[Write]) -> None:
         self.writes = list(writes)

@@ -1,4 +1,4 @@
-"""Measures data loss: the acknowledged writes that the final reads lack, in seconds of writing."""
+"""Measures data loss: the acknowledged writes that the final reads lack, and their time span."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ class Loss(msgspec.Struct, kw_only=True):
 
     Attributes:
         writes: The number of lost writes.
-        node: The node that acknowledged them.
+        node: The node that acknowledged the lost writes.
         successor: The next node that acknowledged a write. A node that restarts and retains its
             later writes is its own successor.
-        seconds: From the first lost write until the successor's first write, or until the last
-            lost write if that is later. A node's downtime before it succeeds itself does not
+        seconds: The time from the first lost write until the successor's first write, or until the
+            last lost write if that is later. If a node is its own successor, its downtime does not
             count. Without a successor, this is a lower bound.
     """
 
@@ -94,7 +94,8 @@ class LossInSeconds:
         )
         if worst.successor == worst.node:
             cause = f"{worst.node} lost them when it restarted"
-            if not terms.was_restarted(worst.node):  # as after a user-defined fault
+            # for example, a user-defined fault restarted the node
+            if not terms.was_restarted(worst.node):
                 cause = f"{worst.node} lost them without a known restart"
             why = (
                 f"{count}, in a window of {span} between the first and the last lost write; {cause}"
@@ -141,7 +142,8 @@ class _Terms:
     def __init__(self, recorded: Recorded, ledger: Ledger, retained: Ledger) -> None:
         self._ledger = ledger
         self._retained = retained
-        self._restarts: dict[str | None, list[int]] = {}  # when faults had stopped a node
+        # By node: the times at which faults stopped it.
+        self._restarts: dict[str | None, list[int]] = {}
         for began, _ in recorded.events.faults():
             if began.ended is not None and has_tag(began.what.fault, "restarts"):
                 for node in began.what.did.get("nodes") or [began.what.did.get("node")]:
@@ -166,6 +168,7 @@ class _Terms:
                 if successor is None
                 else successor.node == write.node
             )
+            # If the same node continues, each of its restarts is a separate loss.
             restarts = bisect_left(self._restarts.get(write.node, []), write.time)
             group = shard, term, first, restarts if same_node else 0
             groups.setdefault(group, ([], successor))[0].append(write)
@@ -207,7 +210,12 @@ class _Terms:
 def _report(
     lost: Sequence[Write], successor: Write | None, findings: Findings, *, resumed: bool
 ) -> Loss:
-    """Report the lost writes of one term, and return their summary. See `_Terms.resumed`."""
+    """Report the lost writes of one term, and return their summary.
+
+    Args:
+        successor: The next retained write or the next primary's first write, if there is one.
+        resumed: Whether the node was restarted after the writes, and never replaced as the primary.
+    """
     oldest, newest = lost[0], lost[-1]
     involved = {newest.op.index: (newest.pair, "the last lost write")}
     involved[oldest.op.index] = oldest.pair, "the first lost write"

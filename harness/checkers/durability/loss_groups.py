@@ -20,7 +20,7 @@ Effect = Literal["missing", "came-back"] | Change
 MAX_GROUPS_IN_LINE: Final = 4
 MAX_PATTERN_CHARS: Final = 48
 _UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60)
-_VERBS: Final = {  # for one key, and for several
+_VERBS: Final = {  # (singular, plural)
     "missing": ("is missing", "are missing"),
     "reverted": ("reverted", "reverted"),
     "came-back": ("came back", "came back"),
@@ -35,13 +35,13 @@ class KeyGroup(msgspec.Struct, kw_only=True):
     """Keys with similar names on which lost writes had the same effect.
 
     Attributes:
-        name: The pattern of their names, with * for the parts that differ.
+        name: The pattern of the key names, with * for the parts that differ.
         count: The number of keys.
-        keys: Their names, cut off if there are many.
-        writes: The number of lost writes to them.
-        first: The first of these writes.
+        keys: The key names, truncated if there are many.
+        writes: The number of lost writes to these keys.
+        first: The first of the lost writes.
         effect: What the loss did to the keys; None if that is not known.
-        ttl_s: The longest TTL among them after a lost write; None if one has no TTL.
+        ttl_s: The longest TTL of any key after a lost write; None if a key has no TTL.
     """
 
     name: str
@@ -75,12 +75,12 @@ class Term(msgspec.Struct, kw_only=True):
     """The lost writes that a node acknowledged during one term as the primary.
 
     Attributes:
-        from_s: When the first of them was acknowledged.
-        until_s: When the last of them was acknowledged.
+        from_s: When the first lost write was acknowledged.
+        until_s: When the last lost write was acknowledged.
         next: The next primary and when it was promoted; the same node if it restarted.
         faults: The faults that were active meanwhile, each with its number and start time.
         alike: The groups of affected keys, long-lived keys first.
-        others: The number of keys in further groups.
+        others: The number of affected keys that are in none of these groups.
     """
 
     node: str
@@ -100,7 +100,11 @@ class Term(msgspec.Struct, kw_only=True):
 
     @property
     def during(self) -> str:
-        """The preposition for the faults, which may have ended before a stale primary's writes."""
+        """The word that introduces the faults in a sentence: `during` or `after`.
+
+        It is `after` if a stale primary acknowledged the writes after its successor's promotion,
+        because the faults may have ended by then.
+        """
         return "after" if self.next is not None and self.next[1] < self.from_s else "during"
 
     @property

@@ -18,12 +18,11 @@ def promotion_clause(node: str, new: str, at_s: float) -> str:
 
 
 class _TermStart(NamedTuple):
-    """The start of a term as primary, which lies between `after` and `since`, in ns.
+    """The start of a node's term as primary, which lies between `after` and `since`.
 
     Attributes:
-        since: When the node was first seen as the primary.
-        node: The node.
-        after: The earliest time at which it may have become the primary.
+        since: When the node was first seen as the primary, in ns.
+        after: The earliest time at which it may have become the primary, in ns.
     """
 
     since: int
@@ -47,7 +46,10 @@ class Promotions:
         return bisect_right([each.since for each in self._term_starts if each.node == node], time)
 
     def after(self, node: str, begin: int, end: int) -> tuple[int, str] | None:
-        """Return the first result of `between`, or None."""
+        """Return (time seen, new primary) for the first promotion in an interval, or None.
+
+        Only promotions in the shard of `node` count.
+        """
         return next(self.between(node, begin, end), None)
 
     def between(self, node: str, begin: int, end: int) -> Iterator[tuple[int, str]]:
@@ -81,13 +83,14 @@ def terms_of_primaries(recorded: Recorded) -> list[tuple[int, str, str | None]]:
         before = [change for change in seen if change[0] <= since]
         shard = next((its_shard for _, its_shard, name in reversed(before) if name == node), None)
         now = next((change for change in reversed(before) if change[1] == shard), None)
+        # The node began a term although it had long been its shard's primary, so it restarted.
         if now is not None and now[2] == node and since - now[0] > PROMOTION_DETECTION_DELAY_NS:
             restarts.append((since, now[1], node))
     return sorted([*seen, *restarts], key=lambda change: change[0])
 
 
 def _term_starts(recorded: Recorded) -> Iterator[_TermStart]:
-    """Yield the terms that nodes reported, then those that only the routing tables show."""
+    """Yield the term starts that nodes reported, then those known only from routing tables."""
     reported = list(_reported_term_starts(recorded))
     polled = {each.node for each in reported}
     yield from reported
@@ -101,13 +104,17 @@ def _term_starts(recorded: Recorded) -> Iterator[_TermStart]:
             if other_shard == shard and other not in (None, node)
         )
         replaced = max((at for at in others if at < since), default=-1)
+        # The node did not report this term: either its role was not polled, or it had not noticed
+        # that it was replaced.
         if not any(
             each.node == node and replaced < each.since <= since + PROMOTION_DETECTION_DELAY_NS
             for each in reported
-        ):  # its role was not polled, or it had not noticed that it was replaced
+        ):
             began = _TermStart(since, node, since - PROMOTION_DETECTION_DELAY_NS)
             yield began
-            if node in polled:  # else it may have been restarted when clients lost it
+            # A node that is never polled may have restarted whenever clients lost contact with it,
+            # so its later routing entries count as new terms, too.
+            if node in polled:
                 reported.append(began)
 
 

@@ -33,11 +33,17 @@ class WaitDurability:
     """
 
     def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
-        """`stopping` and `migrating` are the fault kinds that stop processes or migrate slots."""
+        """Name the fault kinds across which a write and a read are not compared.
+
+        Args:
+            stopping: The fault kinds that stop processes.
+            migrating: The fault kinds that migrate slots.
+        """
         self._stopping = stopping
         self._migrating = migrating
 
     def _exempt_spans(self, recorded: Recorded) -> Iterator[tuple[int, int]]:
+        """Yield the range of history indices of each slot migration and each process stop."""
         for began, healed in recorded.events.faults():
             if began.happened and began.what.fault in self._migrating:
                 goes_on = healed is not None and healed.what.effect.get("goes_on")
@@ -94,7 +100,8 @@ def _check_key(ledger: Ledger, reads: list[Pair], exempt: _ExemptSpans, findings
     replicated = sorted(
         (w.pair for w in ledger.acknowledged if w.op.everywhere), key=_completion_index
     )
-    latest: Pair | None = None  # of the writes completed so far, the one that was invoked last
+    # Among the confirmed writes that completed before this read, the last to be invoked.
+    latest: Pair | None = None
     appended: list[Pair] = []
     last_seen = cache(partial(_last_reads, reads))
     count = at = 0
@@ -123,7 +130,7 @@ def _check_key(ledger: Ledger, reads: list[Pair], exempt: _ExemptSpans, findings
 
 
 def _last_reads(reads: list[Pair]) -> dict[Hashable, int]:
-    """Return for each value when the last read that returned it was invoked."""
+    """Return, for each value, the invocation index of the last read that returned it."""
     return {
         freeze(value): read.invoke.index
         for read in reads
@@ -141,13 +148,15 @@ def _report(
 ) -> None:
     """Report a read that missed a confirmed write, as a stale read or as a lost write.
 
+    It is a stale read if a later read returned the write's value.
+
     Args:
         findings: Receives the violation.
         read: The incorrect read.
-        saw: A description of its result.
-        older: The earlier acknowledged write whose value it returned, if any.
-        write: The confirmed write that it missed.
-        last_seen: Returns `_last_reads` for the key.
+        saw: A description of the read's result.
+        older: The earlier acknowledged write whose value the read returned, if any.
+        write: The confirmed write that the read missed.
+        last_seen: Returns the result of `_last_read_by_value` for the key.
     """
     key, value = write.invoke.value
     is_stale = last_seen().get(freeze(value), -1) > _completion_index(read)

@@ -1,4 +1,4 @@
-"""Which acknowledged writes a fault could have lost, according to a recorded history."""
+"""Determines from a history which acknowledged writes a fault could have lost."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from harness.checkers.durability.ledger import Ledger
 from harness.history.events import Event, FaultBegan, FaultEnded, LagSeen, Primaries
 from harness.history.recorded import Recorded
 
-# A write may be unreplicated if it was acknowledged this shortly before the primary stopped, or
+# A write may be unreplicated if it was acknowledged within this time before the primary stopped, or
 # before a sample first showed the replica to be behind.
 RISK_MARGIN_NS: Final = 10**9
 Terms = Sequence[tuple[int, str]]  # (start time in ns, primary) for each term of a shard
@@ -19,11 +19,11 @@ CATCH_UP_NS: Final = 10**9  # for how long a replica counts as behind after a fa
 
 
 class RiskWindow(NamedTuple):
-    """An interval in which acknowledged writes were at risk. Times are in ns.
+    """An interval in which acknowledged writes were at risk of being lost. Times are in ns.
 
     Attributes:
         node: The node that acknowledged the writes; None stands for every node.
-        visible_at: From when a read would show the loss.
+        visible_at: The time from which a read would show the loss.
     """
 
     node: str | None
@@ -65,7 +65,11 @@ def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
 
 
 def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
-    """Return the failovers by time. `reads`: the kinds of operation that cannot write."""
+    """Return the failovers in time order, each with its windows of writes at risk.
+
+    Args:
+        reads: The kinds of operation that cannot write.
+    """
     shards = primary_terms(recorded)
     if all(len(terms) < 2 for terms in shards.values()):
         return []
@@ -95,7 +99,8 @@ def _missed_terms(terms: Terms, replica: str, until: int) -> Iterator[tuple[str,
         since, node = terms[i]
         if node == replica:
             return
-        # A primary may acknowledge writes before its term is noted, during the previous term.
+        # A primary may acknowledge writes before the history records its term, so its window starts
+        # with the previous term.
         yield node, terms[i - 1][0] if i else 0, until
         until = since
 
@@ -122,9 +127,10 @@ def _data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
 
 
 def _served_until(ledger: Ledger, old: str, replaced_at: int) -> int:
-    """Return when a replaced primary stopped serving.
+    """Return when a replaced primary stopped serving, in ns.
 
-    That is its last acknowledgement if writes failed afterwards, else the failover.
+    This is the time of its last acknowledgement if writes failed afterwards, else the time of the
+    failover.
     """
     last = max((write.time for write in ledger.acknowledged_by(old, 0, replaced_at)), default=None)
     if last is not None and any(last < w.time <= replaced_at for w in ledger.unacknowledged):
@@ -153,9 +159,10 @@ class ReplicaLag:
         self._erasing = {kind for kind, harmed in harms.items() if "memory" in harmed}
 
     def behind_since(self, replica: str, primary: str, promoted_at: int) -> int:
-        """Return since when, in ns, a replica had been behind its primary at its promotion.
+        """Return the time in ns since which a promoted replica had been behind its primary.
 
-        That is `promoted_at` if it had caught up, and 0 if it may have lacked every write.
+        The result is `promoted_at` if the replica had caught up, and 0 if it may have lacked every
+        write.
         """
         samples = self._samples[: bisect_left(self._samples, promoted_at, key=lambda s: s[0])]
         # A sample holds until the next one. A replica that does not reply has no known lag.

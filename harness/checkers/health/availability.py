@@ -17,14 +17,16 @@ from harness.topology import slot_of
 MIN_OUTAGE_NS = 500_000_000
 IDLE_NS = 10**9  # a pause this long between write attempts ends an outage
 LOW_AVAILABILITY = 0.5  # a run that was available for a smaller share of its time gets a warning
-MAX_STORED_OUTAGES = 1000  # stored in the evidence
+MAX_STORED_OUTAGES = 1000  # outage windows in a verdict's evidence
 TRUNCATION_MARK = "…"  # ends a truncated list of slot owners, possibly in the middle of an entry
 DEFAULT_RECOVERY_LIMIT_S: Final = 60.0
-STALLED_SHARE: Final = 0.1  # of the time limit; a longer stall of the harness makes it unknown
+# If the harness itself stalls for more than this share of the recovery time limit, a late recovery
+# gives an unknown verdict.
+STALLED_SHARE: Final = 0.1
 
 
 class Availability:
-    """Measures outages of the primary, and the time from each healing to the next success.
+    """Measures outages of the primary, and the time from each healed fault to the next success.
 
     An outage is a window of at least `MIN_OUTAGE_NS` in which no attempted operation succeeded.
 
@@ -33,9 +35,10 @@ class Availability:
             overall and in each shard. If None, outages are only measured.
         reads: The read-only kinds of operation.
         keys_of: Returns the keys of an operation.
-        steady: Clients send operations continuously. An application may be idle, so only the time
-            during which its writes failed counts.
-        primary_part: See `Workload`.
+        steady: Whether clients send operations continuously. An application may be idle, so for it
+            only the time during which its writes failed counts.
+        primary_part: Returns the part of an operation that was meant for the primary; see
+            `Workload`.
     """
 
     def __init__(
@@ -64,7 +67,7 @@ class Availability:
         measured = _measure(recorded, attempts, shard_of)
         if self._max_outage_s is None and self._steady:
             return measured
-        writes: dict[str, list[Pair]] = {}  # by shard; "" is the only one
+        writes: dict[str, list[Pair]] = {}  # by shard; the key is "" if the shard is unknown
         for p in attempts:
             if p.invoke.f not in self._reads:
                 writes.setdefault(shard_of(p), []).append(p)
@@ -101,7 +104,7 @@ class Availability:
         return Verdict(valid=valid, why=why, evidence={**measured.evidence, **outages})
 
     def _attempts(self, recorded: Recorded) -> Iterator[Pair]:
-        """Yield the operations meant for the primary. Those served by a replica count as failed."""
+        """Yield the operations meant for the primary; any that a replica served count as failed."""
         for pair in recorded.pairs:
             if pair.invoke.node is not None:
                 continue
@@ -140,6 +143,7 @@ def _shard_lookup(recorded: Recorded) -> Callable[[str], str] | None:
     """
     owners, truncated, _ = _final_slot_owners(recorded).partition(TRUNCATION_MARK)
     ranges = []
+    # If the list was truncated, its last entry may be incomplete, so drop it.
     for entry in owners.rpartition(" ")[0].split() if truncated else owners.split():
         slots, _, shard = entry.partition("=")
         first, _, last = slots.partition("-")
@@ -288,8 +292,11 @@ def _available_share(windows: Sequence[tuple[int, int]], begin: int, end: int) -
 def low_availability_warning(verdict: Verdict, *, faults: bool = False) -> str | None:
     """Return a warning if no primary was available for most of the run, else None.
 
-    Such a run tested little, however long it took. `verdict` is the result of `Availability`, and
-    `faults` says whether the run injected any.
+    Such a run tested little, however long it took.
+
+    Args:
+        verdict: The result of the `Availability` check.
+        faults: Whether the run injected any faults.
     """
     shares: dict[str, float] = verdict.evidence.get("by_shard", {})
     worst = min(shares, key=shares.__getitem__, default="")
