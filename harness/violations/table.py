@@ -9,16 +9,17 @@ from pathlib import Path
 from typing import Final, Literal, Self, get_args
 
 Rank = Literal["crash", "lost", "wrong", "order", "time"]
-# The most severe first. A crash leads because it often causes the other violations.
+# The ranks of violations, the most severe first. A crash comes first because it often causes the
+# other violations.
 RANKS: Final[Sequence[Rank]] = get_args(Rank)
 
 
 class ViolationType(str):
-    """A type of violation: an entry of table.toml, which documents the attributes.
+    """A type of violation, loaded from table.toml, which documents the attributes.
 
-    The string value is the released text `kind`, because programs use constants such as
-    `claims.set.LOST` as keys of `evidence["violations"]`. Several types can share that text, so
-    compare types by `id`.
+    The string value is the type's `kind`: the text by which released versions identify it. It is a
+    string because programs use constants such as `claims.set.LOST` as keys of
+    `evidence["violations"]`. Several types can share a `kind`, so compare types by `id`.
     """
 
     __slots__ = ("heading", "id", "many", "missing", "noun", "one", "rank", "sentence", "summary")
@@ -66,7 +67,7 @@ _TABLE: Final = tomllib.loads(Path(__file__).with_name("table.toml").read_text(e
 TYPES: Final[Mapping[str, ViolationType]] = {
     id: ViolationType(id, **entry) for id, entry in _TABLE["types"].items()
 }
-# Of several types with the same released text, the first one is what earlier releases meant.
+# If several types share a `kind`, results of earlier releases refer to the first of them.
 _BY_KIND: Final = {each.kind: each for each in reversed([*TYPES.values()])} | {
     kind: TYPES[id] for kind, id in _TABLE["other-kinds"].items()
 }
@@ -82,7 +83,7 @@ def type_of(kind: str, id: str = "") -> ViolationType:
 
 
 def format_violation_count(count: int, kind: str) -> str:
-    """Format a number of violations, given the released text of their kind."""
+    """Format a number of violations of the type that `kind` identifies."""
     return type_of(kind).counted(count)
 
 

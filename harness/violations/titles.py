@@ -1,6 +1,6 @@
 """Readable titles of checks, for the terminal and the reports.
 
-A title states the property that a check tests, or names the quantity that it measures. Beside an
+A title states the property that a check tests, or names the quantity that it measures. Next to an
 unknown result or a measurement, a statement would read as a finding, so a neutral topic replaces
 it. Files, JSON, JUnit and baselines use the ids, which never change.
 """
@@ -68,7 +68,7 @@ TITLES: Final[Mapping[str, str]] = {
     "waited": "Writes confirmed by WAIT are retained",
 }
 
-# For each title above that is a statement: the subject of the check, which asserts nothing.
+# A neutral topic for each title that is a statement. It is shown if the check has no verdict.
 TOPICS: Final[Mapping[str, str]] = {
     "aborts": "Causes of transaction aborts",
     "acknowledged": "Linearizability of acknowledged writes",
@@ -114,9 +114,14 @@ TOPICS: Final[Mapping[str, str]] = {
 
 
 def title(check_id: str, decided: bool = True) -> str:
-    """Return the title of a check. `decided`: the check passed or failed, and was neither unknown
-    nor only measured. A plug-in's check, or a model of `harness check`, is titled by its id:
-    `no-double-spend` becomes `No double spend`."""
+    """Return the title of a check.
+
+    A plug-in's check, or a model of `harness check`, is titled by its id: `no-double-spend` becomes
+    `No double spend`.
+
+    Args:
+        decided: Whether the check passed or failed. False if it is unknown or only a measurement.
+    """
     if not decided and check_id in TOPICS:
         return TOPICS[check_id]
     words = check_id.replace("-", " ").replace("_", " ").strip()

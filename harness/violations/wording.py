@@ -13,13 +13,13 @@ from harness.history.sentences import format_count, format_duration_ms, join_wit
 if TYPE_CHECKING:
     import jinja2
 
-MAX_NAME_CHARS: Final = 40  # of a key or a command in a headline
-MAX_VALUE_CHARS: Final = 24  # of a value or the name of a node in a headline
+MAX_NAME_CHARS: Final = 40  # limits a key or a command in a headline
+MAX_VALUE_CHARS: Final = 24  # limits a value or a node name in a headline
 MAX_LISTED_VALUES: Final = 3  # longer lists are only counted
 
 
 def render(template: str, fields: Mapping[str, Any]) -> str:
-    """Return a template of the table with its fields filled in. Raises if a field is missing."""
+    """Fill in a message template from table.toml. Raises if a field is missing."""
     return _compile_template(template).render(fields)
 
 
@@ -43,12 +43,12 @@ def node_of(pair: Pair) -> str | None:
 
 
 def answered_by(pair: Pair) -> str:
-    """Return ` by n1`, the node that replied; empty if it is not known."""
+    """Return a phrase such as ` by n1` for the node that replied; empty if it is unknown."""
     return f" by {node}" if (node := node_of(pair)) else ""
 
 
 def at_node(pair: Pair) -> str:
-    """Return ` at n1`, the node that replied; empty if it is not known."""
+    """Return a phrase such as ` at n1` for the node that replied; empty if it is unknown."""
     return f" at {node}" if (node := node_of(pair)) else ""
 
 
@@ -68,7 +68,7 @@ def brief(value: Any, max_chars: int = MAX_VALUE_CHARS) -> str:
 
 
 def subject(noun: str, keys: Sequence[Any]) -> str:
-    """Return what a violation is about: `key 4`, `keys 4 and 5`, or `the database`."""
+    """Name the keys that a violation concerns: `key 4`, `keys 4 and 5`, or `the database`."""
     names = [brief(key, MAX_NAME_CHARS // len(keys)) for key in keys[:MAX_LISTED_VALUES]]
     if not names:
         return "the database"
@@ -98,7 +98,8 @@ def _compile_template(template: str) -> jinja2.Template:
 
 @cache
 def _environment() -> jinja2.Environment:
-    import jinja2  # only when there is a violation: the import would slow down every check
+    # Imported only when there is a violation, because the import would slow down every check.
+    import jinja2
 
     class Environment(jinja2.Environment):
         def getattr(self, obj: Any, attribute: str) -> Any:

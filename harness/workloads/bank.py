@@ -73,7 +73,8 @@ class Bank(KeyedWorkload):
     }
     blind = frozenset({"transfer"})
     protected = frozenset({"transfers"})
-    # A binding may name a second implementation, for half the transfers.
+    # The operation name for half of the transfers. A protocol-specific subclass may override it to
+    # test a second implementation.
     other_transfer = "transfer"
     append_action = "append"
 
@@ -95,7 +96,7 @@ class Bank(KeyedWorkload):
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        """Return the accounts, and the list of the transfers' numbers."""
+        """Return the keys of the bank's accounts, and of the list of transfer numbers."""
         prefix = f"{self.options.prefix}{{b{op.value[0]}}}"
         return [f"{prefix}{each}" for each in (*range(ACCOUNTS), "done")]
 
@@ -103,7 +104,10 @@ class Bank(KeyedWorkload):
         return bool(self.effects(op))
 
     def effects(self, op: Op) -> list[Effect]:
-        """Return the append of a transfer's number. Balances are not unique."""
+        """Return a transfer's effect: the append of its number to the bank's list.
+
+        Balances cannot identify a transfer, because they are not unique.
+        """
         transfer = op.value[1]
         if op.f == "read" or transfer["amount"] == 0:
             return []

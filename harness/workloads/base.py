@@ -73,7 +73,7 @@ class WorkloadOptions:
     leaderless: bool = False
 
     def reads_or(self, percent: int) -> int:
-        """Return `reads_percent`, or this default if it is not set."""
+        """Return the configured percentage of reads, or `percent` if none is configured."""
         return percent if self.reads_percent is None else self.reads_percent
 
     @property
@@ -88,9 +88,10 @@ class WorkloadOptions:
     def is_everywhere(self, reached: int, role: Any, keys: Sequence[str] = ()) -> bool:
         """Return whether a write has reached every replica of the shard that serves the keys.
 
-        `reached` is the number of replicas that acknowledged the write. `role` is the node's report
-        on itself afterwards: ["master", offset, replicas], where each replica begins with its host
-        and port.
+        Args:
+            reached: The number of replicas that acknowledged the write.
+            role: The primary's reply to ROLE afterwards: ["master", offset, replicas], where each
+                replica begins with its host and port.
         """
         if not isinstance(role, list) or len(role) != 3 or role[0] != "master":
             return False
@@ -163,8 +164,10 @@ class Workload:
         return value
 
     def primary_part(self, pair: Pair, /) -> Pair | None:
-        """Return the part of an operation that the primary served, to measure availability; None
-        if it used only other nodes."""
+        """Return the part of an operation that the primary served, to measure availability.
+
+        Returns None if the operation used only other nodes.
+        """
         return pair
 
     def notes(self) -> Sequence[str]:
@@ -178,7 +181,7 @@ class Workload:
 
 @runtime_checkable
 class PreparesOnServer(Protocol):
-    """A workload with `apply` that queries the server before the run."""
+    """A workload that queries the server before the run, for example to check its features."""
 
     async def prepare(self, connection: Any, /) -> None:
         """Query a primary. Raises `UsageError` if the workload cannot run on it."""
@@ -244,8 +247,9 @@ def results_by_variant(
 
 
 class IndependentKeys(msgspec.Struct, frozen=True):
-    """Uses keys sequentially: `make(key)` until it is exhausted, then key + `stride`.
+    """Generates operations on one key after another.
 
+    It runs `make(key)` until that generator is exhausted, and then continues with key + `stride`.
     Instances with the same `stride` and different first keys below it use disjoint keys.
     """
 
@@ -256,6 +260,7 @@ class IndependentKeys(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         key, current = self.key, self.current or self.make(self.key)
+        # Try the current key, then the next one. If even a new key has no operations, stop.
         for _ in range(2):
             step = current.next(ctx)
             if step is not None:
@@ -289,7 +294,7 @@ def in_worker_groups(
     return AnyOf(tuple(parts))
 
 
-READ_ONLY_WORKERS = (2, 3)  # out of every ten workers
+READ_ONLY_WORKERS = (2, 3)  # the numbers of the read-only workers in every group of ten
 
 
 def is_read_only(worker: int) -> bool:
@@ -307,9 +312,9 @@ FINAL_RETRY_DELAY_NS = 150_000_000
 
 
 def final_reads(keys: list[int], asked: Any = None, f: str = "read") -> Generator:
-    """Read every key on one worker, with up to `FINAL_ATTEMPTS` attempts per key.
+    """Return a generator that reads every key, with up to `FINAL_ATTEMPTS` attempts per key.
 
-    Each invocation has the value [key, asked].
+    A single worker performs the reads. Each invocation has the value [key, asked].
     """
     tries = [
         retry_until_ok(

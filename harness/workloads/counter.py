@@ -17,7 +17,9 @@ from harness.workloads.keyed import KeyedWorkload, Results
 
 READS_PERCENT = 25
 LIVE_COUNTERS = 4
-ADDS_PER_COUNTER = 250  # few enough that indeterminate increments keep the search cheap
+# A counter is replaced after this many increments, so that few are indeterminate and the
+# linearizability search stays cheap.
+ADDS_PER_COUNTER = 250
 
 
 class AddsAndReads(msgspec.Struct, frozen=True):

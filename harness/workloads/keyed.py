@@ -14,17 +14,20 @@ from harness.generators import Generator
 from harness.history.operations import Op
 from harness.workloads.base import Workload, WorkloadOptions, final_reads, is_list
 
-Results = Mapping[str, tuple[Any, str]]  # by kind of operation: a type, and its description
+# For each kind of operation: the type of its result, and a description for error messages.
+Results = Mapping[str, tuple[Any, str]]
 
 
 class KeyedWorkload(Workload):
-    """A workload with values [key, argument] and completions [key, result]. It reads every used key
-    after the faults are healed.
+    """A workload whose invocations are [key, argument] and whose completions are [key, result].
+
+    It reads every used key after the faults are healed.
 
     Attributes:
         results: The format of the results that a client must return.
-        blind: See `ReportsDependencies`.
-        protected: See `ReportsDependencies`.
+        blind: The kinds of operation whose replies depend on writes without identifying them, such
+            as a sum.
+        protected: The checks that ignore replies which depend on unconfirmed writes.
     """
 
     results: Results = {}
@@ -49,7 +52,7 @@ class KeyedWorkload(Workload):
         return None
 
     def effects(self, op: Op) -> list[Effect]:
-        """Return an operation's effects (see `Traced`). By default, writes are not identifiable."""
+        """Return the identifiable writes that an operation performs; none by default."""
         return []
 
     def shown(self, op: Op) -> list[Effect]:
@@ -58,8 +61,10 @@ class KeyedWorkload(Workload):
 
 
 class ListWorkload(KeyedWorkload):
-    """A workload that appends unique elements to lists, and reads whole lists. The list is the
-    first of `keys_of`."""
+    """A workload that appends unique elements to lists, and reads whole lists.
+
+    The first key that `keys_of` returns must be the list.
+    """
 
     reads = frozenset({"read"})
     results: Results = {
@@ -70,7 +75,8 @@ class ListWorkload(KeyedWorkload):
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
-        self._appended = cache(self._effect)  # reads repeat the same elements many times
+        # cached, since reads return the same elements many times
+        self._appended = cache(self._effect)
 
     def wrote(self, op: Op) -> bool:
         return op.f == "append"
@@ -85,6 +91,7 @@ class ListWorkload(KeyedWorkload):
         return [self._appended(name, each) for each in op.value[1]] if op.f == "read" else []
 
     def without(self, op: Op, effects: Set[Effect]) -> Op:
+        """Return a completed read without the elements that the given `effects` appended."""
         key, elements = op.value
         shown = zip(elements, self.shown(op), strict=True)
         return replace(op, value=[key, [each for each, effect in shown if effect not in effects]])

@@ -23,7 +23,7 @@ from harness.workloads.keyed import KeyedWorkload, Results
 LOCKS = 20
 HOT_LOCK_WEIGHT = 10  # extra weight of lock 0, so that it is acquired as soon as it is free
 MIN_LEASE_MS = 150
-# the lease is at least this multiple of the maximum clock error
+# The lease is at least this multiple of the maximum clock error.
 LEASE_PER_CLOCK_ERROR = 5
 RELEASES_PERCENT = 40
 NO_OWNER = -1  # an owner that was never granted a lock
@@ -38,7 +38,7 @@ class AcquiresAndReleases(msgspec.Struct, frozen=True):
     """
 
     count: int = 0
-    held: tuple[tuple[int, int], ...] = ()  # (lock, owner), to be released
+    held: tuple[tuple[int, int], ...] = ()  # the granted (lock, owner) pairs that will be released
     kept: frozenset[int] = frozenset()  # owners that will let their lock expire
 
     def next(self, ctx: Context, /) -> Step:
@@ -102,7 +102,7 @@ class Lock(KeyedWorkload):
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        """Return the lock and its token."""
+        """Return the keys of the lock and of its fencing token."""
         name = f"{self.options.prefix}{{k{op.value[0]}}}"
         return [name, f"{name}token"]
 

@@ -23,19 +23,19 @@ from harness.workloads.keyed import KeyedWorkload, Results, element_of
 
 ELEMENTS_PER_QUEUE = 50  # in a longer queue, a wrong order of pushes would be noticed very late
 POPS_PERCENT = 50
-FINAL_PUSHES = 5  # after the faults
+FINAL_PUSHES = 5  # elements that are pushed after the faults are healed
 MAX_SEARCH_BYTES = 1 << 28
-POP_OFFSETS = (1, 0, 0, -1, -1)  # a pop's queue, relative to the newest queue
+POP_OFFSETS = (1, 0, 0, -1, -1)  # choices for the queue of a pop, relative to the newest queue
 
 
 class PushesAndPops(msgspec.Struct, frozen=True):
-    """Pushes to the newest queue, and pops from the queues around it.
+    """Generates pushes to the newest queue, and pops from the queues around it.
 
     Attributes:
-        ways: The variants of pops, chosen at random.
+        ways: The ways to send a pop, chosen at random.
         elements: The number of pushes to each queue.
-        pushes: The variants of pushes, used in turn.
-        first: The variant of the first push to each queue.
+        pushes: The ways to send a push, used in turn.
+        first: The way to send the first push to each queue.
         looks_percent: The share of `waiting` operations, which poll the blocked clients.
     """
 
@@ -120,6 +120,9 @@ class Queue(KeyedWorkload):
 
 
 def linearizable(operations: Callable[[Recorded], Sequence[Pair]] | None = None) -> Checker:
-    """Return the linearizability check, with enough memory for one long queue that is out of order.
-    The check `queue` covers such queues, too."""
+    """Return the linearizability checker for queues.
+
+    Its memory budget suffices for one long queue that is out of order. The check `queue` covers
+    such queues, too.
+    """
     return Linearizable(ListQueue(), budget=Budget(bytes=MAX_SEARCH_BYTES), operations=operations)

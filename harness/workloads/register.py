@@ -26,22 +26,22 @@ WORKERS_PER_KEY = 5
 OPERATIONS_PER_KEY = 400
 READS_PERCENT = 38
 NEVER_WRITTEN = 0
-QUIET_KEYS = 4  # rarely written keys per busy key
+QUIET_KEYS = 4  # the number of rarely written ("quiet") keys per frequently written ("busy") key
 QUIET_PERCENT = 10  # share of a writer's operations on quiet keys
 FRESH_PERCENT = 70  # share of a reader's operations on the quiet key that was written last
 FIRST_QUIET = 10**9  # the number of the first quiet key
 
 
 class RegisterOps(msgspec.Struct, frozen=True):
-    """Reads, writes and compare-and-sets of a busy key, and a few of quiet ones.
+    """Generates reads, writes and compare-and-sets on one busy key and a few quiet keys.
 
-    Written values are unique. A compare-and-set expects the value observed last, so that about
-    half of them succeed.
+    Written values are unique. A compare-and-set expects the value observed last, so that about half
+    of them succeed.
 
-    Quiet keys expose stale primaries. On a partitioned primary the busy key soon has an uncommitted
-    write, which blocks reads, whereas quiet keys stay readable. A stale primary may serve for only
-    milliseconds, so the first write after a failover goes to a quiet key, and read-only workers
-    mostly read the quiet key that was written last.
+    Quiet keys are rarely written, and expose stale primaries. On a partitioned primary the busy key
+    soon has an uncommitted write, which blocks reads, whereas quiet keys stay readable. A stale
+    primary may serve for only milliseconds, so the first write after a failover goes to a quiet
+    key, and read-only workers mostly read the quiet key that was written last.
 
     Attributes:
         other_cas: The kind of operation for a third of the compare-and-sets.
@@ -87,11 +87,14 @@ class RegisterOps(msgspec.Struct, frozen=True):
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if op.type != "ok":
             return self
+        # A writer's reply from a different node indicates a failover.
         if op.node != self.node and not is_read_only(ctx.worker) and not self.leaderless:
             return replace(self, node=op.node, is_due=self.node is not None).update(ctx, op)
         if op.value[0] != self.key:
             return replace(self, fresh=op.value[0]) if op.f == "write" else self
         value = op.value[1]
+        # A compare-and-set completes as [expected, new] or [expected, new, found]. The key holds
+        # `new` unless another value was found.
         if isinstance(value, list):
             value = value[1] if len(value) == 2 or value[0] == value[2] else value[2]
         return self if value is None or value == self.seen else replace(self, seen=value)
@@ -104,7 +107,8 @@ class Register(Workload):
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 10, "write": 10, "cas": 5}
     independent_keys = True
-    # A binding may name a second implementation, for a third of the cas operations.
+    # The operation name for a third of the compare-and-sets. A protocol-specific subclass may
+    # override it to test a second implementation.
     other_cas = "cas"
 
     def generator(self) -> Generator:

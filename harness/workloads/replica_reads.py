@@ -33,8 +33,9 @@ from harness.workloads.keyed import ListWorkload
 
 APPENDS_PER_KEY = 200
 READS_PERCENT = 67
+# convergence is checked on this many of the newest lists
 FINAL_KEYS = 30
-FINAL_ROUNDS = 64  # half a second each: longer than the bound on convergence
+FINAL_ROUNDS = 64  # at half a second per round, this exceeds the time limit for convergence
 ROUND_PAUSE_NS = NANOS // 2
 
 
@@ -47,7 +48,7 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
     nodes: tuple[str, ...]
     reads_percent: int
     count: int = 0
-    elements: int = APPENDS_PER_KEY  # of each list
+    elements: int = APPENDS_PER_KEY  # the length of each list
 
     def next(self, ctx: Context, /) -> Step:
         key = self.count // self.elements
@@ -67,7 +68,7 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
 class UntilConverged(msgspec.Struct, frozen=True):
     """Reads every key on every node, in rounds, until all nodes agree or no rounds are left.
 
-    With several shards, each node stands for a node of the key's shard.
+    With several shards, the worker maps each node to a node of the shard that owns the key.
 
     Attributes:
         todo: The reads (node, key) of this round that have not been invoked.

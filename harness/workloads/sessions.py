@@ -22,7 +22,7 @@ APPENDS_PER_KEY = 200
 ACTIVE_LISTS = 2  # reads go to this many of the newest lists
 READS_PERCENT = 60
 ROAMING_PERCENT = 20  # share of the reads that go to a random node or to the primary
-WAIT_ONE_IN = 3  # after appending a multiple of this, a client may wait for all replicas
+WAIT_ONE_IN = 3  # a client may wait for all replicas after one append in this many
 
 
 class Variant(NamedTuple):
@@ -38,13 +38,15 @@ class Variant(NamedTuple):
 
 
 class AppendsAndReads(msgspec.Struct, frozen=True):
-    """Appends, and reads, most of them at a fixed node for each worker. After an append that is
-    completed with `everywhere`, the worker reads the list at another node.
+    """Generates appends and reads. Each worker sends most of its reads to one fixed node.
+
+    After an append that reached every replica, the worker reads the list at another node.
 
     Attributes:
         elements: The length of each list.
-        variants: For the appends after which a client may wait.
-        written: By worker, the list and the primary of an append that every replica has.
+        variants: The ways to send those appends after which a client may wait for the replicas.
+        written: For each worker that has yet to read back a fully replicated append, the list and
+            the primary that executed the append.
     """
 
     nodes: tuple[str, ...]

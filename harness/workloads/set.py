@@ -28,7 +28,7 @@ ELEMENTS_PER_KEY = 256  # so that a read of a whole key fits into a line of the 
 
 
 class SetOps(msgspec.Struct, frozen=True):
-    """Adds to the newest set, reads of it, and membership tests of its newest elements."""
+    """Generates adds to the newest set, reads of that set, and membership tests."""
 
     reads_percent: int
     count: int = 0

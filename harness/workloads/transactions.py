@@ -59,7 +59,12 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
     def _steps(
         self, ctx: Context, *, reads: bool = True, offset: Callable[[], int] = lambda: 0
     ) -> list[Any]:
-        """Return writes of some keys, half of them after a read. `offset()` is added to a value."""
+        """Return the steps of a transaction that writes some keys, half of them after a read.
+
+        Args:
+            reads: Whether to include the reads.
+            offset: Returns a number to add to each written value.
+        """
         steps: list[Any] = []
         keys = sorted(ctx.rng.sample(range(KEYS_PER_GROUP), ctx.rng.randint(1, KEYS_PER_GROUP)))
         for value, k in enumerate(keys, self.count + 1):
@@ -70,7 +75,11 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
 
 
 class TransactionWorkload(Workload):
-    """Transactions whose write steps are of the kind `writes`."""
+    """The base of workloads whose transactions read and write a group of keys.
+
+    Attributes:
+        writes: The kind of step that writes: `w` for registers, `append` for lists.
+    """
 
     writes: Literal["w", "append"]
     reads = frozenset({"read"})
@@ -132,6 +141,7 @@ class TransactionWorkload(Workload):
         return f"[{group}, steps] with {result} in each read"
 
     def _is_completion_of(self, step: list[Any], done: Any) -> bool:
+        """Return whether `done` is a well-formed result for the transaction step `step`."""
         if step[0] != "r" or not is_list(done, 3) or done[:2] != step[:2]:
             return bool(done == step)
         if self.writes == "append":
