@@ -35,10 +35,9 @@ class Availability:
             overall and in each shard. If None, outages are only measured.
         reads: The read-only kinds of operation.
         keys_of: Returns the keys of an operation.
-        steady: Whether clients send operations continuously. An application may be idle, so for it
-            only the time during which its writes failed counts.
-        primary_part: Returns the part of an operation that was meant for the primary; see
-            `Workload`.
+        steady: Whether clients send operations continuously. If not, as with an application that
+            may be idle, only the time during which writes failed counts.
+        primary_part: Returns the part of an operation that the primary served; see `Workload`.
     """
 
     def __init__(
