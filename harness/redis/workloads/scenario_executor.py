@@ -1,8 +1,8 @@
 """Executes a multi-connection scenario (a dialogue), and times each request and reply.
 
 The executor checks nothing and continues after any reply. It skips a broken connection and stops
-waiting for a silent one, because the replies on the other connections are then the most
-informative. A *line* is a named connection of a scenario.
+waiting for an unresponsive connection, because the replies on the other connections are then the
+most informative. `Step.line` is the name of the connection on which a step is sent.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _CONNECTION_ERRORS: Final = (rx.RedisError, OSError, EOFError)
 
 
 class ScenarioConnection:
-    """A connection of a dialogue.
+    """One connection of a multi-connection scenario, with its state.
 
     Attributes:
         waiting: The indices of the steps in flight.
@@ -69,13 +69,13 @@ class ScenarioConnection:
 
 
 class ScenarioExecutor:
-    """Executes one dialogue.
+    """Executes one multi-connection scenario.
 
     Attributes:
-        heard: The timing and reply of each step, or None if it was not sent.
-        nodes: The node of each line.
-        error: The last error on any line.
-        outlived: See `Transcript`.
+        heard: The timing and reply of each step, or None if the step was not sent.
+        nodes: The node of each connection, by connection name.
+        error: The last error on any connection.
+        outlived: The first step that got a reply after CLUSTERDOWN on the same connection, if any.
         began: The start time on the event loop's clock.
     """
 
@@ -86,12 +86,13 @@ class ScenarioExecutor:
         encode: Callable[[Any], bytes],
         turn: int,
     ) -> None:
-        """Create a player.
+        """Create an executor.
 
         Args:
-            names: Maps short key names to those on the server. The first selects the shard.
+            names: Maps the scenario's short key names to the names on the server. The first key
+                selects the shard.
             encode: Converts an argument to bytes.
-            turn: Selects the node for lines that do not go to the primary.
+            turn: Selects the node for connections that do not go to the primary.
         """
         self.heard: list[StepResult | None] = []
         self.nodes: dict[str, str] = {}
@@ -110,11 +111,11 @@ class ScenarioExecutor:
 
     @property
     def elapsed_us(self) -> float:
-        """The microseconds since the start of the dialogue."""
+        """The microseconds since the start of the scenario."""
         return (self._time() - self.began) * 1e6
 
     async def play(self, steps: Sequence[Step]) -> None:
-        """Execute the steps, for at most `MAX_DIALOGUE_S`."""
+        """Execute the steps, for at most `MAX_SCENARIO_S`."""
         self.heard = [None] * len(steps)
         completed = False
         try:
@@ -128,6 +129,7 @@ class ScenarioExecutor:
     async def _play(self, steps: Sequence[Step]) -> None:
         first = 0  # the first step of the current pipeline
         for at, step in enumerate(steps):
+            # Without a delay, consecutive steps on one connection are sent as one pipeline.
             if not step.then_ms and [s.line for s in steps[at + 1 : at + 2]] == [step.line]:
                 continue
             if step.line == MOVE:
@@ -160,7 +162,8 @@ class ScenarioExecutor:
             await asyncio.sleep(PRIMARY_POLL_S)
 
     def _node_of(self, name: str) -> str | None:
-        """Return the node for a new connection of this name."""
+        """Return the node to which the connection `name` should be opened, or None if there is
+        none."""
         shard = self._shard()
         if shard is None or name not in (REPLICA, STRANGER):
             return None if shard is None else shard.primary
@@ -174,9 +177,7 @@ class ScenarioExecutor:
     # --- connections
 
     async def _get_connection(self, name: str) -> ScenarioConnection | None:
-        """Return a named connection, opened on first use; None if it is broken or cannot be
-        opened.
-        """
+        """Return the connection `name`, opening it on first use; None if it is unusable."""
         if name not in self._lines:
             self._lines[name] = None
             node, readonly = self._node_of(name), name == REPLICA
@@ -217,6 +218,7 @@ class ScenarioExecutor:
             line.reading = asyncio.create_task(self._read(line))
 
     def _command(self, step: Step) -> list[bytes | str]:
+        """Return the command to send for a step: its only command, or an EVAL of its commands."""
         commands: list[list[bytes | str]] = [
             [self._encode(self._names.get(w, w) if isinstance(w, str) else w) for w in command]
             for command in step.commands
@@ -276,7 +278,7 @@ class ScenarioExecutor:
         line.is_broken = line.is_tainted = True
 
     async def _wait(self, ms: int, lines: Sequence[ScenarioConnection | None]) -> None:
-        """Wait for `ms`, or for the replies on some connections if `ms` is `AWAIT_REPLY`."""
+        """Sleep for `ms` or, if `ms` is `AWAIT_REPLY`, wait for the replies on `connections`."""
         if ms != AWAIT_REPLY:
             if ms:
                 await asyncio.sleep(ms / 1000)
@@ -290,9 +292,9 @@ class ScenarioExecutor:
     async def _release_connections(self, *, completed: bool) -> None:
         """Return the clean connections to the pool, and close the others.
 
-        If a line broke, the idle connections to its node are probably dead too. An interrupted
-        dialogue may have left any connection inside MULTI or WATCH, so all are closed unless it
-        `completed`.
+        If a connection broke, the idle connections to its node are probably dead too. An
+        interrupted scenario may have left any connection inside MULTI or WATCH, so all are closed
+        unless the scenario `completed`.
         """
         for line in filter(None, self._lines.values()):
             await _stop_reading(line)

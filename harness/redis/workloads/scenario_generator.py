@@ -6,10 +6,11 @@ with random details:
 - Some connections watch keys, begin a transaction or block.
 - Time may pass, possibly until another node becomes the primary.
 - One connection changes keys.
-- The others finish what they began, or send commands whose replies, according to the model, differ
-  before and after the change. They usually do so while the change is still in flight.
+- The other connections finish what they began, or send commands whose replies, according to the
+  model, differ before and after the change. They usually do so while the change is still in flight.
 
-A *line* is a named connection of a dialogue.
+For example, connection `b` watches a key, `a` renames that key, and 1 ms later `b` sends a
+transaction and `c` reads the key. `Step.line` is the name of a step's connection.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from harness.redis.workloads.command_generator import LONG_TIMES, SHORT_TIMES, C
 
 # Each key serves every kind of data, so that commands also meet keys of the wrong type.
 NAMES: Final = tuple(KEYS[i] for count in KEYS_PER_KIND.values() for i in range(count))
-# The relative frequency of dialogues for each command group.
+# The relative frequency of scenarios for each command group.
 GROUP_WEIGHTS: Final = {
     "string": 4, "list": 3, "set": 2, "sorted-set": 3, "hash": 2, "stream": 4, "bitmap": 1,
     "geo": 1, "hyperloglog": 1,
@@ -50,10 +51,10 @@ GROUP_WEIGHTS: Final = {
 EXCLUDED_PREFIXES: Final = ("LCS", "PFCOUNT", "BL", "BR", "BZ")
 TIMED: Final = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
 TIME_MS: Final = 1_700_000_000_000  # the fixed time at which the model executes every command
-MAX_STEPS_BYTES: Final = 2400  # so that a dialogue fits in a history line
+MAX_STEPS_BYTES: Final = 2400  # so that a scenario fits in a history line
 MAX_PAYLOAD_BYTES: Final = 600
 LINES: Final = ("a", "b", "c")
-# The names of the new connections after each wait for another primary.
+# The names of the three new connections after each wait for another primary, one letter each.
 LATER_LINES: Final = ("def", "ghi", "jkl")
 OBSERVER_LINES: Final = "mno"  # Each of these connections reads one of the changed keys.
 LAST_LINE: Final = "z"
@@ -62,7 +63,7 @@ RACE_MS: Final = (1, 1, 3, 8)
 # Delays between two writes, so that the first can commit while the second is still pending.
 APART_MS: Final = (15, 30, 45, 60, 80)
 REPLICA_MS: Final = (5, 10, 20, 35)  # Delays between a write and a read on a replica.
-EXPIRES_MS: Final = 160  # longer than a commit takes
+EXPIRES_MS: Final = 160  # a TTL that is longer than a commit takes
 PAUSES_MS: Final = (70, 70, 250, 450)
 # Commands that a server may reject when they are queued; it must then abort the transaction.
 REJECTED_COMMANDS: Final = (["GET"], ["EXISTS", OTHER_SLOT_KEY], ["MGET", KEYS[0], OTHER_SLOT_KEY],
@@ -70,6 +71,7 @@ REJECTED_COMMANDS: Final = (["GET"], ["EXISTS", OTHER_SLOT_KEY], ["MGET", KEYS[0
 MOVE_MS: Final = 1000
 BLOCK_MS: Final = (10, 60, 150, 400)
 AFTER_DISCONNECT_MS: Final = 35  # delay after closing a connection, so that the server notices
+# share of the scenarios that only test the replication of expiry
 SINGLE_WRITER_PERCENT: Final = 25
 # Writes that depend on time or chance, so that they must be rewritten for replication.
 REWRITTEN: Final = (
@@ -83,14 +85,14 @@ PENDING: Final = (
     ["XGROUP", "CREATE", KEYS[0], GROUPS[0], "0"],
     ["XREADGROUP", "GROUP", GROUPS[0], CONSUMERS[0], "COUNT", "1", "STREAMS", KEYS[0], ">"],
 )  # fmt: skip
-CANDIDATES: Final = 3  # attempts to find a command that reveals a change
+CANDIDATES: Final = 3  # attempts to find a command whose reply reveals a change
 
 
 class DialogueFeatures(NamedTuple):
-    """The optional elements of dialogues.
+    """The optional elements of multi-connection scenarios.
 
     Attributes:
-        strangers: Lines to nodes that must reject commands, and scripts with undeclared keys.
+        strangers: Connections to nodes that must reject commands, and scripts with undeclared keys.
         replicas: Reads on a replica.
         flushes: FLUSHALL and FLUSHDB.
         loops: Scripts with a loop, whose duration a server cannot bound.
@@ -105,12 +107,12 @@ class DialogueFeatures(NamedTuple):
 
 
 class GroupGenerators(NamedTuple):
-    """The generators for one command group, which also include the generic commands.
+    """The command generators for one command group, such as `list`, plus the generic commands.
 
     Attributes:
-        every: For all commands.
-        several: For multi-key commands.
-        rewritten: For the commands in `REWRITTEN`.
+        every: Generates all commands.
+        several: Generates multi-key commands.
+        rewritten: Generates the commands in `REWRITTEN_COMMANDS`.
     """
 
     every: CommandGenerator
@@ -136,7 +138,7 @@ def generators_by_group(model: Any, commands: Sequence[CommandDoc]) -> dict[str,
 
 
 class DialogueGenerator:
-    """Generates one dialogue, tracking the state that results if no command is rejected."""
+    """Generates one scenario, tracking the state that results if no command is rejected."""
 
     def __init__(
         self,
@@ -188,12 +190,12 @@ class DialogueGenerator:
         self._steps += [Step(LAST_LINE, [command]) for command in views[:10]]
         return self._steps
 
-    # --- parts of a dialogue
+    # --- parts of a scenario
 
     def _add_expiry_replication_steps(self) -> None:
         """Write keys that have a TTL or have just expired, then read them on a replica.
 
-        There are only a few writes, because later ones would hide a divergence.
+        There are only a few writes, because later writes would hide a divergence.
         """
         rng, line = self._rng, LINES[0]
         first = PENDING if self._group == "stream" and chance(rng, 70) else ()
@@ -267,7 +269,11 @@ class DialogueGenerator:
             self._set_delay(AWAIT_REPLY)
 
     def _add_round(self, later: Sequence[str]) -> None:
-        """Add one round of steps. `later` names the connections to use if the primary changes."""
+        """Add a round: some connections begin a command, one changes keys, and the others finish.
+
+        Args:
+            later_connections: The connections to use if the round waits for another primary.
+        """
         rng, features = self._rng, self._features
         self._before = self._known
         writer, *others = rng.sample(self._lines, len(self._lines))
@@ -290,9 +296,8 @@ class DialogueGenerator:
                 writer, wakes=next((started for started in begun.values() if started), ())
             )
             self._set_delay(AWAIT_REPLY if chance(rng, 80 if moves else 20) else pick(rng, RACE_MS))
-        if moves and chance(
-            rng, 60 if features.moving else 35
-        ):  # wait for a second change, which may bring back the old primary
+        # Sometimes wait for a second change of primary, which may bring back the old primary.
+        if moves and chance(rng, 60 if features.moving else 35):
             self._steps.append(Step(MOVE, [], MOVE_MS // 2))
         changed = [key for key in KEYS if self._has_changed(key)]
         for line, key in zip(
@@ -375,7 +380,7 @@ class DialogueGenerator:
     def _extend_ttl(self) -> None:
         """Set a short TTL, then extend it before it expires.
 
-        A replica that applies this late, or has a skewed clock, must still keep the key.
+        A replica that applies the extension late, or has a skewed clock, must still keep the key.
         """
         rng, key = self._rng, self._choose_key()
         more = pick(rng, (["PERSIST", key], ["PEXPIRE", key, LONG_TIMES["milliseconds"][0]]))
@@ -389,7 +394,7 @@ class DialogueGenerator:
         self._steps.append(Step(PAUSE, [], AWAIT_REPLY))
 
     def _expire(self, line: str) -> None:
-        """Let keys expire, and continue at about the time of active expiration."""
+        """Let keys expire, and continue at about the time when the server actively deletes them."""
         keys = dict.fromkeys(self._choose_key() for _ in range(pick(self._rng, (1, 4))))
         self._steps += [
             Step(line, [self._apply_to_model(["PEXPIRE", k, str(EXPIRES_MS)])]) for k in keys
@@ -450,26 +455,27 @@ class DialogueGenerator:
             self._steps.append(Step(line, commands, script="declared"))
 
     def _begin_transaction(self, line: str, commands: Sequence[Words]) -> None:
-        """Begin a transaction."""
+        """Add MULTI and the commands, but not yet EXEC."""
         self._steps += [
             Step(line, [command])
             for command in (["MULTI"], *self._maybe_insert_invalid_command(commands))
         ]
 
     def _maybe_insert_invalid_command(self, commands: Sequence[Words]) -> list[Words]:
-        """Return the commands, occasionally with one inserted that the server may reject."""
+        """Return the commands, occasionally with an extra command that the server may reject."""
         rng, found = self._rng, list(commands)
         if chance(rng, 8):
             found.insert(rng.randint(0, len(found)), pick(rng, REJECTED_COMMANDS))
         return found
 
     def _set_delay(self, ms: int) -> None:
+        """Set the delay after the last step."""
         self._steps[-1] = replace(self._steps[-1], then_ms=ms)
 
     # --- commands
 
     def _choose_key(self) -> str:
-        """Return a key, mostly one that exists."""
+        """Choose a key that exists, or any key if none does."""
         existing = [key for key in KEYS if self._model.contents(self._known, key, TIME_MS)]
         return pick(self._rng, existing or KEYS)
 
@@ -515,7 +521,7 @@ class DialogueGenerator:
         return self._apply_to_model(self._random_command(self._known, reads=False))
 
     def _plain_write(self) -> Words:
-        """Return a write without a TTL. It is not tracked, because it may not be executed."""
+        """Return a write without a TTL. It is not applied to the model, since it may not run."""
         return self._generator.modifying_command(self._known, self._choose_key(), TIME_MS)
 
     def _command_revealing_change(self, line: str) -> Words:

@@ -12,7 +12,7 @@ from harness.redis.client import RedisConnection, error_code, replies
 from harness.redis.workloads.command_docs import CommandDoc, fill_in_subcommands, read_docs
 from harness.registry import load
 
-FAST_ROUND_TRIP_MS = 1.0  # bounds the server's clock offset tightly enough
+FAST_ROUND_TRIP_MS = 1.0  # a round trip this short bounds the server's clock offset tightly enough
 CLOCK_SYNC_TIMEOUT_MS = 700.0
 
 
@@ -21,8 +21,8 @@ class ServerInfo(NamedTuple):
 
     Attributes:
         model: The model for the server's version.
-        commands: Its commands that use keys.
-        ahead_ms: The offset of its clock from the event loop's.
+        commands: The server's commands that use keys.
+        ahead_ms: The server's clock minus the event loop's clock.
     """
 
     model: Any
@@ -37,7 +37,11 @@ def model_of(server: str) -> Any:
 
 
 async def query_server(connection: RedisConnection, workload: str) -> ServerInfo:
-    """Query a server's properties. Raises a `UsageError` that names `workload`."""
+    """Query a server's version, commands and clock offset.
+
+    Raises:
+        UsageError: If the server cannot run the workload named `workload`.
+    """
     version = await _version(connection)
     model = model_of(version)
     if model.is_too_old:
@@ -99,7 +103,7 @@ async def _clock_ms(connection: RedisConnection) -> float:
 
 
 def loop_ms() -> float:
-    """Return the time of the event loop."""
+    """Return the time of the event loop, in ms."""
     return asyncio.get_running_loop().time() * 1000
 
 

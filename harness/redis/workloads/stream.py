@@ -32,24 +32,25 @@ from harness.workloads.base import WorkloadOptions, results_by_variant
 
 GROUP = "g"
 FIELD = "v"
-MAX_PENDING_ENTRIES = 100_000  # more than a stream has entries
+MAX_PENDING_ENTRIES = 100_000  # more than any stream has entries, so XPENDING returns all of them
 CONSUMERS = ("c0", "c1", "c2", "c3", "c4", "c5")  # shared by all clients
 NOACK_CONSUMERS = CONSUMERS[1::2]
-ACKNOWLEDGING = CONSUMERS[2::2]  # these send XACK, and claim the entries of the first consumer
+# These consumers send XACK, and claim the entries of the first consumer.
+ACKNOWLEDGING = CONSUMERS[2::2]
 PUSHES = ("XADD", "EXEC", "XADD", "EVAL", "XADD", "XADD", "EVAL", "EXEC", "XADD", "XADD", ABORTED)
 CLAIMS = ("XCLAIM", "XAUTOCLAIM")
 UNCLAIMED_EVERY = 8  # one in this many entries of the first consumer is never claimed
 XPENDING_PERCENT = 5  # share of the operations that query the owner of a pending entry
 NEXT_PERCENT = 8  # share of the operations that wait for the next entry with XREAD
-RECENT_DELIVERIES = 100  # XPENDING queries one of this many entries
+RECENT_DELIVERIES = 100  # XPENDING queries one of this many most recently delivered entries
 
 
 class WithFollowUps(msgspec.Struct, frozen=True):
-    """Adds follow-up operations and queries on delivered entries to another generator.
+    """Adds claims, acknowledgements and queries of delivered entries to another generator.
 
     Attributes:
-        follow: Returns the operation that follows a completed one on the same entry, if any.
-        next_percent: The share of blocking reads of the next entry.
+        follow: Given a completed operation, returns the next operation on the same entry, if any.
+        next_percent: The share of the operations that block until the next entry is added.
         waiting: The follow-up operations that have not been invoked yet.
         delivered: The recently delivered entries, as (key, entry).
     """
@@ -92,10 +93,10 @@ class WithFollowUps(msgspec.Struct, frozen=True):
 
 
 def follow_up(op: Op, claims: tuple[str, ...] = CLAIMS) -> Op | None:
-    """Return the next operation on an entry, if any.
+    """Return the claim or acknowledgement that follows `op` on the same stream entry, if any.
 
-    Most entries of the first consumer are claimed. A third of those are then acknowledged, and a
-    third are claimed again.
+    Most entries of the first consumer are claimed. A third of the claimed entries are then
+    acknowledged, and a third are claimed again.
     """
     if op.f == "pop" and op.value[1] is not None:
         key, entry = op.value
@@ -133,7 +134,7 @@ class Stream(RedisQueue):
         self._claims: tuple[str, ...] = CLAIMS
 
     async def prepare(self, connection: RedisConnection) -> None:
-        """Detect XAUTOCLAIM (since Redis 6.2) and CLIENT LIST."""
+        """Detect whether the server has XAUTOCLAIM (since Redis 6.2) and permits CLIENT LIST."""
         if not await has_command(connection, "XAUTOCLAIM"):
             self._claims = CLAIMS[:1]
         if self.options.concern is None:
@@ -147,11 +148,11 @@ class Stream(RedisQueue):
         return WithFollowUps(self._pushes_and_pops(PUSHES), follow, share)
 
     def ways(self) -> tuple[str, ...]:
-        """Return the consumers: each is one variant of a pop."""
+        """Return the variants of a pop, which for a stream are the consumer names."""
         return CONSUMERS
 
     def holder(self, way: str) -> str | None:
-        """Return the consumer for which an entry is pending."""
+        """Return the consumer for which a popped entry is pending, or None with NOACK."""
         return way if way in CONSUMERS and way not in NOACK_CONSUMERS else None
 
     def claims(self) -> dict[str, Checker]:
@@ -215,7 +216,7 @@ class Stream(RedisQueue):
         names = [name] if self.options.concern else keys_to_block_on(op, name)
         command = [
             "XREADGROUP", "GROUP", GROUP, consumer, "COUNT", 1,
-            # See `RedisQueue.prepare` for why it does not wait under a write concern.
+            # A write concern disables blocking; see `RedisQueue.prepare` for the reason.
             *([] if self.options.concern else ["BLOCK", round(POP_TIMEOUT_S * 1000)]),
             *(["NOACK"] if consumer in NOACK_CONSUMERS else []),
             "STREAMS", *names, *[">"] * len(names),
@@ -339,7 +340,7 @@ class Stream(RedisQueue):
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
         """Count the successful reads with and without NOACK, acknowledgements and claims.
 
-        Histories of earlier releases lack some of these.
+        Histories of earlier releases lack some of these operations.
         """
         found = results_by_variant(
             recorded, "pop", lambda how: "NOACK" if how in NOACK_CONSUMERS else "pending"
@@ -353,7 +354,7 @@ class Stream(RedisQueue):
         return found
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return nothing, because entries are identified by ids that the server chooses."""
+        """Return no effects, because entries are identified by ids that the server chooses."""
         return []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:

@@ -26,7 +26,8 @@ class Subscriber:
     """Subscribes to the channels whose names begin with `name`.
 
     Args:
-        commands: Those of SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE that the server has.
+        commands: The subscribe commands that the server has, out of SUBSCRIBE, PSUBSCRIBE and
+            SSUBSCRIBE.
         number: Decodes the number in a message.
     """
 
@@ -48,7 +49,8 @@ class Subscriber:
         self._found: dict[str, SubscriptionResult] = {}
         self._ended: set[str] = set()  # subscriptions whose end the server has confirmed
         self._ended_by_server: set[str] = set()
-        self._resubscribed: set[str] = set()  # ended and then accepted again; not checked
+        # subscriptions that ended and were then accepted again; their messages are not checked
+        self._resubscribed: set[str] = set()
         self._unsubscribed_at: dict[str, int] = {}  # when each UNSUBSCRIBE was sent, in µs
         self._expected: deque[tuple[str, str]] = deque()  # commands in flight, in order
         self._count = 0
@@ -56,9 +58,10 @@ class Subscriber:
         self._began = asyncio.get_running_loop().time()
 
     async def listen(self, for_s: float) -> dict[str, SubscriptionResult]:
-        """Subscribe for `for_s` seconds, or half that for some channels; return what each received.
+        """Subscribe for `for_s` seconds, and return the result of each subscription.
 
-        Raises the error if no subscription was established.
+        Some subscriptions end after half that time. A connection error or error reply is raised
+        only if no subscription was established.
         """
         ending = asyncio.create_task(self._end_subscriptions(for_s))
         try:
@@ -74,6 +77,7 @@ class Subscriber:
             ending.cancel()
             await asyncio.gather(ending, return_exceptions=True)
         now = self._now_us()
+        # The history stores how long before the operation's end each subscription began.
         for subscription in self._found.values():
             subscription.since = now - subscription.since
         return self._found
@@ -96,10 +100,12 @@ class Subscriber:
         late = [name for name in self._subscriptions if name not in early]
         await self._send("", [name for name in late if name.startswith(_SHARDED)])
         await self._unsubscribe(late)
+        # The reply to this PING marks the end of all earlier replies.
         self._expected.append(("PING", ""))
         await self._connection.send(("PING", FINAL_PING))
 
     async def _pause(self, seconds: float) -> None:
+        """Sleep for `seconds`, or until `MAX_MESSAGES` messages have arrived."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._enough.wait()
@@ -109,6 +115,8 @@ class Subscriber:
         await self._send("UN", names)
 
     async def _send(self, undo: str, names: Iterable[str]) -> None:
+        """Send the subscribe command for each name or, if `prefix` is "UN", the unsubscribe
+        command."""
         commands = []
         for name in names:
             command, channel = name.split()
@@ -126,7 +134,7 @@ class Subscriber:
             return e
 
     def _handle(self, reply: Any) -> bool:
-        """Handle a message or a reply; return whether it is the last one."""
+        """Handle a message or a reply; return whether it is the reply to the final PING."""
         if isinstance(reply, list) and reply and reply[0] in _COMMANDS:
             self._on_message(_COMMANDS[reply[0]], reply)
             return False
@@ -189,9 +197,10 @@ class Subscriber:
     def _on_error(self, command: str, name: str, error: rx.ResponseError) -> None:
         """Handle an error reply, and raise it unless it only rejects an initial subscription.
 
-        A node that redirects a new subscriber must already have unsubscribed the existing ones.
-        After a raised error a subscription may remain, and replies can no longer be matched to
-        commands: SUNSUBSCRIBE looks the same whether the node or the client initiated it.
+        A node that redirects a new subscriber must already have unsubscribed the existing
+        subscribers. After a raised error a subscription may remain, and replies can no longer be
+        matched to commands: SUNSUBSCRIBE looks the same whether the node or the client initiated
+        it.
         """
         if self._found and command in _COMMANDS.values() and name not in self._found:
             return

@@ -33,15 +33,15 @@ from harness.workloads.base import (
 
 READS_PERCENT = 80
 PTTL_PERCENT = 15  # share of the reads that query the remaining TTL
-TOUCH_PERCENT = 10  # share of the reads that touch the key instead
+TOUCH_PERCENT = 10  # share of the reads that instead write the key without changing it
 LIVE_KEYS = 150  # reads cover at least this many of the newest keys
 LATE_MS = 500  # keys are still read this long after their latest expiry time
 TTL_MS = (50, 1000)
 LONG_PERCENT = 10  # share of the keys that outlive the run
 LONG_TTL_MS = (1_000_000, 2_000_000)
 FINAL_KEYS = 60
-# Writes that preserve a key's value `v` and its TTL. Each uses only one command name, so that an
-# ACL cannot stop it halfway.
+# Lua statements that write a key but preserve its value `v` and its TTL. Each uses only one command
+# name, so that an ACL cannot stop it halfway.
 TOUCHES = {
     "APPEND": "redis.call('APPEND', KEYS[1], '')",
     "SETRANGE": "redis.call('SETRANGE', KEYS[1], 0, string.sub(v, 1, 1))",
@@ -53,10 +53,12 @@ _TOUCH = "local v = redis.call('GET', KEYS[1]) if v then {} end return v"
 
 
 class SetsAndReads(msgspec.Struct, frozen=True):
-    """Generates sets of new keys with random TTLs, and reads and touches of the newest keys.
+    """Generates writes of new keys with random TTLs, and reads and touches of the newest keys.
+
+    A touch is a write that changes neither the value nor the TTL.
 
     Attributes:
-        touches: The variants of touches.
+        touches: The variants of touches to choose from.
         reach_ms: The age at which a key with a short TTL has certainly expired.
     """
 
@@ -67,6 +69,7 @@ class SetsAndReads(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         if ctx.rng.randrange(100) < self.reads_percent:
+            # Estimate from the rate so far how many keys were set in the last `reach_ms`.
             recent_keys = self.count * self.reach_ms * 1_000_000 // max(1, ctx.time)
             key = max(0, self.count - 1 - ctx.rng.randrange(max(LIVE_KEYS, recent_keys)))
             roll = ctx.rng.randrange(100)
@@ -109,7 +112,7 @@ class Ttl(Workload):
         return SetsAndReads(self.options.reads_or(READS_PERCENT), touches, reach_ms=reach_ms)
 
     def final(self) -> Generator | None:
-        """Read the newest keys whose SET was acknowledged, because their absence is conclusive."""
+        """Read the newest keys whose SET was acknowledged, since only those must have existed."""
         return final_reads(sorted(self._acknowledged)[-FINAL_KEYS:])
 
     def claims(self) -> dict[str, Checker]:
@@ -141,6 +144,7 @@ class Ttl(Workload):
             return op.completed("ok", value=[key, self._values.number("EVAL", reply)], role=role)
         if op.f == "left":
             reply, role = await with_role(connection, "PTTL", name)
+            # PTTL returns -2 for a missing key, and -1 for a key without a TTL.
             left = replies.integer("PTTL", reply, least=-2)
             if left == -1:
                 raise WrongReply(
