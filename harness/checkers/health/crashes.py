@@ -1,8 +1,8 @@
 """Checks what servers report about themselves: crashes, corrupt data and broken invariants.
 
-No server may fail an assertion, die of a fatal signal, or refuse its data.
-A crash is a violation unless an injected fault may explain it; then the verdict is unknown. Other
-unexpected exits, such as a SIGKILL or a port conflict, prove nothing, and `coverage` reports them.
+No server may fail an assertion, die of a fatal signal, or refuse to load its data. A crash is a
+violation unless an injected fault may explain it; then the verdict is unknown. Other unexpected
+exits, such as a SIGKILL or a port conflict, prove nothing, and the check `coverage` reports them.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ VIOLATIONS: Final[Mapping[CrashKind, str]] = {
     "signal": "fatal-signal",
     "data": "data-refused",
 }
-# An exit is recorded late: the server writes its crash report first, and hosts are polled.
+# How late an exit may be recorded: the server writes its crash report first, and hosts are polled.
 EXIT_DELAY_NS: Final = 2 * 10**9
 # Crash patterns in the logs of Redis and Valkey. Earlier releases stored only these matches, not
 # the log lines.
@@ -45,8 +45,8 @@ _CRASH_PATTERNS: Final[Mapping[str, CrashKind]] = {
     "ASSERTION FAILED": "assertion",
     "crashed by signal": "signal",
 }
-# A server may stop deliberately when its disk fails. A replica of Redis 7 does so with a panic,
-# "Replica was unable to write command to disk", at any time until it has saved again.
+# A server may stop deliberately when its disk fails. A Redis 7 replica does so with the panic
+# "Replica was unable to write command to disk", at any time until its next successful save.
 _DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
 DAMAGE = TYPES["unexplained-corruption"]
@@ -73,7 +73,7 @@ class Crashes:
         if unproven:
             return Verdict(valid=UNKNOWN, why="; ".join(dict.fromkeys(unproven)))
         exited = [e.what.process for e in recorded.events.of(ProcessEnded)]
-        if exited:  # `coverage` has the details
+        if exited:  # the check `coverage` reports the details
             why = (
                 f"{join_with_and(list(dict.fromkeys(exited)))} exited unexpectedly, but "
                 "neither the log "
@@ -98,7 +98,11 @@ class Crashes:
 
 
 def crashes_of(recorded: Recorded) -> list[Crashed]:
-    """Return a run's crashes. For earlier releases, derive them from exits and log patterns."""
+    """Return a run's crashes.
+
+    Earlier releases recorded no crash events, so for their runs the crashes are derived from exits
+    and log patterns.
+    """
     crashes = [event.what for event in recorded.events.of(Crashed)]
     exits = [event.what for event in recorded.events.of(ProcessEnded)]
     if crashes or any(each.at is not None for each in exits):
@@ -114,8 +118,8 @@ def crashes_of(recorded: Recorded) -> list[Crashed]:
             if repr(text) in logged
         ]
         by_exit = [
-            # The quoted line may come from a later start, so it is used only to detect a refusal to
-            # load data.
+            # The quoted log line may come from a later start of the process, so it is used only to
+            # detect a refusal to load data.
             crash
             for each in exits
             if each.process == process and each.code is not None
@@ -131,8 +135,8 @@ def crashes_of(recorded: Recorded) -> list[Crashed]:
 def reported_as_crashes(recorded: Recorded) -> set[int]:
     """Return the indices of the exit and log events that `Crashes` reports as violations.
 
-    Other checks skip these events, so that a run whose server recovers passes if a baseline lists
-    `crashes`.
+    Other checks skip these events. A run whose server recovers from a crash then passes if the
+    user's baseline of known failures lists the check `crashes`.
     """
     proven = [each for each in crashes_of(recorded) if crash_excuse(each, recorded) is None]
     crashed = {each.process for each in proven}
@@ -149,7 +153,7 @@ def reported_as_crashes(recorded: Recorded) -> set[int]:
 
 
 def crash_excuse(crash: Crashed, recorded: Recorded) -> str | None:
-    """Return why a crash is not a violation, such as an injected fault; None if it is one."""
+    """Return why a crash is not a violation, such as an injected fault, or None if it is one."""
     if crash.kind == "data" and _has_served(crash, recorded):
         return (
             "this does not count as a failure to load its data, because it had already served "
@@ -194,7 +198,7 @@ def _reason_crash_is_allowed(
     may_have_loaded = alters_data and crash.after is not None  # a restart reads the altered data
     same_start = end is None or (crash.after or 0) <= end
     gave_up = crash.kind == "assertion" and _DISK_ERROR.search(crash.quote)
-    # Without a line of the log, as in runs of earlier releases, an abort may be such a panic.
+    # Without a log line, as in runs of earlier releases, an abort may be a disk error panic.
     may_have_given_up = crash.cause == "SIGABRT" and not crash.quote
     if "fails" in details and same_start and (gave_up or may_have_given_up):
         return f"a server may exit under {kind} faults when it cannot write"
@@ -236,7 +240,8 @@ def _undescribed_exits(recorded: Recorded) -> Iterator[str]:
 class UnexplainedDamage:
     """Checks that corrupt data is always detected, and is reported only after disk faults.
 
-    `disk_faults` holds the fault kinds that act on disks.
+    Args:
+        disk_faults: The fault kinds that act on disks.
     """
 
     def __init__(self, disk_faults: Container[str]) -> None:
@@ -274,7 +279,7 @@ class UnexplainedDamage:
 
 
 class Invariants:
-    """Checks that no process reported a broken internal invariant. No fault excuses that."""
+    """Checks that no process reported a broken internal invariant, whatever the faults."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)

@@ -15,7 +15,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import ApplicationEnded
 from harness.history.recorded import Recorded
 
-QUOTED_OUTPUT_LINES: Final = 2  # last output lines quoted; the evidence has more
+QUOTED_OUTPUT_LINES: Final = 2  # lines of output in the message; the evidence has more
 
 
 class ExitCode:

@@ -13,12 +13,12 @@ from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 
 NS_PER_S: Final = 10**9
-MIN_OPS_PER_WINDOW: Final = 100  # needed in a window to estimate the rate
-RATE_TOLERANCE: Final = 0.8  # this share of --rate counts as reaching it
+MIN_OPS_PER_WINDOW: Final = 100  # operations that a window needs for a rate estimate
+RATE_TOLERANCE: Final = 0.8  # sending this share of --rate counts as reaching it
 
 
 class Performance:
-    """Measures the latency of successful operations, and the throughput until healing.
+    """Measures the latency of successful operations, and the throughput until the final healing.
 
     If `max_p99_s` is set, the p99 latency of every kind of operation must not exceed it. That
     figure includes operations that timed out.
@@ -44,6 +44,7 @@ class Performance:
             if p.type == "ok" and p.done is not None:
                 latencies.setdefault(p.invoke.f, []).append((p.done.time - p.invoke.time) / 1e6)
         rate = sum(p.done is not None and p.done.time <= until for p in pairs) / seconds
+        # A sampled history omits some operations, so scale the rate up to include them.
         rate *= 1 + sum(omitted_operations(recorded).values()) / len(pairs)
         evidence = {
             "ops_per_s": round(rate, 1),
@@ -75,7 +76,8 @@ class Performance:
 def rate_warning(recorded: Recorded, rate: float) -> str | None:
     """Return a warning if the clients never reached the requested rate, else None.
 
-    One window at that rate is enough, because faults may block the clients in all others.
+    Reaching the rate in one time window is enough, because faults may block the clients in all
+    other windows.
     """
     healed = recorded.events.of(Healed)
     until = healed[0].time if healed else recorded.ended_at

@@ -57,9 +57,10 @@ __all__ = [
     "explanation_lines",
 ]
 
-MAX_ALTERNATIVES: Final = 12  # other interpretations of a file; each costs a full check
-UNBOUNDED: Final = 1 << 60  # configurations
-HINT_OPERATIONS: Final = 5_000  # searched for reads of initial values, to choose a hint
+MAX_ALTERNATIVES: Final = 12  # other interpretations of a file to try; each costs a full check
+UNBOUNDED: Final = 1 << 60  # effectively no limit on the search
+# Only this many operations are searched for reads of initial values, to choose a hint.
+HINT_OPERATIONS: Final = 5_000
 
 
 @dataclass(frozen=True)
@@ -68,10 +69,10 @@ class FileCheckResult:
 
     Attributes:
         recorded: The history.
-        verdict: The verdict.
         warnings: The warnings from reading the file.
-        operations: Their number, or None if the history could not be read within the budget.
-        subject: The file.
+        operations: The number of operations; None if the history could not be read within the
+            budget.
+        subject: The checked file, with its options.
     """
 
     recorded: Recorded
@@ -163,7 +164,8 @@ def _check_once(
         raise UsageError(f"{file}: a value is nested too deeply") from None
     except MODEL_ERRORS as e:
         if isinstance(e, _core.Unusual) and subject.scanned is not None:
-            subject.scanned = None  # the scanner gave up late, when an operation was decoded
+            # The native scanner gave up while decoding an operation, so retry with the full parser.
+            subject.scanned = None
             return _check_once(subject, check)
         found = first_unsupported_operation(subject, how.model)
         why = e if found is None else found.why
@@ -294,7 +296,7 @@ def _check_weak(subject: HistoryUnderCheck, model: str, repeated: str = "") -> V
             RepeatedValueSessions(recorded.pairs, keyed=keyed, initial=initial, why=repeated)
         )
     if not subject.has_single_steps:
-        # raises an error that explains the mismatch
+        # `levels_of` raises an error that explains why these operations do not fit the level.
         return levels_of(subject, repeated).verdict(model)
     if repeated:
         unique = operations.unique_transactions(subject.pairs, keyed=subject.keyed, initial=initial)
@@ -308,7 +310,8 @@ def _check_weak(subject: HistoryUnderCheck, model: str, repeated: str = "") -> V
 def levels_of(subject: HistoryUnderCheck, repeated: str = "") -> Levels:
     """Return an isolation checker for the history. Raises ValueError as `Levels` does.
 
-    See `_check_weak` for `repeated`.
+    Args:
+        repeated: Describes a value that is written more than once; empty if all values are unique.
     """
     grouped, timed = bool(subject.how.independent), subject.form.timed
     if repeated:
@@ -360,12 +363,18 @@ def _check_linearizable(subject: HistoryUnderCheck, model: str, meter: Meter) ->
     if verdict.why.endswith(NOT_EXTRACTED) and (
         found := first_unsupported_operation(subject, model)
     ):
-        raise ValueError(found.why)  # a value of the wrong type is more likely a recording error
+        # A value of the wrong type is more likely a recording error than a violation.
+        raise ValueError(found.why)
     return verdict
 
 
 def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: str = "") -> Verdict:
-    """Run the linearizability checker. `name` is the model's, to create it anew for each key."""
+    """Run the linearizability search on the history.
+
+    Args:
+        name: The model's name, used to create one model per key if keys have their own initial
+            values.
+    """
     columns, pairs = subject.columns()
     budget = _budget(subject.how, len(columns), meter)
     keys = columns.keys if isinstance(subject.initial, PerKey) else ()
@@ -390,7 +399,7 @@ def first_unsupported_operation(
     With a `limit`, only that many operations are tried, each alone. Otherwise all are examined.
     """
     if is_weak(model):
-        return None  # their errors name the operation
+        return None  # the errors of weak models already name the operation
     try:
         instance = named_models.model(model, subject.initial)
     except MODEL_ERRORS as e:

@@ -15,7 +15,7 @@ from harness.history.operations import Pair
 
 
 def write_without_value(pairs: Iterable[Pair], *, keyed: bool) -> Pair | None:
-    """Return the first write if no write has a value; else None."""
+    """Return the first write if all writes lack a value, otherwise None."""
     first = None
     for pair in pairs:
         for value in () if pair.type == "fail" else _written(pair, keyed):
@@ -46,7 +46,7 @@ def has_observation(pairs: Iterable[Pair], *, keyed: bool, nil_counts: bool) -> 
         elif f in WRITE_OPERATIONS and f != "cas":
             argument = without_key(pair.invoke.value, keyed=keyed)
             if type(value) is list and argument is not None and value != argument:
-                return True  # it has a result
+                return True  # the write's completion includes a result
             wrote_nil = wrote_nil or value is None
         elif f != "broadcast" and (value or not f.startswith("txn")):
             return True

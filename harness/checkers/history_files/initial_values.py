@@ -21,8 +21,10 @@ PER_KEY_HINT: Final = "; if keys have different initial values, pass them as --i
 
 
 def read_per_key(argument: str) -> dict[str, Any]:
-    """Return the JSON object in the argument of --initial-per-key, or in the file that it names.
-    Raises `UsageError`."""
+    """Parse the argument of --initial-per-key: a JSON object, or the path of a file with one.
+
+    Raises `UsageError`.
+    """
     is_inline = argument.lstrip().startswith("{")
     try:
         text = argument if is_inline else read_decompressed(Path(argument))
@@ -35,7 +37,7 @@ def read_per_key(argument: str) -> dict[str, Any]:
 
 
 def unused_keys_warnings(initial: PerKey, keys: Iterable[Hashable]) -> list[str]:
-    """Return a warning if keys are listed that are not among the `keys` of the history."""
+    """Return a warning if --initial-per-key lists keys that are not among the history's `keys`."""
     used = dict.fromkeys(map(key_name, keys))
     unused = [name for name in initial.values if name not in used]
     if not unused:

@@ -32,7 +32,7 @@ from harness.models.initial import PerKey
 from harness.native import _core
 
 MIN_CACHED_OPERATIONS: Final = 100_000  # smaller histories load quickly without a cache
-SAMPLE_OPERATIONS: Final = 2_000  # sampled to find the processes of a file
+SAMPLE_OPERATIONS: Final = 2_000  # operations sampled to find the processes of a file
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,8 +43,9 @@ class HistoryFileOptions:
         model: The name of a sequential model, an isolation level or a consistency model.
         independent: Whether values are [key, value]. None detects that from the values.
         format_name: The file format. None detects it.
-        nil_is_a_value: A read of nil is an observation, rather than a missing field.
-        observe_differed: A `cas` that failed without an error observed another value.
+        nil_is_a_value: Whether a read of nil is an observation, rather than a missing field.
+        observe_differed: Whether a `cas` that failed without an error counts as having observed
+            another value.
         initial: The initial value of each object. None uses the model's default.
         initial_per_key: The initial values of some keys, which override `initial`.
         seconds: The time budget. None uses the default.
@@ -77,9 +78,9 @@ class HistoryUnderCheck:
     """The history file under check, which is read on demand.
 
     Attributes:
-        file: Its path.
-        how: The options for reading and checking it.
-        ours: Whether it belongs to a run of the harness.
+        file: The path of the history file.
+        how: The options for reading and checking the file.
+        ours: Whether the file belongs to a run of the harness.
     """
 
     def __init__(self, path: Path, how: HistoryFileOptions) -> None:
@@ -89,12 +90,13 @@ class HistoryUnderCheck:
         grouped = how.independent is None and _GROUPED.search(head(self.file))
         self.how = dataclasses.replace(how, independent=True) if grouped else how
         self.ours = is_in_run(self.file)
-        # Empty until the file has been scanned, read, or found in the cache.
+        # The layout is empty until the file has been scanned, parsed, or found in the cache.
         self.known_layout = Layout()
         self._was_read = self._was_translated = False
         self.recorded = Recorded(self._history)
 
     def _history(self) -> History:
+        """Read the files with the full parser, and rename synonyms to the model's operations."""
         how = self.how
         reading = layout.ReaderOptions(how.nil_is_a_value, bool(how.independent), how.options)
         history, self.known_layout = formats.read_files(self._files, self._formats, reading)
@@ -139,6 +141,7 @@ class HistoryUnderCheck:
 
     @property
     def _is_only_cached(self) -> bool:
+        # Look in `__dict__`, so that the cached property is not evaluated.
         return not self._was_read and self.__dict__.get("_cached") is not None
 
     def operations(self, verdict: Verdict) -> int | None:
@@ -149,7 +152,7 @@ class HistoryUnderCheck:
 
     @property
     def processes(self) -> frozenset[str]:
-        """The processes of the first operations; none unless the file has been read already."""
+        """The processes of the first operations; empty unless the file has already been read."""
         if not self._was_read and self.__dict__.get("scanned") is None:
             return frozenset()
         try:
@@ -181,8 +184,8 @@ class HistoryUnderCheck:
     # --- columns, and their cache
 
     def columns(self) -> tuple[Columns, Callable[[], Mapping[int, Pair]]]:
-        """Return the columns of the history, and a function that returns its pairs by the index of
-        their invocation."""
+        """Return the history's columns, and a function that returns its pairs by invocation
+        index."""
         how, recorded, scanned = self.how, self.recorded, self.scanned
         if isinstance(scanned, LazyEventHistory):
             found = scanned.columns(keyed=self.keyed, primary=self.ours)
@@ -205,11 +208,13 @@ class HistoryUnderCheck:
 
     @property
     def _is_cacheable(self) -> bool:
-        """Whether the columns suffice for a later verdict, with any sequential model."""
+        """Whether a later check with any sequential model can rely on cached columns alone."""
         if self.how.merge or self._was_translated or not self.can_be_read_again:
             return False
         if self.warnings or self._has_own_model:
-            return False  # with a user's model, the evidence has not been examined
+            # With a user's model, the file has not been checked for written values and
+            # observations.
+            return False
         self.require_written_values()
         return self.has_observation
 
@@ -223,7 +228,7 @@ class HistoryUnderCheck:
         columns, self.known_layout = found
         return columns
 
-    # --- evidence
+    # --- sufficient data for a verdict
 
     @property
     def _has_own_model(self) -> bool:
@@ -270,7 +275,7 @@ class HistoryUnderCheck:
 
     @property
     def bytes(self) -> int | None:
-        """The memory budget, or None for the default."""
+        """The memory budget in bytes, or None for the default."""
         return None if self.how.memory_mb is None else self.how.memory_mb << 20
 
     @cached_property
@@ -287,7 +292,7 @@ class HistoryUnderCheck:
 
     @cached_property
     def has_transactions(self) -> bool:
-        """Whether the operations are lists of steps."""
+        """Whether the operations are transactions, that is, lists of steps."""
         grouped = bool(self.how.independent)
         if self.scanned is not None:
             named = any(f.startswith("txn") for f in self.names)
@@ -332,7 +337,8 @@ class HistoryUnderCheck:
         Raises `UsageError` if that is ambiguous.
         """
         explicit, keyed_format = self.how.independent, self.form.keyed
-        # Some operation's value would not be a pair without a key.
+        # The value of a `cas` or `txn` may be a pair even without a key. If other operations have
+        # pairs too, the first element is probably a key.
         bare = any(not f.startswith(("cas", "txn")) for f in self.names)
         if explicit is None and self._may_be_keyed and (self.ours or bare or keyed_format):
             if not self.ours and not keyed_format:

@@ -39,8 +39,8 @@ from harness.verdicts import VERDICT_NAMES
 ALL: Final = "all"
 DEFAULT_BUDGET_S: Final = 30.0  # the default time budget per file
 STRICT: Final = "strict-serializable"
-MAX_SAMPLED_OPERATIONS: Final = 1_000  # tried to find out whether a model applies
-# copied from the strongest model's evidence
+MAX_SAMPLED_OPERATIONS: Final = 1_000  # operations tried to find out whether a model applies
+# The fields that the overall verdict copies from the strongest model's evidence.
 COUNTEREXAMPLE_FIELDS: Final = ("witnesses", "contradicted_by", "violation")
 BEST_FIRST: Final[Sequence[Valid]] = (True, UNKNOWN, False)
 Verdicts = dict[str, Verdict]
@@ -70,7 +70,7 @@ class _ModelMatcher:
         self._deadline = time.monotonic() + (subject.how.seconds or DEFAULT_BUDGET_S)
 
     def verdict(self) -> Verdict:
-        """Return the verdict; raises `UsageError` where no model fits."""
+        """Return the combined verdict of all models. Raises `UsageError` if no model applies."""
         subject = self._subject
         with enforce_limits(self._deadline - time.monotonic(), subject.bytes):
             pairs = subject.recorded.pairs
@@ -117,9 +117,9 @@ class _ModelMatcher:
         return _best_first(found)
 
     def _with_convergent(self, sequential: Verdicts) -> Verdicts:
-        """Append the verdicts of the applicable eventually consistent models.
+        """Return the sequential models' verdicts plus those of the eventually consistent models.
 
-        Each of those is implied by one sequential model.
+        Each eventually consistent model is implied by one sequential model.
         """
         strong, weak = dict(sequential), Verdicts()
         for name, model in convergence.MODELS.items():
@@ -132,6 +132,7 @@ class _ModelMatcher:
             stronger = strong.get(model.linearizable)
             if stronger is not None and stronger.valid is True:
                 weak[name] = Verdict(valid=True, why=f"implied by {model.linearizable}")
+            # A violation of the weaker model also decides the sequential model that implies it.
             elif stronger is not None and stronger.valid == UNKNOWN and weak[name].valid is False:
                 strong[model.linearizable] = weak[name]
         return _best_first(strong) | weak
@@ -149,7 +150,12 @@ class _ModelMatcher:
             return {STRICT: _unknown_verdict(str(e))}
 
     def _check_consistency_models(self, *, explained: bool) -> Verdicts:
-        """Check the consistency models. `explained` means that the history is linearizable."""
+        """Check the sequential, causal and session consistency models.
+
+        Args:
+            explained: Whether the history is known to be linearizable, which implies all these
+                models.
+        """
         subject = self._subject
         pairs, keyed, initial = subject.recorded.pairs, subject.keyed, subject.initial
         try:
@@ -162,7 +168,7 @@ class _ModelMatcher:
                         MODELS, implied_models, lambda _: _unknown_verdict(why), explained=True
                     )
                 sessions = RepeatedValueSessions(pairs, keyed=keyed, initial=initial, why=why)
-        except ValueError:  # other operations than those of registers and lists
+        except ValueError:  # the history has operations other than register and list operations
             return {}
 
         def check(model: str) -> Verdict:
@@ -173,7 +179,7 @@ class _ModelMatcher:
         return self._check_strongest_first(MODELS, implied_models, check, explained=explained)
 
     def _check_isolation_levels(self) -> Verdicts:
-        """Check the isolation levels."""
+        """Check every isolation level that the file's timestamps allow, the strongest first."""
         subject, timed = self._subject, self._subject.form.timed
         known = [name for name, each in reversed([*LEVELS.items()]) if timed or not each.timed]
         grouped, strict = bool(subject.how.independent), None
@@ -207,7 +213,7 @@ class _ModelMatcher:
         *,
         explained: bool,
     ) -> Verdicts:
-        """Check models from the strongest down, skipping those that a valid one implies."""
+        """Check models from the strongest down, skipping any that a valid model implies."""
         found = Verdicts()
         for i, name in enumerate(known):
             above = [n for n, v in found.items() if v.valid is True and name in implied(n)]
@@ -244,14 +250,17 @@ def _candidate_names(subject: HistoryUnderCheck) -> list[str]:
     return [
         name
         for kind, name in kinds.items()
-        if kind is not Transactions  # it would accept any operation without a value
+        if kind is not Transactions  # this model accepts any operation without a value
         and used.intersection(getattr(kind, "beyond", used))
         and (subject.initial is None or named_models.takes_initial(name))
     ]
 
 
 def _closest_model_hint(subject: HistoryUnderCheck) -> str:
-    """Return a hint about the model that supports all operation names and fails latest, or ""."""
+    """Return a hint that names the closest model and the operation it rejects, or "".
+
+    The closest model supports all operation names and accepts the longest prefix of the history.
+    """
     candidates = [
         n
         for n in _candidate_names(subject)
@@ -311,7 +320,7 @@ def _summary(found: Verdicts, holds: Sequence[str], operations: int) -> Verdict:
 
 
 def model_lines(verdict: Verdict) -> list[str]:
-    """Return one line per model, with its result and any reason not given on the line before."""
+    """Return one line per model, with its result and, unless it repeats, the reason."""
     lines, previous_why = [], ""
     for name, result in verdict.evidence.get("models", {}).items():
         why = (
