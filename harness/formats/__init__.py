@@ -1,5 +1,7 @@
-"""Reads and writes histories of other tools: Jepsen's EDN, JSON and logs, Porcupine's texts, texts
-of transactions, tables.
+"""Reads and writes the history formats of other tools.
+
+These are Jepsen's EDN, JSON and logs, Porcupine's test data, the transaction formats of AWDIT and
+Plume, and tables such as CSV.
 
 A reader returns the `History` in a file; values are JSON data, with keywords as strings. Errors
 name the file, the line, and what was expected. docs/histories.md has an example of each format.
@@ -32,15 +34,16 @@ from harness.history.compressed import strip_compression_suffix
 
 
 class Format(NamedTuple):
-    """A file format.
+    """A history file format and its readers.
 
     Attributes:
-        read: Takes a path, whether nil is a value in a read, and whether values are [key, value].
+        about: A short description for users.
+        read: Takes a path, whether a read of nil is kept, and whether values are [key, value].
             Returns the history and warnings. Raises `HistoryError`.
-        keyed: Values are always [key, value].
-        timed: The order of operations is that of real time.
-        dialect: How the native core scans ordinary files of this format, if it can.
-        parse: Like `read`, with all options, and with all that the reader found out.
+        keyed: Whether values are always [key, value].
+        timed: Whether the file gives the real-time order of operations.
+        dialect: The syntax for the native scanner; None if it does not support the format.
+        parse: Like `read`, but takes all `ReaderOptions` and also returns the file's `Layout`.
         source: Returns the records of a file, if the format has named fields.
     """
 
@@ -123,8 +126,11 @@ FORMATS: Final[Mapping[str, Format]] = {
 
 
 def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOptions) -> ParsedHistory:
-    """Return the history in a file, or the merged history of several files, each in its format.
-    Raises `HistoryError`."""
+    """Read one history file, or merge several into one history. Raises `HistoryError`.
+
+    Args:
+        forms: The format of each file.
+    """
     path, form = paths[0], forms[0]
     how = how._replace(nil_is_a_value=how.nil_is_a_value or form.keyed)
     try:
@@ -160,14 +166,19 @@ _START_PATTERNS: Final = (
     ("awdit", r"[rw]\s+\S+\s+\S+\s*$|-+\s*$|=+\s*$"),
 )
 
-# A suffix chooses among formats that share a syntax.
+# The syntax of each format. The file's suffix decides between formats with the same syntax.
 _SYNTAX: Final = {name: name for name in FORMATS} | {"jsonl": "json", "kv": "edn"}
 
 
 def format_of(path: Path, name: str | None) -> Format:
-    """Return the format of a file, see `detect`. `keyed` and `timed` are set from the first lines
-    of a table; of other files only `read_files` knows them for certain. Raises `UsageError`, also
-    for a table that lacks a required column."""
+    """Return `detect_format`'s result, refined from the first lines of the file.
+
+    `keyed` and `timed` are set from the first lines of a table. For other files, only `read_files`
+    knows them for certain.
+
+    Raises:
+        UsageError: The format is unknown, or a table lacks a required column.
+    """
     form, text = detect(path, name), head(path)
     if form is FORMATS["csv"]:
         try:
@@ -183,8 +194,9 @@ def format_of(path: Path, name: str | None) -> Format:
 
 
 def detect(path: Path, name: str | None) -> Format:
-    """Return the format called `name`. Without a name, detect the format from the start of the
-    file, or else from its suffix. Raises `UsageError`.
+    """Return the format called `name`, or detect a file's format if `name` is None.
+
+    Detection uses the start of the file, or else its suffix. Raises `UsageError`.
     """
     text = head(path)
     form = FORMATS[name or _guess_format_name(path, text)]

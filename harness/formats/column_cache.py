@@ -53,10 +53,10 @@ class _CacheEntry(msgspec.Struct):
     """The content of a cache file.
 
     Attributes:
-        of: The CRC-64 of the history.
+        of: The CRC-64 of the history file.
         how: The parser's options, and a hash of its code.
         columns: The numeric columns, little-endian.
-        differed: The index of `DIFFERED` in `values`, or -1.
+        differed: The index of the marker `DIFFERED` in `values`, or -1 if it is absent.
     """
 
     version: int
@@ -72,7 +72,7 @@ class _CacheEntry(msgspec.Struct):
 
 
 def folder() -> Path:
-    """Return the user's cache folder for columns."""
+    """Return the folder in which this user's parsed histories are cached."""
     cache_home = os.environ.get("XDG_CACHE_HOME", "")
     base = Path(cache_home) if cache_home.startswith("/") else Path.home() / ".cache"
     return base / "harness" / "columns"
@@ -99,8 +99,11 @@ def _parser_hash() -> str:
 
 
 def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
-    """Return the cached columns of a history made with the options `how`, and what its reader
-    reported, or None."""
+    """Return the cached columns and layout of a history file; None on a cache miss.
+
+    Args:
+        how: The parser's options, which must equal the options that were passed to `save`.
+    """
     try:
         if not folder().is_dir() or not _is_private_to_user(folder()):
             return None
@@ -135,10 +138,11 @@ def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
 
 
 def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> None:
-    """Cache the columns of a history. Where the file can't be written nothing happens."""
+    """Cache the columns of a history file. Write errors are ignored."""
     values: list[Any] = list(columns.values)
     if any("Decimal(" in repr(value) for value in values if type(value) not in (int, str)):
         return  # MessagePack would turn decimals into strings.
+    # MessagePack cannot encode the marker `DIFFERED`, so its index is stored instead.
     differed = next((i for i, value in enumerate(values) if value is DIFFERED), -1)
     if differed >= 0:
         values[differed] = None
@@ -166,12 +170,14 @@ def _delete_oldest() -> None:
     total = 0
     for i, path in enumerate(found):
         total += path.stat().st_size
+        # the newest file is kept even if it is too large
         if i and total > MAX_CACHE_BYTES:
             path.unlink(missing_ok=True)
 
 
 def _checksum(history: Path) -> int:
     with history.open("rb") as file:
+        # an empty file cannot be mapped
         if not history.stat().st_size:
             return 0
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:

@@ -25,7 +25,7 @@ class CompletionMatch(NamedTuple):
     Attributes:
         value: The value that checkers use.
         wrong: Why the completion cannot belong to the invocation, or None.
-        differs: How the written value differs between the two, or None.
+        differs: How the completion's written value differs from the invocation's, or None.
     """
 
     value: Any
@@ -34,8 +34,15 @@ class CompletionMatch(NamedTuple):
 
 
 def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -> CompletionMatch:
-    """Compare the value of an `ok` completion with the value of its invocation. A completion
-    without a value always matches. With `keyed`, both values are [key, value] pairs.
+    """Compare the value of an `ok` completion with the value of its invocation.
+
+    A completion without a value always matches.
+
+    Args:
+        f: The operation's name.
+        invoked: The invocation's value.
+        value: The completion's value.
+        keyed: Whether both values are [key, value] pairs.
     """
     if keyed and _is_pair(invoked) and _is_pair(value):
         if invoked[0] != value[0]:
@@ -49,6 +56,7 @@ def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -
         if value is None:
             return CompletionMatch([step for step in invoked if step[0] not in READ_STEPS])
         return _match_steps(invoked, value) if type(value) is list else CompletionMatch(value)
+    # In Python, True == 1, so the types are compared too.
     same = invoked == value and (type(value) is bool) == (type(invoked) is bool)
     if f not in WRITE_OPERATIONS or invoked is None or same:
         return CompletionMatch(value)
@@ -64,10 +72,13 @@ def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -
 
 
 def fill_from_completion(invoked: Any, value: Any) -> Any:
-    """Return the value of an invocation with its nils filled in from an indeterminate completion.
-    What the steps of a transaction read stays unknown."""
+    """Fill the nils in an invocation's value from its indeterminate (`info`) completion.
+
+    The results of a transaction's read steps stay unknown.
+    """
     if invoked is None:
-        return None if value in ("timed-out", "timeout") else value  # old Jepsen tests put it there
+        # Old Jepsen tests put the error in the completion's value.
+        return None if value in ("timed-out", "timeout") else value
     if type(invoked) is not list or type(value) is not list or len(invoked) != len(value):
         return invoked
     if _is_step(invoked) and invoked[0] in READ_STEPS:

@@ -69,11 +69,16 @@ class EdnError(ValueError):
 
 
 def read(text: str) -> Iterator[tuple[int, Any]]:
-    """Yield (line where it begins, value) of each form of a text; raises `EdnError`."""
+    """Yield the first line number and the value of each top-level EDN form.
+
+    Raises `EdnError`.
+    """
     return _Reader(text).forms()
 
 
 class _Reader:
+    """A recursive-descent parser for EDN."""
+
     def __init__(self, text: str) -> None:
         self._text = text
         self._at = 0
@@ -177,7 +182,7 @@ class _Reader:
         return None
 
     def _line_of(self, at: int) -> int:
-        """Return the line of a position, which must not be before that of the last call."""
+        """Return the line number of a position. Positions must not decrease between calls."""
         self._line += self._text.count("\n", self._counted, at)
         self._counted = at
         return self._line

@@ -1,8 +1,8 @@
 """Translates the operations.json of etcd's robustness tests to reads and writes of keys.
 
-The models know values but not etcd's revisions, conditions or leases. The translation therefore
-drops observations that depend on those, which cannot cause a false positive. Because they
-could hide a violation, such a history is invalid or unknown, but never valid.
+The models cover values, but not etcd's revisions, conditions or leases. The translation drops the
+observations that depend on those features. Dropping them cannot cause a false positive, but could
+hide a violation, so such a history is invalid or unknown, never valid.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ _WITHOUT_EFFECT: Final = ("leaseGrant", "leaseRevoke", "defragment", "compact")
 
 
 def translate(source: RecordSource) -> None:
-    """Replace the records of a source if they are etcd's. Raises `HistoryError`."""
+    """Rewrite etcd requests in `source` as transactions, in place.
+
+    Records in any other format are left unchanged. Raises `HistoryError`.
+    """
     request = source.records[0].get("Input") if source.records else None
     if type(request) is not dict or "Type" not in request or request.keys().isdisjoint(
         ("Txn", "Range")
@@ -36,17 +39,20 @@ def translate(source: RecordSource) -> None:
         "etcd requests are interpreted as transactions; their revision numbers are not checked"
     )
     source.unchecked = sorted(translator.unchecked)
-    if "leases" in translator.unchecked:  # a key may vanish with its lease, at any time
+    # A key may vanish at any time when its lease expires, so drop the reads of nil.
+    if "leases" in translator.unchecked:
         for record in source.records:
             record["steps"] = [s for s in record["steps"] if s[0] != "r" or s[2] is not None]
 
 
 class _Translator:
+    """Translates etcd requests, and collects in `unchecked` the features that it drops."""
+
     def __init__(self) -> None:
         self.unchecked: set[str] = set()
 
     def records(self, record: Record) -> Iterator[Record]:
-        """Yield the transactions that an operation amounts to."""
+        """Yield the transactions that are equivalent to one recorded etcd request."""
         request, response = record["Input"], record.get("Output") or {}
         error = response.get("Error") or response.get("ClientError") or response.get("Err")
         known = not error and bool(response.get("Txn") or response.get("Range"))
@@ -98,5 +104,5 @@ class _Translator:
 
 
 def _value(value: Record) -> str:
-    """Return a value, of which etcd's tests record only a hash if it is long."""
+    """Return an etcd value as a string. For a long value, etcd's tests record only a hash."""
     return f"hash {value['Hash']}" if value.get("Hash") else str(value.get("Value", ""))

@@ -1,4 +1,12 @@
-"""Assembles records in real-time order: events, whole operations, or the steps of transactions."""
+"""Orders a file's records by real time and adds them to a `HistoryBuilder`.
+
+A record may be an event (an invocation or a completion), a whole operation, or a step of a
+transaction.
+
+For example, p1 writes from time 1 to 2, and p2 reads from time 2 to 3. The clock may be too coarse
+to show which event at time 2 came first, so the read is invoked before the write completes, and the
+two operations are concurrent.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +24,19 @@ from harness.formats.rows import Row
 from harness.history.operations import OpType
 
 # Operations with a start and an end time. Clocks are coarse: a database prints milliseconds, a
-# spreadsheet seconds. Operations that meet at one timestamp are treated as concurrent, because any
+# spreadsheet seconds. Operations that share a timestamp are treated as concurrent, because any
 # order could cause a false positive. A process has one operation in flight at a time, so an
-# operation that overlaps another of its process gets a process of its own, as if the client had
-# several connections.
+# operation that overlaps another of the same process is moved to a new process, as if the client
+# had several connections.
 
 
 class Interval(NamedTuple):
-    """An operation with its start and end time. `asked` is the value of its invocation, and `value`
-    that of its completion.
+    """An operation with its start and end time.
+
+    Attributes:
+        asked: The value of the invocation.
+        value: The value of the completion.
+        final: Whether the file marks the operation as a final read.
     """
 
     line: Line
@@ -46,14 +58,15 @@ class _Endpoint(NamedTuple):
 
 
 def add_in_time_order(assembly: HistoryBuilder, found: Sequence[Interval]) -> None:
-    """Add the invocations and completions of operations in the order of time."""
+    """Add each operation's invocation and completion to the builder, sorted by time."""
     ops = sorted(found, key=lambda op: (op.start, op.end))  # rows with equal times keep their order
     events = sorted(
         _Endpoint(time, completes, number)
         for number, op in enumerate(ops)
         for time, completes in ((op.start, False), (op.end, True))
     )
-    # Overlapping operations of a process use separate lanes. Maps process -> lane -> end time.
+    # Overlapping operations of a process get different lanes, and each lane becomes a separate
+    # process. Maps process -> lane -> end time.
     busy_lanes: dict[int | str, dict[int, float]] = {}
     lane_of: dict[int, int] = {}
     for _, group in groupby(events, key=lambda event: event.time):
@@ -101,8 +114,11 @@ SORTED: Final = "the timestamps contradict the line order, so events are sorted 
 
 
 class _Event(NamedTuple):
-    """An invocation or completion. `run` numbers the stretches of lines with non-decreasing
-    timestamps.
+    """An invocation or a completion.
+
+    Attributes:
+        run: The number of the event's sorted run: a stretch of lines with non-decreasing
+            timestamps.
     """
 
     time: float
@@ -115,7 +131,11 @@ class _Event(NamedTuple):
 def add_events(
     assembly: HistoryBuilder, files: Sequence[Sequence[Row]], *, independent: bool
 ) -> None:
-    """Add the events of one or more files. `independent`: the values contain their keys."""
+    """Add the invocations and completions of one or more files in real-time order.
+
+    Args:
+        independent: Whether values are [key, value] pairs.
+    """
     events, without_time = _read_events(assembly, files)
     if without_time is not None and len(files) > 1:
         raise without_time.wrong("--merge requires a timestamp on every event")
@@ -185,7 +205,7 @@ def _time(assembly: HistoryBuilder, row: Row) -> float | None:
     except HistoryError:
         if row.fields.source.is_table:
             raise
-    # Jepsen's formats need no times. A malformed time therefore is not an error there.
+    # Timestamps are optional in Jepsen's formats, so a malformed one causes only a warning.
     assembly.warn(
         row.line, f"{row.value('time')!r} is not a valid timestamp, so events are ordered by line"
     )
@@ -212,9 +232,12 @@ def _first_backward_timestamp(events: Sequence[_Event]) -> Row:
 
 
 def _has_ambiguous_ties(ordered: Sequence[_Event]) -> bool:
-    """Return whether a completion and an invocation of another process have the same time in
-    different runs. Their line order only says whose log came first. Trusting it could order two
-    overlapping operations, which is a false positive."""
+    """Return whether sorting left the order of two processes' events ambiguous.
+
+    That is the case if a completion and an invocation of another process have the same timestamp,
+    but come from different sorted runs of lines. Their line order then shows only which log came
+    first. Trusting it could order two overlapping operations, and cause a false positive.
+    """
     for _, group in groupby(ordered, key=attrgetter("time")):
         tied = list(group)
         if (
@@ -229,7 +252,10 @@ def _has_ambiguous_ties(ordered: Sequence[_Event]) -> bool:
 def _events_with_values(
     events: Sequence[_Event], independent: bool
 ) -> Iterator[tuple[_Event, str | None, Any]]:
-    """Yield each event with its operation and value. A completion inherits what it omits."""
+    """Yield each event with its operation name and value.
+
+    A completion that omits the key takes it from its invocation.
+    """
     invoked: dict[int | str, tuple[str | None, Any]] = {}
     for event in events:
         row, fields = event.row, event.row.fields
@@ -297,7 +323,7 @@ _ENDS: Final[dict[str, OpType]] = {"commit": "ok", "rollback": "fail", "abort": 
 
 
 def add_operations(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> None:
-    """Add the operations of one or more files, by their start and end times if they have any."""
+    """Add records that are whole operations, ordered by start and end time if present."""
     fields = files[0][0].fields
     found: list[Interval] = []
     for rows in files:
@@ -312,7 +338,7 @@ def add_operations(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> 
 
 
 def _in_session_order(assembly: HistoryBuilder, rows: Sequence[Row]) -> list[Row]:
-    """Return rows that have at most one time each, oldest first."""
+    """Sort rows that have a single timestamp, or none, oldest first."""
     timed = [(row.time("time") or 0, row) for row in rows]
     if is_newest_first([time for time, _ in timed]):
         timed.reverse()
@@ -330,7 +356,8 @@ def _operation(row: Row) -> Interval:
     if f is None:
         raise row.wrong("the row has no operation name, such as read or write")
     value = row.final_value(f)
-    if f in READS and (f != "get" or type(argument) is not list):  # a hash's get names its field
+    # A read has no argument, except the `get` of a hash, which names a field.
+    if f in READS and (f != "get" or type(argument) is not list):
         argument = None
     argument, value = (with_lock_owner(f, each, process, keyed=False) for each in (argument, value))
     if row.fields.keyed:
@@ -338,7 +365,7 @@ def _operation(row: Row) -> Interval:
     start, end = _times(row)
     outcome = row.outcome or ("info" if end is None else "ok")
     if end is None and outcome == "ok":
-        outcome = "info"  # without an end, nothing is known to have happened after it
+        outcome = "info"  # without an end time, the operation may take effect at any later time
     return Interval(row.line, process, f, argument, value, start, start if end is None else end,
                     outcome, row.error, row.is_final)  # fmt: skip
 
@@ -367,7 +394,7 @@ def _times(row: Row) -> tuple[float, float | None]:
 
 
 def _transactions(rows: Sequence[Row]) -> list[Interval]:
-    """Return the transactions whose steps are rows, in the order of their first rows."""
+    """Group rows, one per step, into transactions in the order of their first rows."""
     found: dict[Any, list[Row]] = {}
     reuses: Counter[Any] = Counter()  # a session may use an id again after its commit
     for row in rows:
@@ -382,8 +409,10 @@ def _transactions(rows: Sequence[Row]) -> list[Interval]:
 
 
 def _transaction(rows: Sequence[Row], *, commits: bool) -> Interval:
-    """Combine rows, one per step, into a transaction. `commits` says whether the file marks
-    committed transactions with a commit row.
+    """Combine rows, one per step, into a transaction.
+
+    Args:
+        commits: Whether the file marks committed transactions with a commit row.
     """
     invoked, completed = [], []
     steps = [_operation(row) for row in rows]
@@ -403,8 +432,10 @@ def _transaction(rows: Sequence[Row], *, commits: bool) -> Interval:
 
 
 def _to_relative_nanoseconds(found: Sequence[Interval], *, has_unit: bool) -> list[Interval]:
-    """Return operations with times in nanoseconds since the first. Numbers without a unit are
-    seconds if some have a fraction."""
+    """Convert times to nanoseconds since the start of the first operation.
+
+    Times without a unit are taken as seconds if any of them has a fraction.
+    """
     whole = all(type(time) is int for op in found for time in (op.start, op.end))
     scale = 1 if whole or has_unit else _SECOND_NS
     first = min((op.start for op in found), default=0)

@@ -1,9 +1,9 @@
-"""Writes histories: EDN and JSON as Jepsen, Knossos, Elle and elle-cli read them, and tables.
+"""Writes histories as tables, or as the EDN and JSON that Jepsen, Knossos and Elle read.
 
-The harness records more than these tools do: the group of a transaction's keys, the value that a
-compare-and-set saw, the result of a write. Operations are converted to the shapes that the tools
-know, so that their checkers accept the file. The rest goes into the field `returned`, which they
-ignore and our readers use.
+The harness records more than these tools (and elle-cli) do: the group of a transaction's keys, the
+value that a compare-and-set saw, the result of a write. Operations are converted to the shapes that
+the tools know, so that their checkers accept the file. The rest goes into the field `returned`,
+which those tools ignore and the harness's readers use.
 """
 
 from __future__ import annotations
@@ -20,12 +20,15 @@ from harness.formats.completions import is_transaction
 from harness.history import NEMESIS, History, Op, Pair
 from harness.history.operations import OpType
 
+# Marks an event without a `returned` field; None would be a result of nil.
 NOTHING: Final = object()
 
 
 class ExportedEvent(NamedTuple):
-    """An event converted to Jepsen's conventions. `returned` is the operation's additional result,
-    or `NOTHING`.
+    """An event converted to Jepsen's conventions.
+
+    Attributes:
+        returned: The operation's additional result, or `NOTHING`.
     """
 
     op: Op
@@ -36,7 +39,11 @@ class ExportedEvent(NamedTuple):
 
 
 def to_exported_events(history: History, *, keyed: bool) -> Iterator[ExportedEvent]:
-    """Yield the events of a history. `keyed`: values are [key, value]."""
+    """Yield the events of a history, converted to Jepsen's conventions.
+
+    Args:
+        keyed: Whether values are [key, value] pairs.
+    """
     found: dict[int, ExportedEvent] = {}
     for pair in history.pairs():
         for event in _export_pair(pair, keyed):
@@ -48,7 +55,7 @@ def to_exported_events(history: History, *, keyed: bool) -> Iterator[ExportedEve
 
 
 def has_transactions(history: History, *, keyed: bool) -> bool:
-    """Return whether operations are transactions, whose keys are in their steps."""
+    """Return whether the history contains any transaction."""
     values = (_split_key(op.value, keyed)[1] for op in history if op.process != NEMESIS)
     return any(is_transaction(value) for value in values)
 
@@ -75,10 +82,11 @@ def _export_pair(pair: Pair, keyed: bool) -> Iterator[ExportedEvent]:
         key = []
     elif f.startswith("cas"):
         f = "cas"
+        # The value of a completed compare-and-set is [expected, new, observed].
         if done is not None and done.type == "ok" and type(value) is list and len(value) == 3:
             if value[0] == value[2]:
                 value = value[:2]
-            else:  # it changed nothing: it only read
+            else:  # the comparison failed, so the operation was only a read
                 f, argument, value = "read", None, value[2]
     elif _has_result(argument, value):
         value, returned = value
@@ -102,7 +110,7 @@ def _split_key(value: Any, keyed: bool) -> tuple[list[Any], Any]:
 
 
 def _prefix_keys_with_group(steps: Any, group: list[Any]) -> Any:
-    """Return steps with keys that are unique among all groups."""
+    """Rename each key of a transaction to `group/key`, so that keys of groups are distinct."""
     if not group or not is_transaction(steps):
         return steps
     return [[what, f"{group[0]}/{key}", *value] for what, key, *value in steps]
@@ -113,7 +121,7 @@ COLUMNS: Final = ("index", "time", "process", "type", "f", "value", "error")
 
 
 def write_edn(events: Iterable[ExportedEvent]) -> Iterator[str]:
-    """Yield a line per event."""
+    """Yield one line of Jepsen's EDN for each event."""
     for index, event in enumerate(events):
         op = event.op
         fields = {
@@ -132,8 +140,10 @@ def write_edn(events: Iterable[ExportedEvent]) -> Iterator[str]:
 
 
 def _edn_value(value: Any) -> str:
-    """Format a value as EDN. Step names and map keys become keywords, as in Jepsen, and numeric map
-    keys that JSON turned into strings become numbers again.
+    """Format a value as EDN in Jepsen's style.
+
+    Step names and map keys become keywords. Numeric map keys, which JSON turned into strings,
+    become numbers again.
     """
     if is_transaction(value):
         steps = (
@@ -155,7 +165,7 @@ def _edn_key(key: Any) -> str:
 
 
 def write_json(events: Iterable[ExportedEvent]) -> Iterator[str]:
-    """Yield a line per event."""
+    """Yield one line of JSON for each event."""
     for index, event in enumerate(events):
         op = event.op
         fields = {
@@ -174,7 +184,11 @@ def write_json(events: Iterable[ExportedEvent]) -> Iterator[str]:
 
 
 def write_table(events: Iterable[ExportedEvent], *, keyed: bool) -> Iterator[str]:
-    """Yield the lines of a table, without line ends. `keyed`: it has a column for keys."""
+    """Yield the lines of a CSV table, without line endings.
+
+    Args:
+        keyed: Whether to put the keys in a separate column.
+    """
     columns = [*COLUMNS[:5], *(["key"] if keyed else []), *COLUMNS[5:]]
     yield ",".join(columns)
     text = io.StringIO()

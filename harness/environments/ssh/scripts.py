@@ -1,10 +1,15 @@
 """Generates the POSIX sh scripts that run on SSH hosts.
 
-Each run has a folder on each host. For each process it contains NAME.sh, which runs the process;
-NAME.keep, which starts NAME.sh and records the exit in NAME.code; NAME.pid; NAME.marker (see
-`harness.environments.process_tree`); and data/NAME. For the run it contains `beat`, the harness's
-heartbeat; `undo.sh`, which cleans up; and `watchdog.sh`, which runs `undo.sh` when `beat` has not
-changed for `HEARTBEAT_TIMEOUT_S`.
+Each run has a folder on each host, with these files:
+
+    NAME.sh       runs the process NAME
+    NAME.keep     starts NAME.sh, and records its exit in NAME.code
+    NAME.pid      the process's pid
+    NAME.marker   identifies its descendants, see `harness.environments.process_tree`
+    data/NAME     its data directory
+    beat          the harness's heartbeat
+    undo.sh       cleans up after the run
+    watchdog.sh   runs undo.sh when `beat` has not changed for `HEARTBEAT_TIMEOUT_S`
 """
 
 from __future__ import annotations
@@ -19,15 +24,15 @@ from harness.environments.ssh.process_tree import FUNCTIONS, set_marker
 
 HEARTBEAT_INTERVAL_S = 1.0
 HEARTBEAT_TIMEOUT_S = 30
-CLEANUP_ATTEMPTS = 20  # of the watchdog, one heartbeat timeout apart
+CLEANUP_ATTEMPTS = 20  # how often the watchdog tries, one heartbeat timeout apart
 FOLDERS = "/var/tmp/harness-run-"
 PATHS = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n"
 
 
 def begin(folder: str) -> str:
-    """Create the run's folder, which must not exist yet.
+    """Return a script that creates the run's folder, which must not exist yet.
 
-    The folder removes itself if the harness is killed before the watchdog starts.
+    A background job removes the folder if the harness is killed before the watchdog starts.
     """
     remove_if_abandoned = (
         f"for i in $(seq {HEARTBEAT_TIMEOUT_S}); do sleep 1; "
@@ -40,23 +45,28 @@ def begin(folder: str) -> str:
 
 
 def beat(folder: str, number: int) -> str:
-    """Write a heartbeat. Fails if the watchdog has already cleaned up."""
+    """Return a script that writes a heartbeat, and fails if the watchdog has cleaned up."""
     return f"[ -e {folder}/beat ] && echo {number} > {folder}/beat\n"
 
 
 def unless_undone(folder: str) -> str:
-    """Abort the script if the watchdog has cleaned up, since nothing would undo further changes."""
+    """Return a script prefix that aborts if the watchdog has already cleaned up.
+
+    Nothing would undo further changes to the host.
+    """
     return (
         f"[ -e {folder}/beat ] || {{ echo the watchdog has already ended this run >&2; exit 1; }}\n"
     )
 
 
 def undo(folder: str, table: str, more: str = "true") -> str:
-    """Remove the run's firewall rules, qdiscs, processes and files.
+    """Return a script that removes the run's firewall rules, qdiscs, processes and files.
 
-    `more` is an additional cleanup script. If it fails, the folder is kept for another attempt.
     After a reboot a pid may belong to another process, so a pid is trusted only if its working
-    directory is inside the folder.
+    directory is inside the run's folder.
+
+    Args:
+        more: An additional cleanup script. If it fails, the folder is kept for another attempt.
     """
     return (
         f"{PATHS}{FUNCTIONS}"
@@ -74,7 +84,7 @@ def undo(folder: str, table: str, more: str = "true") -> str:
         '  tree_signal KILL "$pid" "$(cat "${file%.pid}.marker")"\n'
         "done\n"
         '[ -z "$failed" ] || return 1\n'
-        # The wrapper scripts record the exits in the folder a moment later.
+        # Retry, because NAME.keep writes each killed process's exit to the folder a moment later.
         f"for i in $(seq 100); do rm -rf {folder} && sleep 0.05; [ -e {folder} ] || break; done\n"
         "}\n"
         "undo\n"
@@ -82,6 +92,7 @@ def undo(folder: str, table: str, more: str = "true") -> str:
 
 
 def watchdog(folder: str) -> str:
+    """Return a script that runs undo.sh when the harness's heartbeats stop."""
     return (
         f"last= silent=0\n: > {folder}/watched\n"
         f"while [ -e {folder}/beat ]; do\n"
@@ -98,24 +109,29 @@ def watchdog(folder: str) -> str:
 
 
 def install(folder: str, undo_text: str) -> str:
-    """Write the scripts of a run, and start the watchdog, which outlives the connection."""
+    """Return a script that writes undo.sh and starts the watchdog.
+
+    The watchdog outlives the SSH connection.
+    """
     text = ["set -e", "umask 077", _write(f"{folder}/watchdog.sh", watchdog(folder).encode())]
     # systemd may kill a session's processes at logout (KillUserProcesses), but not those in a
     # scope.
     scope = "systemd-run --quiet --scope"
     text.append(f"{scope} true 2>/dev/null && scope='{scope}' || scope=")
     text.append(f"setsid $scope sh {folder}/watchdog.sh >/dev/null 2>&1 </dev/null &")
-    # Written last, because other runs clean up any folder that has undo.sh but no watchdog.
+    # undo.sh is written last, because other runs clean up any folder that has undo.sh but no
+    # watchdog.
     text.append(_wait(f"-e {folder}/watched", "the cleanup watchdog did not start"))
     text.append(_write(f"{folder}/undo.sh", undo_text.encode()))
     return "\n".join(text) + "\n"
 
 
 def clean(uid: str) -> str:
-    """Clean up after a user's earlier runs whose watchdog is gone, for example after a reboot.
+    """Return a script that cleans up after earlier runs whose watchdog is gone.
 
-    Anyone can create folders in /var/tmp, so only those that only this user can write to are
-    considered. A folder without undo.sh that is older than a minute is from a run that never began.
+    That happens after a reboot, for example. Anyone can create folders in /var/tmp, so only folders
+    that the user `uid` alone can write to are considered. A folder that has no undo.sh after a
+    minute is from a run that never began.
     """
     running = "^([^ ]*/)?sh $folder/watchdog.sh"  # systemd-run uses the shell's full path
     return (
@@ -141,7 +157,11 @@ def start(
     files: Mapping[str, bytes],
     number: int,
 ) -> str:
-    """Start a process in its data directory, and print any error. `number` counts its starts."""
+    """Return a script that starts a process in its data directory.
+
+    Args:
+        number: How often the process has been started, including this start.
+    """
     base, data = f"{folder}/{process}", f"{folder}/data/{process}"
     exports = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in env.items())
     marker = new_marker()
@@ -159,9 +179,12 @@ def start(
 
 
 def _wrapper(base: str, number: int, marker: int) -> str:
-    """Run a process and wait for its exit; if it launches a daemon that listens on a port, wait for
-    the daemon. Then kill the remaining descendants, and write the number of the start, the exit
-    code (`?` for a daemon) and the number of lines in the log."""
+    """Return NAME.keep, the script that runs a process and records its exit.
+
+    If the process launches a daemon that listens on a port, the script waits for the daemon. It
+    then kills the remaining descendants, and writes to NAME.code: the number of the start, the exit
+    code (`?` for a daemon) and the number of lines in the log.
+    """
     tree = f"0 {marker}"
     return f"""{FUNCTIONS}
 sh {base}.sh & pid=$!
@@ -188,8 +211,11 @@ def _tree(base: str) -> str:
 
 
 def states(folder: str, processes: Sequence[str]) -> str:
-    """Print a line for each process: its name, and the state of the kernel, or `dead` and the
-    content of NAME.code. The state is Z while the exit is being recorded."""
+    """Return a script that prints the name and state of each process, one per line.
+
+    The state is the kernel's state letter, or `dead` followed by the content of NAME.code. It is Z
+    while the exit is being recorded.
+    """
     return (
         f"{FUNCTIONS}cd {folder} || exit 1\n"
         f"for name in {' '.join(processes)}; do\n"
@@ -203,33 +229,36 @@ def states(folder: str, processes: Sequence[str]) -> str:
 
 
 def kill(folder: str, process: str) -> str:
-    """SIGKILL a process and its descendants, and wait until its exit is recorded."""
+    """Return a script that kills a process tree and waits until the exit is recorded."""
     return signal(folder, process, "KILL") + await_exit(folder, process)
 
 
 def await_exit(folder: str, process: str) -> str:
-    """Wait until the exit of a process is recorded."""
+    """Return a script that waits until the exit of a process is recorded."""
     return _wait(f"-e {folder}/{process}.code", "the process did not exit") + "\n"
 
 
 def signal(folder: str, process: str, name: str) -> str:
-    """Signal a process and its descendants, unless it has exited: its pid may have been reused."""
+    """Return a script that signals a process and its descendants.
+
+    A process that has exited is skipped, because its pid may have been reused.
+    """
     base = f"{folder}/{process}"
     return f"{FUNCTIONS}[ -e {base}.code ] || tree_signal {name} {_tree(base)}\n"
 
 
 def listening() -> str:
-    """Print the ports on which something listens, in hexadecimal."""
+    """Return a script that prints each listening TCP socket as hexadecimal ADDRESS:PORT."""
     return "cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '$4 == \"0A\" {print $2}'\n"
 
 
 def addresses() -> str:
-    """Print the addresses of a host, as the kernel lists them."""
+    """Return a script that prints a host's IP addresses, in the formats of /proc/net."""
     return "cat /proc/net/fib_trie /proc/net/if_inet6 2>/dev/null || true\n"
 
 
 def _wait(condition: str, message: str) -> str:
-    """Wait up to 10 s for a condition of `test`, and otherwise exit with an error message."""
+    """Return a script that waits up to 10 s for a `test` condition, or fails with `message`."""
     return (
         f"for i in $(seq 500); do [ {condition} ] && break; sleep 0.02; done\n"
         f"[ {condition} ] || {{ echo {message} >&2; exit 1; }}"

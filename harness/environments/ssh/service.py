@@ -17,8 +17,10 @@ from harness.inputs.addresses import PORT
 
 
 class SshServiceEnvironment(OnRealNetwork):
-    """An environment of servers under a supervisor, one a host, which it stops and starts by that
-    supervisor."""
+    """Servers that run as a service on SSH hosts, one on each host.
+
+    They are stopped and started through the host's service manager.
+    """
 
     name = "ssh-service"
 
@@ -36,7 +38,7 @@ class SshServiceEnvironment(OnRealNetwork):
         self._port = options.first_port or PORT
         self.nodes = tuple(self._hosts.by_node)
         self.processes: dict[str, str] = {node: node for node in self.nodes}
-        self._pids: dict[str, str] = {}  # of the servers that run
+        self._pids: dict[str, str] = {}  # the pid of each running server, by node
         self._killed: dict[str, None] = {}
 
     async def open(self) -> None:
@@ -78,7 +80,7 @@ class SshServiceEnvironment(OnRealNetwork):
         self._killed.setdefault(process)
         await self._run(process, self._hosts.unless_undone + supervisors.KILL)
         state, pid = await self._query_state(process)
-        if state != "dead":  # something has restarted it
+        if state != "dead":  # something restarted the server immediately
             self._pids[process] = pid
             self._killed.pop(process)
         self.exits.append(Exit(process=process, code=-9, time=self.now(), expected=True))
@@ -97,7 +99,10 @@ class SshServiceEnvironment(OnRealNetwork):
         await self._run(process, supervisors.RESUME)
 
     async def state(self, process: str) -> str:
-        """Return the state. A changed pid reveals a crash, even after an automatic restart."""
+        """Return a server's state, and record a crash if its pid has changed.
+
+        The pid reveals a crash even if the service manager has already restarted the server.
+        """
         state, pid = await self._query_state(process)
         if process in self._killed:
             return state

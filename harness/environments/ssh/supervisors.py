@@ -69,8 +69,9 @@ for i in $(seq 50); do service_alive && exit 0; sleep 0.1; done
 echo "the service did not start: $said" >&2
 exit 1
 """
-# Returns the service to the running state. It retries, because a service manager may refuse to
-# start a server that has just exited repeatedly, and a server with unreadable data exits at once.
+# A script that returns the service to the running state. It retries, because a service manager may
+# refuse to start a server that has just exited repeatedly, and a server with unreadable data exits
+# at once.
 RESTORE = """
 started=
 for i in 1 2 3 4 5 6 7 8; do
@@ -87,7 +88,7 @@ done
 echo "the service keeps exiting after it is started: $said" >&2
 exit 1
 """
-# The ports on which the server listens, in hexadecimal, including those for its peers.
+# A script that prints the server's listening ports in hexadecimal, including its peer ports.
 PORTS = """
 service_alive || exit 0
 sockets=$(ls -l /proc/$pid/fd | sed -n 's/.*socket:.\\([0-9]*\\).*/\\1/p' | tr '\\n' ' ')
