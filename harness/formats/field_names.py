@@ -1,4 +1,7 @@
-"""The names that people give to the fields of a history, and to outcomes and operations."""
+"""The field names, outcome words and operation names that history readers recognize.
+
+A field's *role* is its meaning in the history, such as `process`, `key` or `start`.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.operations import OpType
 
-# For each role, the field names that have it, with the best first.
+# The field names that imply each role, in order of preference.
 ROLES: Final = {
     "process": ("process", "client", "session", "worker", "thread", "connection", "proc", "pid",
                 "sid"),
@@ -35,7 +38,8 @@ TIMES: Final = ("time", "start", "end", "duration")
 _ROLE_OF: Final = {
     name: (role, rank) for role, names in ROLES.items() for rank, name in enumerate(names)
 }
-# What may follow the name of a role, as in `client_id` and `started_at`. `op_id` is no operation.
+# The roles whose names may be followed by each suffix, as in `client_id` and `started_at`. `op_id`,
+# for example, does not hold the operation.
 _SUFFIXES: Final = {
     "id": ("process", "key", "transaction"),
     **dict.fromkeys(("at", "time", "ts", "timestamp"), ("start", "end")),
@@ -50,7 +54,7 @@ _IN_REQUEST: Final = {"f": "f", "type": "f", "key": "key", "value": "value", "ex
 _IN_RESPONSE: Final = {"value": "result", "result": "result", "status": "status", "type": "status",
                        "error": "error"}  # fmt: skip
 
-# Fields that describe where or how an operation ran. They cannot change what it means.
+# Fields that describe where or how an operation ran, and cannot affect the verdict.
 METADATA: Final = frozenset({
     "index", "opindex", "node", "host", "server", "replica", "role", "everywhere", "redirected",
     "how", "debug", "opid", "operationid", "requestid",
@@ -58,7 +62,7 @@ METADATA: Final = frozenset({
     "retries", "attempt", "attempts",
 })  # fmt: skip
 FREE_TEXT: Final = frozenset({"comment", "note", "remark", "description"})
-# Words that suggest a role without settling it, so that the reader asks the user.
+# Words that suggest a role but are too ambiguous to assign it. The user is asked to choose.
 _SUGGESTED: Final = {
     "key": {"key", "account", "item", "register", "entity", "resource", "document", "doc", "var",
             "variable", "location", "pk", "row", "object", "path", "table", "bucket", "db",
@@ -71,7 +75,8 @@ _SUGGESTED: Final = {
 }  # fmt: skip
 
 INVOCATIONS: Final = frozenset({"invoke", "call", "invocation", "request", "start", "begin"})
-# Event types that end an operation without saying how. The status or the error then decides.
+# Event types that complete an operation without giving its outcome. The status or error field then
+# decides.
 COMPLETIONS: Final = frozenset({"return", "response", "end", "complete", "completion"})
 OUTCOMES: Final[dict[str, OpType]] = {
     **dict.fromkeys(("ok", "success", "succeeded", "committed", "commit"), "ok"),
@@ -106,13 +111,16 @@ def split_name(name: str) -> list[str]:
 
 
 def unit_of(name: str) -> int | None:
-    """Return the nanoseconds of the unit at the end of a name such as `start_ms`."""
+    """Return the time unit that ends a name such as `start_ms`, in nanoseconds, or None."""
     words = split_name(name)
     return _UNITS_NS.get(words[-1]) if len(words) > 1 else None
 
 
 def recognize(name: str) -> RoleMatch | None:
-    """Return the role that a field has by its name. `Input.Key` is a field within an object."""
+    """Return the role that a field's name implies, or None.
+
+    A dotted name such as `Input.Key` refers to a field within an object.
+    """
     outer, _, inner = name.lower().partition(".")
     if inner and (outer in REQUESTS or outer in RESPONSES):
         roles = _IN_REQUEST if outer in REQUESTS else _IN_RESPONSE
@@ -145,5 +153,5 @@ def suggested_role(name: str) -> str | None:
 
 
 def normalize_word(value: Any) -> str:
-    """Return a value as a lower-case word without the colon of a keyword; nothing for nil."""
+    """Return a value as a lower-case string without a keyword's colon; "" for None."""
     return "" if value is None else str(value).strip().removeprefix(":").lower()

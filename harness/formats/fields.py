@@ -1,8 +1,9 @@
-"""Decides which field of a table, or of a JSON or EDN file, has which role.
+"""Decides the role (process, key, value, …) of each field of a table, JSON or EDN file.
 
-A field has the role that the user gave it, or else the role of its name. Names are not enough:
-`type` may hold `invoke` or `read`, and `return` a time or a value. So a role that follows from a
-name is checked against the contents. `suspects` examines the fields that are left over.
+A field has the role that the user assigned, or else the role that its name implies. Names are not
+enough: `type` may hold `invoke` or `read`, and `return` a time or a value. A role that follows from
+a name is therefore checked against the contents. `ignored_fields` examines the fields that are left
+over.
 """
 
 from __future__ import annotations
@@ -31,7 +32,9 @@ _EVENT_TYPES: Final = field_names.INVOCATIONS | field_names.COMPLETIONS | {"ok",
 
 
 class FieldMap:
-    """The roles of the fields of one file. The constructor raises `HistoryError`.
+    """Maps roles, such as `process` and `key`, to the fields of one file.
+
+    The constructor raises `HistoryError` for an invalid --field option.
 
     Attributes:
         roles: For each role that is present, the names of its fields.
@@ -66,7 +69,7 @@ class FieldMap:
         else:
             self._drop_guessed_roles("duration")
 
-    # --- the result
+    # --- properties of the file
 
     @property
     def has_events(self) -> bool:
@@ -75,7 +78,7 @@ class FieldMap:
 
     @cached_property
     def timed(self) -> bool:
-        """Whether the file says when operations began and ended."""
+        """Whether the file records when operations began and ended."""
         if not self.has_events:
             return "start" in self.roles
         types = map(self.event_type, self.source.records)
@@ -83,7 +86,7 @@ class FieldMap:
 
     @cached_property
     def keyed(self) -> bool:
-        """Whether values become [key, value]."""
+        """Whether the file has a key field, so that values become [key, value] pairs."""
         return "key" in self.roles and "transaction" not in self.roles
 
     @property
@@ -113,8 +116,9 @@ class FieldMap:
         ]
 
     def _completions_have_outcomes(self) -> bool:
-        """Whether completions have the type ok, fail or info. A plain `return` type leaves the
-        outcome open, so an exception field could then change it.
+        """Return whether completions have the type ok, fail or info.
+
+        A plain `return` type leaves the outcome open, so an exception field could then change it.
         """
         if not self.has_events:
             return False
@@ -125,8 +129,9 @@ class FieldMap:
 
     @cached_property
     def units(self) -> dict[str, int]:
-        """The unit of each time field, in nanoseconds. With `start_ms` and `end`, both are in
-        ms.
+        """The unit of each time field in nanoseconds, by role.
+
+        A field without a unit inherits one: with `start_ms` and `end`, both are in milliseconds.
         """
         stated = {
             r: field_names.unit_of(self.roles[r][0]) for r in field_names.TIMES if r in self.roles
@@ -138,7 +143,7 @@ class FieldMap:
 
     @cached_property
     def written_texts(self) -> set[str]:
-        """The strings that the file has as values, which a read may therefore return."""
+        """The strings in the file's value field. A read may legitimately return any of them."""
         values = (self.read_or_none(record, "value") for record in self.source.records)
         return {value for value in values if type(value) is str}
 
@@ -155,7 +160,7 @@ class FieldMap:
         return f"fields used: {', '.join(used)}; ignored: {', '.join(self.ignored) or 'none'}"
 
     def require_roles(self) -> None:
-        """Raise `HistoryError` if a role that this shape of file needs has no field."""
+        """Raise `HistoryError` if the file lacks a field for a required role."""
         roles = self.roles
         alone = roles.keys().isdisjoint(("start", "end", "transaction", "steps"))
         # Jepsen's histories have Elle's defaults for a missing :f or :process.
@@ -181,8 +186,11 @@ class FieldMap:
     # --- contents
 
     def read(self, record: Record, role: str) -> Any:
-        """Return the value of a role in a record. If several fields have the role, return the one
-        value that is not nil, or the list of those. Raises ValueError."""
+        """Return the value of a role in a record. Raises ValueError if it is malformed.
+
+        If several fields have the role and more than one is set, the values are joined with `/` for
+        a key, process or transaction, and otherwise returned as a list.
+        """
         columns = self.roles.get(role)
         if columns is None:
             return None
@@ -199,7 +207,7 @@ class FieldMap:
         return None if contents is None else self.source.parse(contents)
 
     def event_type(self, record: Record) -> str:
-        """Return `invoke`, `ok`, `fail`, `info`, or the word in the file if it is none of those."""
+        """Return a record's type: `invoke`, `ok`, `fail`, `info`, or else the file's own word."""
         word = normalize_word(record.get(self.roles["type"][0]))
         if word in self.outcomes:
             return self.outcomes[word]
@@ -213,7 +221,7 @@ class FieldMap:
                 yield value
 
     def read_or_none(self, record: Record, role: str) -> Any:
-        """Return the value of a role, or nil if it is malformed; the reader reports that later."""
+        """Like `read`, but return None for a malformed value, which is reported later."""
         try:
             return self.read(record, role)
         except ValueError:
@@ -253,8 +261,9 @@ class FieldMap:
                 self.roles[known.role] = (*columns, name)
 
     def _is_synonym(self, name: str, others: Sequence[str]) -> bool:
-        """Return whether a field is an alternative name for other fields: some records use it
-        instead of them, and no record has both.
+        """Return whether the field `name` is an alternative name for the fields `others`.
+
+        That is the case if some records use it instead of `others`, and no record has both.
         """
         if self.source.is_table or self.roles.get("type") == others:
             return False
@@ -263,7 +272,7 @@ class FieldMap:
         return same_unit and bool(holders) and not any(o in r for r in holders for o in others)
 
     def _occurs_without(self, role: str, others: Sequence[str]) -> bool:
-        """Return whether some record has a role's field, and none of the other fields."""
+        """Return whether some record has the field of `role` but none of the fields `others`."""
         return any(
             name in record and record.keys().isdisjoint(others)
             for name in self.roles.get(role, ())
@@ -271,6 +280,7 @@ class FieldMap:
         )
 
     def _is_guessed(self, role: str) -> bool:
+        """Return whether a role was inferred from a field's name, not assigned by the user."""
         return role in self.roles and role not in self.given
 
     def _drop_guessed_roles(self, *roles: str) -> None:
@@ -281,8 +291,9 @@ class FieldMap:
         self.roles.setdefault(to, self.roles.pop(role))
 
     def _check_times(self) -> None:
-        """Reassign fields that are named like times but hold something else: `call` may hold the
-        operation, and `return` or `response` its result.
+        """Reassign fields that are named like times but hold something else.
+
+        `call` may hold the operation, and `return` or `response` its result.
         """
         for role, words, other in (
             ("start", ("call", "invoke", "invocation"), "f"),
@@ -294,7 +305,7 @@ class FieldMap:
                     self._reassign_role(role, other)
 
     def _check_type(self) -> None:
-        """`type` may hold the event type, the operation, or the outcome of a whole operation."""
+        """Decide whether a field named `type` holds the event type, operation or outcome."""
         if not self._is_guessed("type") or not self.source.records:
             return
         types = {self.event_type(r) for r in islice(self.source.records, SAMPLE_RECORDS)}
@@ -307,6 +318,7 @@ class FieldMap:
             self._reassign_role("type", "status")
 
     def _check_lists_and_results(self) -> None:
+        """Correct the guessed roles `steps`, `transaction` and `result` from the contents."""
         if self._is_guessed("steps") and not all(type(v) is list for v in self.sample("steps")):
             self._drop_guessed_roles("steps")
         if self._is_guessed("transaction") and type(next(self.sample("transaction"), 0)) is list:
@@ -323,8 +335,11 @@ class FieldMap:
                 self._reassign_role("result", "status")
 
     def _check_event_fields(self) -> None:
-        """Jepsen tests add fields of their own to events, under any name. Such a field gets a role
-        only if it supplies what Jepsen's fields lack."""
+        """Drop the guessed roles that a file of invocations and completions does not need.
+
+        Jepsen tests add custom fields to events, under any name. Such a field keeps its role only
+        if it supplies information that Jepsen's standard fields lack.
+        """
         self._drop_guessed_roles("start", "end", "duration")
         if any(True for _ in self.sample("value")):
             self._drop_guessed_roles("steps")
@@ -332,7 +347,8 @@ class FieldMap:
             return
         self._drop_guessed_roles("transaction")
         known = field_names.OUTCOMES.keys() | field_names.BOOLEANS.keys() | self.outcomes.keys()
-        states_outcomes = bool(self._events("ok"))  # unlike `call` and `return`
+        # false if the types are only `call` and `return`
+        states_outcomes = bool(self._events("ok"))
         if states_outcomes and not all(normalize_word(v) in known for v in self.sample("status")):
             self._drop_guessed_roles("status")
         if self._is_guessed("key") and not self._has_separate_keys():
@@ -354,7 +370,10 @@ class FieldMap:
         return not all(type(v) is list and len(v) == 2 and v[0] == key for key, v in pairs)
 
     def _reads_have_values(self) -> bool:
-        """Return whether a read has a result although `value` already holds what it returned."""
+        """Return whether some read has its returned data in `value`, besides a result field.
+
+        The result field then holds something else, such as a status.
+        """
         asked: dict[str, Any] = {}
         records = self.source.records[:SAMPLE_RECORDS]
         written = {
@@ -393,7 +412,7 @@ class FieldMap:
 
 
 def parse_role(word: str) -> str | None:
-    """Return the role that a user means by a word in --field, or None."""
+    """Parse the role in a --field option, resolving aliases. Return None if it is unknown."""
     word = word.lower()
     return word if word in ROLES or word == IGNORE else _ROLE_ALIASES.get(word)
 
@@ -404,6 +423,6 @@ def role_display_name(role: str) -> str:
 
 
 def is_nemesis(record: Record) -> bool:
-    """Return whether a record of Jepsen's belongs to the nemesis, or to no process."""
+    """Return whether a record in Jepsen's format belongs to the nemesis or has a nil process."""
     process = record.get("process", 0)
     return type(process) is not int and (process is None or normalize_word(process) == NEMESIS)

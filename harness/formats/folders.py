@@ -15,8 +15,9 @@ from harness.history.compressed import strip_compression_suffix
 
 # These files mark the folder of a Jepsen run, in which only `history.*` is a history.
 _JEPSEN_RUN_FILES: Final = frozenset({"jepsen.log", "results.edn", "test.fressian", "test.jepsen"})
-# For each campaign's state file: a field that distinguishes it from a history with the same name,
-# and the campaign's other files.
+# The state files of hunts, matrices, self-tests and benchmarks. Each has a field that distinguishes
+# it from a history with the same name, and patterns for the other files that the same command
+# writes.
 _STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
     "hunt.json": ("asked", ("runs.jsonl", "index.html", "*/again.txt", "*/test_*")),
     "matrix.json": ("matrices", ("failed.json", "index.html")),
@@ -59,7 +60,11 @@ def find_history_files(folder: Path, format_name: str | None = None) -> list[Pat
 
 
 def _state_files(folder: Path, names: Sequence[str]) -> Iterator[Path]:
-    """Yield the files that the harness wrote beside the runs in a folder. `names`: its files."""
+    """Yield the state files of hunts and similar commands in a folder.
+
+    Args:
+        names: The names of the files in the folder.
+    """
     for name, (field, patterns) in _STATE_FILES.items():
         if name in names and f'"{field}":' in head(folder / name):
             yield folder / name
@@ -68,8 +73,10 @@ def _state_files(folder: Path, names: Sequence[str]) -> Iterator[Path]:
 
 
 def _has_format(path: Path) -> bool:
-    """Return whether a file looks like a history. A table that lacks a required column counts too,
-    so that it is reported as an error instead of being skipped silently.
+    """Return whether a file looks like a history.
+
+    A table that lacks a required column counts too, so that it is reported as an error instead of
+    being skipped silently.
     """
     try:
         format_of(path, None)

@@ -53,12 +53,13 @@ class HistoryBuilder:
         self._in_flight: dict[int | str, tuple[Line, int]] = {}  # process: (line, position)
         # The dequeue invocations that replace each drain, by the drain's position.
         self._drained: dict[int, list[Op]] = {}
-        self._fractions: dict[int, float] = {}  # times that are not whole, by position
+        self._fractions: dict[int, float] = {}  # by position
         self._warnings: list[str] = []
         self._notes: list[str] = []
         self._nil_reads = 0
-        self._final: dict[int, Op] = {}  # invocations, by identity
-        self._without_value: dict[int, Line] = {}  # pending or indeterminate writes, by position
+        self._final: dict[int, Op] = {}  # the invocations of final reads, by `id`
+        # The line of each pending or indeterminate write that has no value, by position.
+        self._without_value: dict[int, Line] = {}
 
     def add(
         self,
@@ -75,11 +76,12 @@ class HistoryBuilder:
         """Append an event. Raises `HistoryError` if invocations and completions do not pair up.
 
         Args:
-            f: The operation's name. None means that of the invocation, or `txn`.
+            f: The operation's name. If None, a completion uses its invocation's name, and an
+                invocation is a `txn`.
             final: Whether the file marks the operation as a final read.
         """
         if self._keyed and f == "cas" and type(value) is list and len(value) == 3:
-            value = [value[0], value[1:]]  # [key, old, new]
+            value = [value[0], value[1:]]  # from [key, old, new] to [key, [old, new]]
         if kind == "invoke" or not self._invoked:
             if process in self._in_flight:
                 raise HistoryError(
@@ -121,7 +123,7 @@ class HistoryBuilder:
                 return
         elif kind == "info" and invoke_op.f != "read":
             # Checkers use the invocation of an indeterminate operation. If the client chose the
-            # value only later, the completion alone has it.
+            # value only after invoking, only the completion contains the value.
             invoke_op.value = fill_from_completion(invoke_op.value, value)
         if kind != "info" or self._without_key(invoke_op.value) is not None:
             self._without_value.pop(at, None)
@@ -130,7 +132,7 @@ class HistoryBuilder:
         self._append(kind, process, invoke_op.f, value, time, error)
 
     def note(self, text: str) -> None:
-        """Record how the file is interpreted."""
+        """Add a note that tells the user how the file was interpreted."""
         self._notes.append(f"{self._path}: {text}")
 
     def warn(self, line: Line, why: str) -> None:
@@ -214,9 +216,10 @@ class HistoryBuilder:
         return found.value
 
     def _expand_drain(self, line: Line, kind: OpType, at: int, value: Any, time: float) -> None:
-        """Replace a `drain` with one `dequeue` per element, as Jepsen's queue checker does. If
-        other operations overlap the drain, each dequeue gets its own process, because their order
-        is unknown.
+        """Replace a `drain` with one `dequeue` per element, as Jepsen's queue checker does.
+
+        If other operations overlap the drain, each dequeue gets its own process, because the order
+        of the dequeues is unknown.
         """
         drain = self._ops[at]
         assert drain is not None
@@ -251,14 +254,14 @@ class HistoryBuilder:
 
 
 def nil_reads_note(path: Path, count: int) -> list[str]:
-    """Return a note that counts the ignored reads of nil; nothing if there are none."""
+    """Return a note that counts the ignored reads of nil; an empty list if there are none."""
     reads = "1 read of nil is" if count == 1 else f"{count} reads of nil are"
     advice = "pass --nil-is-a-value if nil means that the key had no value"
     return [f"{path}: {reads} ignored, as in Knossos; {advice}"] if count else []
 
 
 def with_lock_owner(f: str | None, value: Any, process: int | str, *, keyed: bool) -> Any:
-    """Return an operation's value. A lock operation without an owner gets its process as owner."""
+    """Return an operation's value, with the process as owner if a lock operation has none."""
     if f not in LOCKING:
         return value
     if value is None:
@@ -292,8 +295,9 @@ def parse_op_type(word: Any) -> OpType | None:
 
 
 def parse_process(value: Any) -> int | str | None:
-    """Parse a process id: a number (also written as 3.0 or "3") or a name. A missing id means
-    `NEMESIS`. Return None if the value is invalid.
+    """Parse a process id: a number (also written as 3.0 or "3") or a name.
+
+    Returns `NEMESIS` for a missing id, and None for an invalid id.
     """
     kind = type(value)
     if kind is int:

@@ -1,9 +1,13 @@
-"""Examines the ignored fields of a file for one that could change the verdict.
+"""Examines the ignored fields of a history file for any that could change the verdict.
 
 A field is suspect if its name or its contents fit a role that no other field fills. The reader does
-not guess. It returns each such reading as an `AlternativeMapping`, and the verdict is unknown if
-checking the alternative gives another result. A field that is only noise then costs the user
-nothing.
+not guess. It returns each such interpretation as an `AlternativeMapping`, and the verdict is
+unknown if checking the alternative gives a different result. An irrelevant field thus requires no
+action from the user.
+
+For example, a table has no key column, but an ignored column `account`. Read as one register, the
+history is invalid; with `account` as the key, it is valid. The verdict is unknown, and the user is
+asked to pass `--field account=key` or `--field account=ignore`.
 """
 
 from __future__ import annotations
@@ -23,7 +27,8 @@ from harness.formats.scalars import parse_timestamp
 # Beyond this length, a history of several keys is unlikely to be valid by chance when it is checked
 # as a single key.
 MAX_ACCIDENTALLY_VALID_OPS: Final = 50
-# The share of reads that must return a value that was written under the same candidate key.
+# An ignored field may be the key if at least this fraction of the values that reads returned were
+# written under the same value of that field.
 MIN_KEY_AGREEMENT: Final = 0.8
 _NOUNS: Final = {"key": "a key", "result": "a value", "status": "an outcome", "error": "an error",
                  "process": "a process", "time": "a time", "transaction": "a transaction",
@@ -31,8 +36,11 @@ _NOUNS: Final = {"key": "a key", "result": "a value", "status": "an outcome", "e
 
 
 class _Operation(NamedTuple):
-    """The records of one operation: `first` is the invocation and `last` the completion. They are
-    the same record if the file has one row per operation.
+    """The records of one operation.
+
+    Attributes:
+        first: The invocation.
+        last: The completion; the same record as `first` if the file has one row per operation.
     """
 
     f: str
@@ -41,8 +49,10 @@ class _Operation(NamedTuple):
 
 
 def find_alternative_mappings(fields: FieldMap) -> tuple[list[AlternativeMapping], list[str]]:
-    """Return the plausible other readings of a file, and a warning for each ignored field whose
-    name suggests a key, a value or an outcome."""
+    """Return the plausible alternative interpretations of a file's fields, and warnings.
+
+    There is a warning for each ignored field whose name suggests a key, a value or an outcome.
+    """
     alternatives, warnings = [], []
     operations = _operations(fields) if fields.unrecognized else []
     for name in fields.unrecognized:
@@ -70,7 +80,10 @@ def find_alternative_mappings(fields: FieldMap) -> tuple[list[AlternativeMapping
 
 
 def _mapping(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], ...]:
-    """Return the options that give a field a role. A second key field is part of the key."""
+    """Return the --field pairs that assign `role` to the field `name`.
+
+    A new key field is combined with the existing key fields.
+    """
     others = fields.roles.get("key", ()) if role == "key" else ()
     return tuple((each, role) for each in (name, *others))
 
@@ -84,8 +97,11 @@ def _reason(fields: FieldMap, name: str, role: str) -> str:
 
 
 def _operations(fields: FieldMap) -> list[_Operation]:
-    """Return the operations to examine. All rows count where a row is an operation, since a
-    single row may say that it failed. Events state their outcome, so a sample is enough."""
+    """Return the operations in which to examine the ignored fields.
+
+    If each row is an operation, all rows are used, since a single row may report a failure. Events
+    state their outcome in their type, so a sample of them is enough.
+    """
 
     def f_of(record: Record) -> str:
         word = normalize_word(fields.read_or_none(record, "f"))
@@ -107,9 +123,7 @@ def _operations(fields: FieldMap) -> list[_Operation]:
 
 
 def _scalars_in(value: Any) -> Iterator[str]:
-    """Yield the scalars in a value as strings. For a transaction, only the values of its steps
-    count.
-    """
+    """Yield the scalars in a value as strings; for a transaction, only its steps' values."""
     if type(value) is list:
         for part in [step[-1] for step in value] if is_transaction(value) else value:
             yield from _scalars_in(part)
@@ -118,11 +132,14 @@ def _scalars_in(value: Any) -> Iterator[str]:
 
 
 class _IgnoredField:
-    """An ignored field. Each `fits_` method says whether it could have that role; `named` is
-    whether its name suggests the role.
+    """Tests which roles an ignored field could have.
+
+    Each `fits_ROLE` method returns whether the field could have that role. Its parameter `named` is
+    whether the field's name suggests the role.
 
     Attributes:
-        values: For each operation, the value of the field in its last record that has one.
+        values: For each operation, the field's value in the last record that has one.
+        distinct: The distinct values, normalized as lower-case strings.
     """
 
     def __init__(self, fields: FieldMap, operations: Sequence[_Operation], name: str) -> None:
@@ -143,7 +160,7 @@ class _IgnoredField:
         return [str(self._fields.read_or_none(op.first, role)) for op in self._operations]
 
     def _read_result(self, op: _Operation) -> Any:
-        """Return what a completed read returned according to the fields that are in use."""
+        """Return the result of a completed read, according to the fields that have roles."""
         result = self._fields.read_or_none(op.last, "result")
         return self._fields.read_or_none(op.last, "value") if result is None else result
 
@@ -155,9 +172,7 @@ class _IgnoredField:
 
     @property
     def _is_label(self) -> bool:
-        """Whether the field could group operations: every operation has a scalar in it, and the
-        scalars are not all equal.
-        """
+        """Whether every operation has a scalar in the field, and the scalars are not all equal."""
         scalars = all(v is not None and type(v) not in (list, dict) for v in self._firsts)
         return scalars and self._firsts == self.values and len(self.distinct) > 1
 
@@ -170,11 +185,12 @@ class _IgnoredField:
             return False
         keys = list(zip(self._values_of_role("key"), map(normalize_word, self.values), strict=True))
         if len(set(keys)) == len({key for key, _ in keys}):
-            return False  # the field divides no key further
+            return False  # the field would not split any existing key
         if named:
             return True
         if "key" in self._roles or not self._is_label or len(set(keys)) == len(keys) > 2:
             return False
+        # If the field is the key, reads return values that were written under the same key.
         pairs = list(zip(keys, self._operations, strict=True))
         written = {(key, atom) for key, op in pairs for atom in self._written_values(op)}
         anywhere = {atom for _, atom in written}
@@ -208,7 +224,8 @@ class _IgnoredField:
     def fits_status(self, named: bool) -> bool:
         is_boolean = self.distinct <= field_names.BOOLEANS.keys() | {"0", "1"}
         if self._fields.has_events or "status" in self._roles:
-            # The outcome is stated already, so only a field named like a status can overrule it.
+            # The file already states the outcome, so only a field named like a status can overrule
+            # it.
             words = {normalize_word(value) for value in self._values_in_ok_operations()} - {""}
             doubtful = {w for w in words if field_names.OUTCOMES.get(w) != "ok" and w[:2] != "20"}
             varies = len(set(map(normalize_word, self._values_in_ok_operations()))) > 1
@@ -221,7 +238,7 @@ class _IgnoredField:
         return varies and (named or (is_boolean and self.distinct.isdisjoint("01")))
 
     def _values_in_ok_operations(self) -> list[Any]:
-        """Return the values of the field for the operations that the file says are ok."""
+        """Return the field's values in the operations whose recorded outcome is ok."""
         fields = self._fields
 
         def is_ok(record: Record) -> bool:
@@ -253,7 +270,7 @@ class _IgnoredField:
     def fits_process(self, named: bool) -> bool:
         repeats = len(self.distinct) < len(self.values)
         is_constant = len(self.distinct) == 1 and None not in self.values
-        if self._fields.has_events:  # all events are in one process by default
+        if self._fields.has_events:  # without a process field, all events belong to one process
             return "process" not in self._roles and self._is_label
         return "process" not in self._roles and repeats and (self._is_label or is_constant)
 
@@ -276,6 +293,7 @@ class _IgnoredField:
         records = self._fields.source.records[:SAMPLE_RECORDS]
         times = [parse_timestamp(self._value(record)) for record in records]
         known = [time for time in times if time is not None]
+        # A time field matters only if it contradicts the order of the lines.
         if len(known) < len(times) or all(a <= b for a, b in pairwise(known)):
             return False
         if all(a >= b for a, b in pairwise(known)):
@@ -286,7 +304,7 @@ class _IgnoredField:
             if time < last.get(process, time):
                 return False
             last[process] = time
-        return len(set(known)) > len(known) // 2  # a label repeats on every completion
+        return len(set(known)) > len(known) // 2  # mostly distinct, unlike an operation id
 
 
 _TESTS: Final[dict[str, Callable[[_IgnoredField, bool], bool]]] = {

@@ -1,7 +1,7 @@
-"""The syntax of histories in EDN and JSON: one object per line, or one list of objects.
+"""Parses EDN and JSON history files into records: one object per line, or one list.
 
-`records` gives the fields their meaning. Jepsen's nemesis is left out here, so that its fields do
-not count as fields of the operations.
+The module `records` then interprets the fields. The events of Jepsen's nemesis are dropped here, so
+that their fields do not count as fields of client operations.
 """
 
 from __future__ import annotations
@@ -36,8 +36,11 @@ _PORCUPINE_OPERATIONS: Final = {"0": "get", "1": "put", "2": "append"}
 
 
 def extract_records(source: RecordSource, document: Any) -> list[tuple[int, Any]]:
-    """Return the numbered records of a document that is a list, a list of sessions, or an object
-    around one of those. Return nothing if the document is a single record."""
+    """Return the records of a JSON or EDN document, numbered from 1.
+
+    The document may be a list of records, a list of sessions, or an object that contains such a
+    list. The result is empty if the document is a single record.
+    """
     if type(document) is dict:
         lists = [name for name in _LISTS if _holds_records(document.get(name))]
         roles = {known.role for name in document if (known := field_names.recognize(str(name)))}
@@ -72,8 +75,11 @@ def _holds_records(value: Any) -> bool:
 
 
 def flatten_nested_fields(source: RecordSource, options: FieldOptions) -> None:
-    """Set the field names of a source. Replace the objects that hold a request or a response, and
-    those that a --field option reaches into, by fields such as `Input.Key`."""
+    """Replace nested objects in records with dotted fields such as `Input.Key`.
+
+    This applies to objects that hold a request or a response, and to objects that a --field option
+    refers into. It also sets `source.names`.
+    """
     found = dict.fromkeys(chain.from_iterable(source.records))
     paths = [name.split(".") for pair in options.fields for name in pair if name not in found]
     opened = {".".join(path[:i]).lower() for path in paths for i in range(1, len(path))}
@@ -109,7 +115,10 @@ def _fields(record: Any, opened: Collection[str], prefix: str = "") -> Iterator[
 
 
 def _has_porcupine_opcode(record: Record) -> bool:
-    """Return whether a record has Porcupine's numbers: a get has no input, a write no output."""
+    """Return whether a record is consistent with Porcupine's operation codes.
+
+    A get (0) has no input value, and a put (1) or append (2) has no output value.
+    """
     number = str(record.get("Input.Op"))
     unused = "Input.Value" if number == "0" else "Output.Value"
     return number in _PORCUPINE_OPERATIONS and not record.get(unused)
@@ -119,12 +128,20 @@ _json = msgspec.json.Decoder(float_hook=scalars.parse_decimal)
 
 
 def read_edn(path: Path, *, nil_is_a_value: bool = False, independent: bool = False) -> History:
-    """Read a history in EDN. `independent`: values are [key, value]. Raises `HistoryError`."""
+    """Read a history in EDN. Raises `HistoryError`.
+
+    Args:
+        independent: Whether values are [key, value] pairs.
+    """
     return read_records([edn_source(path)], ReaderOptions(nil_is_a_value, independent)).history
 
 
 def read_json(path: Path, *, nil_is_a_value: bool = False, independent: bool = False) -> History:
-    """Read a history in JSON. `independent`: values are [key, value]. Raises `HistoryError`."""
+    """Read a history in JSON. Raises `HistoryError`.
+
+    Args:
+        independent: Whether values are [key, value] pairs.
+    """
     return read_records([json_source(path)], ReaderOptions(nil_is_a_value, independent)).history
 
 
@@ -152,8 +169,10 @@ def json_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:
 
 
 def _parse_edn_natively(data: bytes) -> list[tuple[int, Any]] | None:
-    """Return the maps of an EDN text with their lines, using the much faster native translator.
-    Return None unless it can translate the text and each map is on a line of its own."""
+    """Return (line number, map) pairs of an EDN text, using the much faster native parser.
+
+    Returns None unless the native parser supports the text and each map is on its own line.
+    """
     translated = _core.edn_lines(data)
     if translated is None:
         return None
@@ -174,8 +193,11 @@ def _edn_forms(path: Path, data: bytes) -> list[tuple[int, Any]]:
 
 
 def _json_values(path: Path, text: str) -> list[tuple[int, Any]]:
-    """Return the top-level values of a text with their lines, or with their positions if a value
-    spans several lines. Lines of JSON may have comment lines between them."""
+    """Return the top-level values of a JSON text, each with its line number.
+
+    If a value spans several lines, the values are numbered by position instead. A text with one
+    value per line may also have comment lines.
+    """
     values = []
     for number, line in enumerate(text.split("\n"), 1):
         try:
@@ -213,6 +235,7 @@ def _build_source(
             records.append(record)
             lines.append(line)
     source.records, source.lines = records, lines
+    # Converting booleans costs time, so it is skipped for a file that has none.
     if b"true" in data or b"false" in data:
         source.parse = with_strict_bools
     etcd.translate(source)

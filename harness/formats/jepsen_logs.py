@@ -1,8 +1,9 @@
-"""Jepsen's printed histories (`history.txt`, `jepsen.log`, early logs) and Porcupine's test data.
+"""Reads Jepsen's printed histories (`history.txt`, logs) and Porcupine's test data.
 
-Each operation is a line of process, type, :f, value and error, separated by tabs. In a log the line
-has a prefix, and other lines lie in between. People attach these files to bug reports, often with
-the tabs turned into spaces. The value is EDN; the error is any text, and may span lines.
+Each operation is a line of process, type, :f, value and error, separated by tabs. In a log
+(`jepsen.log`, or that of an early Jepsen version) the line has a prefix, and other lines lie in
+between. People attach these files to bug reports, often with the tabs turned into spaces. The value
+is EDN; the error is any text, and may span lines.
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ from harness.history import NEMESIS, History
 
 _OPERATION = r"(\S+)\s+:(invoke|ok|fail|info)\s+(:\S+|nil)(?:\s+(.*))?\Z"
 _PRINTED = re.compile(_OPERATION)
-# `INFO  jepsen.util - 3 …`; `DATE INFO [jepsen worker 3] jepsen.util: 3 …`;
-# `INFO [DATE] jepsen worker 3 - jepsen.util 3 …`
+# The log prefixes of different Jepsen versions: `INFO  jepsen.util - 3 …`; `DATE INFO [jepsen
+# worker 3] jepsen.util: 3 …`; `INFO [DATE] jepsen worker 3 - jepsen.util 3 …`
 _LOGGED = re.compile(r".*?\bjepsen\.[\w.-]+(?::| -)?\s+" + _OPERATION)
 # Matches Porcupine's etcd logs, in which reads return nil as a register's initial value.
 _ETCD = re.compile(r"INFO\s+jepsen\.util - ")
@@ -86,7 +87,7 @@ def _finish_history(assembly: HistoryBuilder) -> ParsedHistory:
 def _add_operation(
     path: Path, assembly: HistoryBuilder, number: int, match: re.Match[str], how: ReaderOptions
 ) -> bool:
-    """Add an operation; return whether it has an error."""
+    """Add the operation of a matched line. Return whether its text may continue on the next."""
     name, word, f, text = match.groups()
     kind, process = parse_op_type(word), parse_process(name)
     assert kind is not None
@@ -124,11 +125,13 @@ def _value_and_error(path: Path, number: int, text: str) -> tuple[Any, str | Non
 
 
 def read_log(path: Path) -> History:
-    """Read lines such as `INFO jepsen.util - 3 :invoke :read nil`; others are ignored, as is the
-    nemesis. Raises `HistoryError`."""
+    """Read Porcupine's etcd logs, with lines such as `INFO jepsen.util - 3 :invoke :read nil`.
+
+    Other lines and the nemesis are ignored. Raises `HistoryError`.
+    """
     return read_jepsen_log(path, ReaderOptions()).history
 
 
 def read_kv(path: Path) -> History:
-    """Read lines of EDN maps with a :key. Raises `HistoryError`."""
+    """Read Porcupine's key-value format: EDN maps with a :key. Raises `HistoryError`."""
     return read_records([edn_source(path)], ReaderOptions(nil_is_a_value=True)).history

@@ -1,4 +1,4 @@
-"""The options of a reader, and what a reader reports about a file besides its history."""
+"""The options of history readers, and the information that they return about a file."""
 
 from __future__ import annotations
 
@@ -11,17 +11,18 @@ import msgspec
 
 from harness.history import History
 
-HistoryWithWarnings = tuple[History, list[str]]  # with warnings
+HistoryWithWarnings = tuple[History, list[str]]
 Record = dict[str, Any]
 
 
 class FieldOptions(msgspec.Struct, frozen=True):
-    """The user's names for fields and their contents.
+    """The user's mappings for the field names, operations and outcomes in a history file.
 
     Attributes:
         fields: Pairs of (field, role), from --field. Several fields may have one role.
         operations: Pairs of (name in the file, name in the model), from --operation.
-        outcomes: Pairs of (word in the file, invoke, ok, fail or info), from --outcome.
+        outcomes: Pairs of (word in the file, type), from --outcome. The type is invoke, ok, fail or
+            info.
     """
 
     fields: tuple[tuple[str, str], ...] = ()
@@ -43,12 +44,12 @@ NO_OPTIONS: Final = FieldOptions()
 
 
 class ReaderOptions(NamedTuple):
-    """How a file is read.
+    """Options for reading a history file.
 
     Attributes:
-        nil_is_a_value: A read of nil observed nil. Otherwise Jepsen's formats drop such reads.
-        independent: Values are [key, value].
-        options: The user's names for fields, operations and outcomes.
+        nil_is_a_value: Whether to keep reads of nil. Otherwise Jepsen's formats drop such reads.
+        independent: Whether values are [key, value] pairs.
+        options: The user's mappings for fields, operations and outcomes.
     """
 
     nil_is_a_value: bool = False
@@ -57,13 +58,15 @@ class ReaderOptions(NamedTuple):
 
 
 class AlternativeMapping(msgspec.Struct, frozen=True):
-    """Another plausible way to read a file. A verdict stands only if it is the same that way.
+    """Another plausible interpretation of a history file's fields.
+
+    A verdict stands only if this interpretation gives the same verdict.
 
     Attributes:
-        options: What to add to the user's options in order to read the file that way.
-        reason: Names the field, and the options that settle the question.
-        is_likely: The verdict is also unknown if the file cannot be read that way.
-        affects_valid: False if a valid verdict already rules this way out.
+        options: The options to add in order to read the file with this interpretation.
+        reason: A message that names the field, and the options that resolve the ambiguity.
+        is_likely: Whether the verdict is also unknown if reading the file this way fails.
+        affects_valid: False if a valid verdict already rules this interpretation out.
     """
 
     options: FieldOptions
@@ -73,17 +76,18 @@ class AlternativeMapping(msgspec.Struct, frozen=True):
 
 
 class Layout(msgspec.Struct, kw_only=True):
-    """What a reader found out about a file.
+    """Describes how a history file is structured and how it was interpreted.
 
     Attributes:
-        keyed: The file has a field for keys, so values are [key, value].
-        timed: The order of the operations is that of real time.
-        notes: How the file was interpreted: the fields used and ignored, sorting, merging.
-        warnings: What may be a mistake in the file.
-        unrecognized: The ignored fields whose names mean nothing to the reader.
-        alternatives: Other plausible ways to read the file.
-        unproven: If set, the reason why a violation in this history would not be a proof.
-        unchecked: What the file records but no model checks. The history is then never valid.
+        keyed: Whether the file has a field for keys, so that values are [key, value].
+        timed: Whether the file gives the real-time order of operations.
+        notes: Messages about the interpretation: the fields used and ignored, sorting, merging.
+        warnings: Messages about possible mistakes in the file.
+        unrecognized: The ignored fields whose names the reader does not know.
+        alternatives: Other plausible interpretations of the file.
+        unproven: If set, the reason why a violation in this history could be a false positive.
+        unchecked: Features that the file records but no model checks. If there are any, the verdict
+            is never valid.
         final_reads: The invocation indices of the operations that the file marks as final.
     """
 
@@ -99,7 +103,7 @@ class Layout(msgspec.Struct, kw_only=True):
 
 
 class ParsedHistory(NamedTuple):
-    """A history, and what its reader found out about the file."""
+    """A history, with the `Layout` of the file from which it was read."""
 
     history: History
     layout: Layout
@@ -111,17 +115,17 @@ def _unchanged(value: Any) -> Any:
 
 @dataclass
 class RecordSource:
-    """The records of a table, or of a JSON or EDN file, before their fields have a meaning.
+    """The raw records of a table, JSON or EDN file, before their fields are assigned roles.
 
     Attributes:
         records: One mapping from field names to contents for each row or object.
         lines: The line number of each record.
         names: All field names, in order of first appearance.
         parse: Converts the contents of a field to a value. It may raise ValueError.
-        is_table: The contents are the text of cells.
-        decimal_comma: Times may have a comma in place of the decimal point.
-        operations: Names for numbered operations that follow from the shape of the file.
-        unchecked: What the file records but the records leave out.
+        is_table: Whether the file is a table, whose contents are the text of cells.
+        decimal_comma: Whether times may have a comma in place of the decimal point.
+        operations: Operation names by numeric code, if the file's structure implies them.
+        unchecked: Features that the file records but the records omit, such as etcd's leases.
     """
 
     path: Path
