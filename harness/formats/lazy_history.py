@@ -44,9 +44,9 @@ class Dialect(NamedTuple):
     """The syntax that the native scanner expects.
 
     Attributes:
-        own: The harness wrote the history.
-        edn: The history is in EDN rather than JSON.
-        sessions: The history lists transactions by session, in Plume's format.
+        own: Whether the history is in the harness's native format.
+        edn: Whether the history is in EDN rather than JSON.
+        sessions: Whether the history lists transactions by session, in Plume's format.
     """
 
     own: bool = False
@@ -80,21 +80,28 @@ class LazyHistory(Sequence[Pair], ABC):
 
     @abstractmethod
     def pair(self, at: int) -> Pair:
-        """Return an operation."""
+        """Decode the invocation and completion of the operation at position `at`."""
 
     @abstractmethod
     def has_transactions(self, *, grouped: bool) -> bool:
-        """Return whether an operation is a list of steps. `grouped`: values are [group, steps]."""
+        """Return whether any operation is a transaction, that is, a list of steps.
+
+        Args:
+            grouped: Whether values are [group, steps] pairs.
+        """
 
     @abstractmethod
     def transactions(
         self, *, grouped: bool, timed: bool, initial: Any
     ) -> _core.Transactions | None:
-        """Return the transactions, see `isolation.checker.Levels`; None if a value is unusual."""
+        """Return the transactions in native form, for `isolation.checker.Levels`.
+
+        Returns None if the native core does not support one of the values.
+        """
 
 
 class LazySessionHistory(LazyHistory):
-    """Transactions by session."""
+    """A lazily decoded history in Plume's format, which lists transactions by session."""
 
     names = ("txn",)
     is_keyed = False
@@ -116,7 +123,7 @@ class LazySessionHistory(LazyHistory):
 
     @cached_property
     def _keys_written_zero(self) -> Collection[str]:
-        """The keys to which zero is written."""
+        """The keys to which 0 is written. For other keys, a read of 0 means the initial value."""
         return {key.decode() for key in re.findall(rb"w\(([^,]*),0,", self._data)}
 
     def has_transactions(self, *, grouped: bool) -> bool:
@@ -173,7 +180,7 @@ class LazyEventHistory(LazyHistory):
 
     def _op(self, event: bytes, index: int) -> Op:
         fields = _any.decode(event)
-        # Other tools may use the names of our additional fields with another meaning.
+        # Other tools may use the names of the harness's additional fields with another meaning.
         if self._fields is not None:
             fields = {name: fields[name] for name in self._fields if name in fields}
             if fields.get("error") is not None:
@@ -201,8 +208,9 @@ class LazyEventHistory(LazyHistory):
             return None
 
     def columns(self, *, keyed: bool, primary: bool) -> Columns | None:
-        """Build the same columns as `harness.history.columns.columns_of`. Return None if the native
-        scanner does not support a value.
+        """Build the same columns as `harness.history.columns.columns_of`, in native code.
+
+        Returns None if the native scanner does not support a value.
         """
         try:
             found = self.text.columns(keyed, primary)
@@ -233,6 +241,7 @@ class _PairsByIndex(Mapping[int, Pair]):
 
 
 def _decode_values(numbers: list[Any], others: Sequence[tuple[int, str]]) -> list[Any]:
+    """Complete the native scanner's table of values with `others`: (index, JSON) pairs."""
     numbers[0] = None
     for at, text in others:
         numbers[at] = freeze(with_strict_bools(_any.decode(text)))

@@ -27,7 +27,7 @@ def is_in_run(path: Path) -> bool:
 
 
 def is_foreign_json(text: str) -> bool:
-    """Return whether a text begins with JSON that is not an event of the harness."""
+    """Return whether a text begins with JSON that is not in the harness's native format."""
     first = text.lstrip().split("\n", 1)[0]
     try:
         _op.decode(first)
@@ -44,7 +44,8 @@ def read_native_jsonl(path: Path, how: ReaderOptions) -> ParsedHistory:
         distinguish_booleans(history)
         return ParsedHistory(history, Layout(warnings=warnings))
     if not is_foreign_json(text):
-        # Another tool may write the same fields. Then any other field, or order, must be examined.
+        # Another tool may use the same field names. If the file has further fields or an unusual
+        # order, the general reader must examine it.
         parsed = _read_if_only_native_fields(path, how)
         if parsed is not None:
             return parsed
@@ -53,6 +54,7 @@ def read_native_jsonl(path: Path, how: ReaderOptions) -> ParsedHistory:
 
 
 def _read_if_only_native_fields(path: Path, how: ReaderOptions) -> ParsedHistory | None:
+    """Read a file in the native format; None if it needs the general JSON reader."""
     names: dict[str, object] = {}
 
     def decode(line: bytes) -> Op:

@@ -1,7 +1,8 @@
 """Turns the records of tables and of JSON and EDN files into a history.
 
-All three formats share these steps: `fields` assigns roles, `ignored_fields` examines the fields
-that have none, and `events` assembles the records in real-time order.
+All three formats share these steps: the module `fields` assigns a role to each field,
+`ignored_fields` examines the fields that have no role, and `events` orders the records by real
+time.
 """
 
 from __future__ import annotations
@@ -50,7 +51,10 @@ class _Line(msgspec.Struct, gc=False):
 
 
 def read_fast_path(source: RecordSource, how: ReaderOptions) -> ParsedHistory | None:
-    """Return the history of a file with Jepsen's fields; None if an operation is unusual."""
+    """Quickly convert records that have only Jepsen's fields to a history.
+
+    Returns None if an operation needs the general reader.
+    """
     try:
         lines = msgspec.convert(source.records, list[_Line])
     except msgspec.ValidationError:
@@ -66,8 +70,11 @@ def read_fast_path(source: RecordSource, how: ReaderOptions) -> ParsedHistory | 
 
 
 def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[Op | None] | None:
-    """Return the events, with None in place of the invocations of ignored reads."""
-    began: dict[int | str, int] = {}  # the position of the open operation of each process
+    """Return the events as `Op`s, with None in place of the invocations of ignored reads.
+
+    Returns None if an event needs the general reader.
+    """
+    began: dict[int | str, int] = {}  # the position of each process's invocation
     ops: list[Op | None] = []
     last = 0
     for line in lines:
@@ -162,7 +169,7 @@ def read_records(sources: Sequence[RecordSource], how: ReaderOptions) -> ParsedH
 def _options_for(
     source: RecordSource, sources: Sequence[RecordSource], options: FieldOptions
 ) -> FieldOptions:
-    """Return the options without the fields that only the other files of a merge have."""
+    """Return the options for one file of a merge, omitting fields that only other files have."""
 
     def has(its: RecordSource, pair: tuple[str, str]) -> bool:
         return not {name.lower() for name in its.names}.isdisjoint(map(str.lower, pair))
@@ -172,9 +179,7 @@ def _options_for(
 
 
 def describe(fields: FieldMap, layout: Layout) -> None:
-    """Record in the layout how the file's fields were interpreted, and the plausible alternative
-    interpretations.
-    """
+    """Record in `layout` how the file's fields were interpreted, and the alternatives."""
     source = fields.source
     alternatives, warnings = ignored_fields.find_alternative_mappings(fields)
     layout.keyed, layout.timed = fields.keyed, fields.timed
@@ -186,9 +191,7 @@ def describe(fields: FieldMap, layout: Layout) -> None:
 
 
 def mapping_hint(unrecognized: Sequence[str]) -> str:
-    """Return a hint that lists the ignored fields, to append to an error that they may have
-    caused.
-    """
+    """Return a suffix for an error message that lists the file's ignored fields."""
     if not unrecognized:
         return ""
     return f"; ignored fields: {', '.join(unrecognized)} (map one with --field NAME=ROLE)"
@@ -201,8 +204,8 @@ def _assemble(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistory:
         if ordinary is not None:
             return ordinary
     files = [rows for fields in maps if (rows := _rows(fields, merged=merged))]
-    # Knossos ignores a read of nil. A table or a list of whole operations records what the
-    # database returned, and a lost write looks like a read of nil.
+    # Knossos ignores a read of nil. Such reads are kept in a table or a list of whole operations,
+    # which records what the database returned: there a lost write looks like a read of nil.
     keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
     assembly = HistoryBuilder(first.source.path, nil_is_a_value=keeps_nil, invoked=first.timed,
                         keyed=first.keyed or how.independent)  # fmt: skip
@@ -235,7 +238,7 @@ def _rows(fields: FieldMap, *, merged: bool) -> list[Row]:
 
 
 def _layout(fields: FieldMap) -> tuple[str, str, str]:
-    """Describe the three properties in which merged files must agree."""
+    """Describe a file's rows, keys and times; all files of a merge must agree in these."""
     rows = "one row per operation"
     if "transaction" in fields.roles:
         rows = "one row per transaction step"
@@ -275,7 +278,10 @@ def _check_same_units(files: Sequence[Sequence[Row]]) -> None:
 
 
 def _separate_processes(files: Sequence[Sequence[Row]]) -> None:
-    """Prefix processes with their file where clients number their own processes from 0."""
+    """Prefix process ids with a label of their file, if the files' ids collide or are missing.
+
+    Clients that write separate files often each number their processes from 0.
+    """
     counts = Counter(process for rows in files for process in {row.process for row in rows})
     if None not in counts and all(count == 1 for count in counts.values()):
         return

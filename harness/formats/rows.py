@@ -21,16 +21,19 @@ _SQL: Final = {"select": "read", "update": "write"}
 _NO_ERROR: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "no", "-", "n/a")
 _NUMBERED_BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False}
 _BOOLEAN_FIELDS: Final = ("success", "succeeded", "ok", "committed", "acknowledged", "acked")
-_QUERIES: Final = ("contains", "score")  # models take [argument, result] of these reads
+# Models expect the value of these reads to be [argument, result].
+_QUERIES: Final = ("contains", "score")
 _STEP_FIELDS: Final = {"t": "f", "variable": "key"}
 
 
 class Row:
-    """A record. Its properties and methods raise `HistoryError`, which names the file and line.
+    """One record of a history file, with accessors for its process, outcome, value and so on.
+
+    The properties and methods raise `HistoryError` with the file and line.
 
     Attributes:
         line: The line number, or `file:line` when several files are merged.
-        process: Who ran the operation; None if the file does not say.
+        process: The process that ran the operation; None if the file has no process field.
     """
 
     __slots__ = ("fields", "line", "process", "record")
@@ -48,6 +51,7 @@ class Row:
             raise self.wrong(str(e)) from None
 
     def wrong(self, why: str) -> HistoryError:
+        """Return a `HistoryError` that locates the message `why` at this row."""
         place = self.line if type(self.line) is str else f"{self.fields.source.path}:{self.line}"
         return HistoryError(f"{place}: {why}")
 
@@ -66,7 +70,7 @@ class Row:
 
     @property
     def f(self) -> str | None:
-        """The operation; None if the record names none."""
+        """The operation's name; None if the record has none."""
         raw = self.value("f")
         word, fields = normalize_word(raw), self.fields
         if word in fields.operations:
@@ -74,7 +78,7 @@ class Row:
         if not word:
             return None
         if fields.has_events and not fields.source.is_table:
-            return str(raw)  # a user's model may tell Read from read
+            return str(raw)  # a user's model may distinguish `Read` from `read`
         return _SQL.get(word, word)
 
     @property
@@ -102,23 +106,30 @@ class Row:
             )
             raise self.wrong(f"expected an operation with :type invoke, ok, fail or info{other}")
         if "error" in self.fields.given and self.error:
-            return "info"  # Jepsen's own :error does not overrule :type, but the user's field does
+            # Jepsen's own :error does not overrule :type, but an error field that the user assigned
+            # does.
+            return "info"
         return self._stated_outcome() or "ok"
 
     @property
     def outcome(self) -> OpType | None:
-        """The outcome; None if nothing states it. An error leaves it indeterminate."""
+        """The outcome (ok, fail or info); None if no field states it.
+
+        An error without a stated outcome makes the operation indeterminate (info).
+        """
         stated = self._stated_outcome()
         overrules = "error" in self.fields.given and "status" not in self.fields.given
         return "info" if self.error and (not stated or (overrules and stated == "ok")) else stated
 
     @property
     def succeeded(self) -> bool | None:
-        """The status, if it is a boolean that the user has not mapped."""
+        """The status as a boolean; None if it is not a boolean or --outcome maps it."""
         word = normalize_word(self.value("status"))
         if not word or word in self.fields.outcomes:
             return None
-        if word in _NUMBERED_BOOLEANS:  # as a status code, 0 often means success
+        # Trust 0 and 1 only in a field named like a boolean: as a status code, 0 often means
+        # success.
+        if word in _NUMBERED_BOOLEANS:
             name = field_names.split_name(self.fields.roles["status"][0])
             return _NUMBERED_BOOLEANS[word] if name and name[-1] in _BOOLEAN_FIELDS else None
         return field_names.BOOLEANS.get(word)
@@ -157,7 +168,7 @@ class Row:
 
     @property
     def _is_result_a_status(self) -> bool:
-        """Whether the result may say how the operation ended, rather than what it read."""
+        """Whether the result field may hold the operation's outcome rather than data it read."""
         result = self.value("result")
         return self.is_update or (type(result) is str and result not in self.fields.written_texts)
 
@@ -175,7 +186,10 @@ class Row:
 
     @property
     def is_export(self) -> bool:
-        """Whether the result is that of a successful operation, as `harness export` writes it."""
+        """Whether the file's result field is `returned`, as `harness export` writes it.
+
+        That field holds the result of a successful operation, never an outcome.
+        """
         fields = self.fields
         is_event = fields.has_events and not fields.source.is_table
         return is_event and fields.roles.get("result") == ("returned",)
@@ -228,12 +242,13 @@ class Row:
         return value
 
     def final_value(self, f: str) -> Any:
-        """Return the value that the model gets once the operation has completed."""
+        """Return the value of the operation's completion, in the form that models expect."""
         value, result, f = self.argument(), self.value("result"), f.lower()
         if f in _QUERIES and type(value) is not list and result is not None:
             return [value, result]
         if f in field_names.READS:
-            # Beside a result field, the value of a read is only its argument, or a placeholder.
+            # If there is a result field, a read's value field holds only an argument or
+            # placeholder.
             return value if result is None else result
         if value is None and not self.is_update:
             return result
@@ -283,7 +298,7 @@ def unclear_outcomes(assembly: HistoryBuilder, rows: Sequence[Row]) -> list[Alte
         _report_errors_and_empty_statuses(assembly, rows)
     if fields.roles.keys().isdisjoint(("status", "result")):
         return []
-    unclear: dict[tuple[str, str], bool] = {}  # by field and word: whether an update has it
+    unclear: dict[tuple[str, str], bool] = {}  # by field and word: whether it occurs in an update
     unchecked = None
     for row in rows:
         if row.succeeded is False and row.outcome == "info" and row.error is None:

@@ -18,7 +18,8 @@ from datetime import UTC, datetime
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
-# Python's own limit on the digits of a number; parsing takes quadratic time.
+# Python's default limit on the digits of an integer, which exists because parsing takes quadratic
+# time.
 DIGITS_MAX: Final = 4300
 
 
@@ -44,7 +45,7 @@ def parse_decimal(text: str, *, exact: bool = False) -> float | Decimal:
 
 
 def abbreviate_number(text: str) -> str:
-    """Return the text of a number as errors show it."""
+    """Shorten the text of a long number for an error message."""
     return text if len(text) <= 40 else f"{text[:20]}…"
 
 
@@ -66,8 +67,9 @@ _DATE_AND_CLOCK = re.compile(r"(.+?)[ T:_-]+(\d\d?:\d\d(?::\d\d)?) ?([AaPp][Mm])
 
 
 def parse_timestamp(value: Any) -> float | None:
-    """Parse a timestamp, or return None if it is invalid. Numbers are returned unchanged, and dates
-    are converted to nanoseconds.
+    """Parse a timestamp, or return None if it is invalid.
+
+    Numbers are returned unchanged, and dates are converted to nanoseconds.
     """
     kind = type(value)
     if kind is int:
@@ -84,9 +86,11 @@ def parse_timestamp(value: Any) -> float | None:
 
 
 def _parse_date_ns(text: str) -> int | None:
-    """Convert a date such as 2024-05-17 09:30:00.123456789+02:00 to nanoseconds since 1970. The
-    default time zone is UTC.
+    """Convert a date such as 2024-05-17 09:30:00.123456789+02:00 to nanoseconds since 1970.
+
+    The default time zone is UTC.
     """
+    # The fraction is parsed separately, because `datetime` keeps only microseconds.
     fraction = _FRACTION.search(text)
     whole = _NAMED.sub("+00:00", _GO_SUFFIX.sub("", _FRACTION.sub(r"\1", text, count=1)))
     try:
@@ -117,8 +121,10 @@ def _to_iso_format(text: str) -> str:
 
 @functools.lru_cache(maxsize=64)  # a history spans few days, and strptime is slow
 def _parse_day(text: str) -> str:
-    """Return a day in ISO 8601. Raises ValueError unless the text can only mean one day:
-    17/05/2024 does, and 02/05/2024 does not."""
+    """Convert a calendar date to ISO 8601. Raises ValueError if it is invalid or ambiguous.
+
+    For example, 17/05/2024 is unambiguous, but 02/05/2024 could be in February or May.
+    """
     days = set()
     for pattern in _DAYS:
         with contextlib.suppress(ValueError):

@@ -1,8 +1,9 @@
-"""The syntax of tables with a header, as databases, spreadsheets and data frames save them.
+"""Parses tables with a header row, as databases, spreadsheets and data frames save them.
 
-`records` gives the columns their meaning. A cell that contains JSON is that value: 1, [1, 2], null,
-or "1", which is a string. Any other text is a string. An empty cell is nil, as are NULL and \\N,
-which databases print, Python's None, Go's <nil> and redis-cli's (nil); spreadsheets write TRUE.
+The module `records` then interprets the columns. A cell that contains JSON is that value: 1, [1,
+2], null, or "1", which is a string. Any other text is a string. An empty cell is nil, as are the
+NULL and backslash-N that databases print, Python's None, Go's <nil> and redis-cli's (nil). Booleans
+ignore case, because spreadsheets write TRUE.
 """
 
 from __future__ import annotations
@@ -52,8 +53,9 @@ def parse_cell(cell: str) -> Any:
 
 
 def _parse_collection_literal(text: str) -> Any:
-    """Parse a collection in Python syntax, such as ['a', 'b'], or Clojure syntax, such as #{1 2}.
-    Return the text unchanged if it is neither.
+    """Parse a collection in Python syntax, such as ['a'], or Clojure syntax, such as #{1 2}.
+
+    Returns the text unchanged if it is neither.
     """
     quoted = text.replace("'", '"')
     for data in (quoted, f"[{quoted[1:-1]}]") if text[0] + text[-1] == "{}" else (quoted,):
@@ -69,20 +71,22 @@ def _parse_collection_literal(text: str) -> Any:
 
 
 def format_cell(value: Any) -> str:
-    """Format a value so that `parse_cell` restores it. Text that a spreadsheet would evaluate as a
-    formula is written as a quoted JSON string.
+    """Format a value as a cell from which `parse_cell` restores it.
+
+    Text that a spreadsheet would evaluate as a formula is written as a quoted JSON string.
     """
     if value is None:
         return ""
     if type(value) is str and _is_plain(value):
         return value
-    # Where spreadsheets separate cells by semicolons, one within a value would begin a new cell.
+    # A spreadsheet that splits cells at semicolons would start a new cell within the value, so
+    # escape a semicolon that is followed by a formula.
     return _BEFORE_FORMULA.sub(r"\\u003b", _encoder.encode(value).decode())
 
 
 def _is_plain(text: str) -> bool:
     """Return whether a string can be written to a cell without JSON quoting."""
-    # Escape terminal control characters and CI log commands.
+    # Quoting is needed for terminal control characters, and for `##`, which starts CI log commands.
     if not text.isprintable() or "##" in text:
         return False
     if text.startswith(("=", "+", "-", "@")) or _BEFORE_FORMULA.search(text):
@@ -93,7 +97,7 @@ def _is_plain(text: str) -> bool:
         return False
 
 
-_MAX_TITLE_LINES: Final = 10  # above the header
+_MAX_TITLE_LINES: Final = 10  # how many lines are searched for the header
 
 
 class _Header(NamedTuple):
@@ -149,7 +153,10 @@ def source_of_text(path: Path, text: str, options: FieldOptions = NO_OPTIONS) ->
 
 
 def _find_header(text: str, options: FieldOptions = NO_OPTIONS) -> _Header:
-    """Return the row with the most known names, since a title may stand above the header."""
+    """Return the header: the row with the most recognized field names.
+
+    The first row may be a title instead.
+    """
     user_names = {name.lower() for pair in options.fields for name in pair}
     lines = text[:HEAD_BYTES].split("\n")[:_MAX_TITLE_LINES]
     best, best_score = _Header([], ",", 0), (0, 0)
@@ -157,7 +164,7 @@ def _find_header(text: str, options: FieldOptions = NO_OPTIONS) -> _Header:
         try:
             rows = list(csv.reader(lines, delimiter=delimiter))
         except csv.Error:
-            continue  # the reader of the rows reports it
+            continue  # `source_of_text` reports the error
         for number, row in enumerate(rows, 1):
             roles = {name.strip().lower() for name in row} & user_names
             roles |= {known.role for name in row if (known := field_names.recognize(name))}
@@ -177,7 +184,7 @@ def _unique_column_names(header: Sequence[str]) -> list[str]:
 
 
 def _is_separator_row(header: _Header, texts: Sequence[str]) -> bool:
-    """Return whether a row is empty, or one that a database prints around its rows."""
+    """Return whether a row is empty, or is a border or footer that a database client prints."""
     if header.delimiter == "|" and len(texts) == 1:
         return True  # +-----+, or (2 rows)
     return not "".join(texts).strip(" -:" if header.delimiter == "|" else None)

@@ -12,7 +12,7 @@ from harness.errors import HistoryError
 from harness.history.compressed import open_decompressed, read_decompressed
 from harness.inputs import files
 
-LINE_MAX: Final = 1 << 25  # bytes of a line, unless it has a list of operations
+LINE_MAX: Final = 1 << 25  # a file that is one list of operations is exempt
 HEAD_BYTES: Final = 1 << 16  # The length of the prefix that is used to detect a file's format.
 
 
@@ -24,7 +24,7 @@ def read_text(path: Path) -> str:
 
 
 def decode_file_content(path: Path, data: bytes) -> str:
-    """Return the text of the content of a file. Raises `HistoryError`."""
+    """Decode a file's content as UTF-8. Raises `HistoryError`."""
     try:
         return files.decode_utf8(data)
     except ValueError as e:
@@ -32,8 +32,11 @@ def decode_file_content(path: Path, data: bytes) -> str:
 
 
 def check_line_lengths(path: Path, data: bytes | mmap.mmap) -> None:
-    """Raise `HistoryError` where a line is longer than `LINE_MAX`; it would take minutes and all
-    memory. A list of all operations may be in one line."""
+    """Raise `HistoryError` if a line is longer than `MAX_LINE_BYTES`.
+
+    Parsing such a line would take minutes and exhaust the memory. A file that is a single list of
+    operations is exempt.
+    """
     if re.match(rb"\s*[\[(]", data[:HEAD_BYTES]):
         return
     # Any oversized line covers at least one whole chunk of this size.
@@ -51,9 +54,7 @@ def check_line_lengths(path: Path, data: bytes | mmap.mmap) -> None:
 
 
 def head(path: Path) -> str:
-    """Return the start of a file, for format detection. Return "" for unreadable files and
-    pipes.
-    """
+    """Return the start of a file, for format detection; "" for pipes and unreadable files."""
     if not path.is_file():
         return ""
     try:
@@ -69,8 +70,7 @@ def normalize_newlines(text: str) -> str:
 
 
 def lines(path: Path) -> Iterator[tuple[int, str]]:
-    """Yield the lines of a file that are not empty, without spaces around them, with their numbers.
-    Raises `HistoryError`."""
+    """Yield (line number, stripped text) for each non-empty line. Raises `HistoryError`."""
     for number, line in enumerate(read_text(path).split("\n"), 1):
         if line.strip():
             yield number, line.strip()

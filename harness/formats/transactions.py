@@ -1,8 +1,8 @@
-"""Histories of transactions in the formats of AWDIT, Plume and PolySI, without times.
+"""Reads transaction histories in the formats of AWDIT, Plume and PolySI.
 
-Each transaction is an operation `txn`, whose process is its session. Real time is not recorded:
-order across sessions has no meaning. As their own tools do, these readers take 0 for the initial
-value of a key, unless it is written.
+Each transaction becomes an operation `txn`, whose process is its session. The formats do not record
+real time, so the order across sessions has no meaning. Like the original tools, these readers treat
+a read of 0 as a key's initial value, unless the history writes 0 to that key.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ Step = list[str | None]
 
 
 def read_awdit(path: Path) -> History:
-    """Read lines of `w KEY VALUE` and `r KEY VALUE`, `-----` between transactions and `=====`
-    between sessions. Raises `HistoryError`."""
+    """Read a history in AWDIT's format. Raises `HistoryError`.
+
+    Steps are lines of `w KEY VALUE` or `r KEY VALUE`. `-----` separates transactions, and `=====`
+    separates sessions.
+    """
     session, found = 0, False
     steps: list[Step] = []
     done: list[tuple[int, list[Step]]] = []
@@ -45,8 +48,10 @@ def read_awdit(path: Path) -> History:
 
 
 def read_plume(path: Path) -> History:
-    """Read lines of `w(KEY,VALUE,SESSION,TRANSACTION)` and `r(…)`, the format of Plume, IsoVista
-    and PolySI. Raises `HistoryError`."""
+    """Read a history in the format of Plume, IsoVista and PolySI. Raises `HistoryError`.
+
+    Each line is `w(KEY,VALUE,SESSION,TRANSACTION)` or `r(…)`.
+    """
     done: dict[tuple[str, str], list[Step]] = {}
     for number, line in lines(path):
         match = _PLUME.match(line)
@@ -75,7 +80,8 @@ def parse_plume_transaction(
 
     Args:
         index: The index of the transaction's invocation.
-        has_zero: Tells whether the history writes 0 to a key. Otherwise 0 is its initial value.
+        has_zero: Returns whether the history writes 0 to a key. If not, a read of 0 means the
+            initial value.
     """
     steps, outcome = [], "ok"
     for line in lines.decode().split():

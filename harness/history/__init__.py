@@ -1,9 +1,12 @@
 """Histories: operations, events, data derived from both, and the files of a run.
 
-`operations` defines what clients and the nemesis invoke; `events` everything else in a history, as
-typed structs; `files` a history on disk; `record` the contents of test.json, results.json and
-hashes.json; `recorded` a history with derived data, each computed once; `columns` operations as
-arrays of numbers.
+Modules:
+    operations: The operations that clients and the nemesis invoke.
+    events: All other entries of a history, as typed structs.
+    files: Reads and writes history files.
+    record: The contents of test.json, results.json and hashes.json.
+    recorded: A history with derived data, each item computed once.
+    columns: Operations as arrays of numbers.
 """
 
 from harness.history.files import LINE_BYTES_MAX, HistoryWriter, encode, read_history

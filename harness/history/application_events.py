@@ -1,6 +1,7 @@
-"""Events of runs whose operations come from an application or a driver; see `events`.
+"""History events of runs whose operations come from an application or a client library.
 
-They include the confirmation of counterexamples by a replay on a fault-free server.
+These events also report the replay of counterexamples on a fault-free server. The module `events`
+defines the other events.
 """
 
 from __future__ import annotations
@@ -13,17 +14,18 @@ VERIFIED: Final = "verified"
 
 
 class Verified(msgspec.Struct, frozen=True, kw_only=True):
-    """The operations of a large recording that the streaming check found correct.
+    """A summary of the recorded operations that the streaming check found correct.
 
-    The history keeps only a sample of them, whose completions have `how=VERIFIED`.
+    For a large recording, the history keeps only a sample of these operations, whose completions
+    have `how=VERIFIED`.
 
     Attributes:
         commands: The number of verified operations, including the sample.
-        writes: How many of them were writes.
+        writes: The number of verified writes.
         keys: The number of verified keys that were written.
         observed: Whether a verified reply returned data that the application had written.
         omitted: The number of operations that the history lacks, by kind of operation.
-        stride: The sample has about one of this many operations.
+        stride: About one in `stride` operations is in the sample.
     """
 
     commands: int = 0
@@ -75,7 +77,7 @@ class UnrecordedTrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
         written: The counts of unrecorded write commands, by node and command.
         of_scripts: The commands in `written` that recorded scripts may also have executed.
         writers: The address and observed commands of each unrecorded connection that wrote.
-        readers: The same for connections that only read.
+        readers: The address and observed commands of each unrecorded connection that only read.
         untold: Why unrecorded writes could not be determined.
     """
 
@@ -128,7 +130,7 @@ class DriverCall(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DriverCalled(msgspec.Struct, frozen=True, kw_only=True):
-    """Some calls of the driver whose commands were the workload."""
+    """A batch of calls that the client library under test has made."""
 
     NAME: ClassVar[str] = "calls"
     calls: list[DriverCall] = []
@@ -144,7 +146,7 @@ class ReplayedReply(msgspec.Struct, frozen=True):
         index: The index of the operation's invocation in the history.
         outcome: `confirmed` if the server agrees with the model against the recording, and
             `model-defect` if it agrees with the recording against the model.
-        reply: The server's reply, in the form that histories have.
+        reply: The server's reply, encoded like the replies in a history.
     """
 
     index: int

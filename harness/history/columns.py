@@ -2,8 +2,9 @@
 
     columns = columns_of(history.pairs(), independent=True)
 
-Values are indices into a table: of up to three scalars, or of one composite value. So the native
-core works on numbers only.
+Values are stored as indices into a table of distinct values, so the native core works only on
+numbers. A list of two or three scalars, such as the [old, new] of a compare-and-set, uses one index
+for each element (the columns `a`, `b` and `c`). Any other value uses the single index `a`.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from typing import Any, Final
 from harness.history.operations import Op, Pair
 from harness.history.strict_bool import Truth
 
-OPEN: Final = (1 << 63) - 1  # the return of an operation of unknown outcome
-WHOLE: Final = 0  # the shape of a value that is `a` alone
-_PARTS: Final = (2, 3)  # shapes of lists of scalars: how many of a, b, c are used
+OPEN: Final = (1 << 63) - 1  # `Columns.ret` of an operation whose outcome is unknown
+WHOLE: Final = 0  # `Columns.shape` of a value that is stored in column `a` alone
+_PARTS: Final = (2, 3)  # the lengths of lists that are split over `a`, `b`, `c`
 _SCALAR: Final = (int, str, type(None), bool, float, Truth)
 
 
@@ -33,7 +34,8 @@ class Marker:
         return self._name
 
 
-DIFFERED: Final = Marker("DIFFERED")  # seen by a failed comparison: any value but the expected one
+# The value that a failed compare-and-set observed: any value except the expected one.
+DIFFERED: Final = Marker("DIFFERED")
 
 
 @dataclass(slots=True)
@@ -65,7 +67,7 @@ class Columns:
         return len(self.call)
 
     def value(self, row: int) -> Hashable:
-        """Return the value of an operation, as models get it."""
+        """Return the value of the operation in a row, in the form that models expect."""
         shape, values = self.shape[row], self.values
         if shape == WHOLE:
             return values[self.a[row]]
@@ -74,7 +76,7 @@ class Columns:
 
 
 def freeze(value: Any) -> Hashable:
-    """Return JSON data as a hashable value: lists become tuples, objects sorted tuples of pairs."""
+    """Make JSON data hashable: lists become tuples, and objects sorted tuples of pairs."""
     if isinstance(value, list):
         whole = tuple(value)
         try:
@@ -112,8 +114,10 @@ def columns_of(
 ) -> Columns:
     """Return the columns of the operations that did not fail.
 
-    `independent`: values are [key, value]; raises ValueError where one is not. `observe_differed`:
-    a `cas` that failed without an error observed another value than its old one.
+    Args:
+        independent: Whether values are [key, value] pairs. Raises ValueError for other values.
+        observe_differed: Whether to keep a `cas` that failed without an error, as a read of some
+            value other than the expected one.
     """
     columns = Columns()
     rows = _ColumnBuilder(columns, independent)
@@ -185,7 +189,7 @@ def split_key_value(op: Op, value: Any) -> tuple[Any, Any]:
 
 
 def rows_by_key(columns: Columns) -> Sequence[Sequence[int]]:
-    """Return the rows of each key, in order; all rows as one where there are no keys."""
+    """Return the row numbers of each key, in order. Without keys, all rows form one group."""
     if not columns.key:
         return [range(len(columns))] if len(columns) else []
     rows: list[list[int]] = [[] for _ in columns.keys]

@@ -1,4 +1,4 @@
-"""Files of text that may be compressed: by gzip (.gz) or by Zstandard (.zst)."""
+"""Reads text files that may be compressed with gzip (.gz) or Zstandard (.zst)."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def _decompress_zstd(path: Path) -> bytes:
 
 
 def read_decompressed(path: Path) -> bytes:
-    """Return the whole content. Raises `HistoryError`."""
+    """Return a file's content, decompressed if necessary. Raises `HistoryError`."""
     try:
         with open_decompressed(path) as file:
             return file.read()
@@ -71,5 +71,5 @@ def read_decompressed(path: Path) -> bytes:
 
 
 def strip_compression_suffix(path: Path) -> Path:
-    """Return the name that a file has without its compression."""
+    """Return a path without its .gz or .zst suffix."""
     return path.with_suffix("") if path.suffix.lower() in SUFFIXES else path
