@@ -151,7 +151,7 @@ class Hosts:
 
 
 def own_addresses(output: str) -> list[str]:
-    """Return the addresses in the output of `scripts.addresses` that other hosts may use."""
+    """Return the externally usable addresses in the output of `scripts.print_addresses`."""
     ipv4 = re.findall(r"-- ([\d.]+)\n +/32 host LOCAL", output)
     ipv6 = re.findall(r"^([0-9a-f]{32}) \S+ \S+ 00 ", output, re.MULTILINE)
     found = [*ipv4, *(str(ipaddress.IPv6Address(int(each, 16))) for each in ipv6)]
