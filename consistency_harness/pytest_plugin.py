@@ -94,7 +94,7 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     runs: list[Mapping[str, Any]] = [json.loads(line) for line in done.stdout.splitlines()]
     runs = [run for run in runs if "report" in run]  # only a run with a report has a verdict
     for run in runs:
-        # written to the JUnit XML file
+        # pytest writes the user properties to its JUnit XML file.
         item.user_properties.append(("harness_report", run["report"]))
     if done.returncode == 0:
         return
