@@ -134,7 +134,7 @@ def _lacks_library(entry_point: EntryPoint) -> bool:
     if entry_point.module.partition(".")[0] in _OWN_PACKAGES:
         try:
             entry_point.load()
-        # a missing module of the harness itself is left for `load` to report
+        # A missing module of the harness itself does not count here, because `load` reports it.
         except ImportError as e:
             missing = e.name or ""
             return missing.partition(".")[0] not in _OWN_PACKAGES or _in_absent_plugin(missing)

@@ -180,7 +180,7 @@ def run_matrix(
     cells, completed = state.cells, state.completed(folder)
     STATE.write(folder, state)
     errors: list[Entry] = []
-    # the cells that failed before are about to be repeated
+    # Discard the earlier errors, because their cells are about to be repeated.
     (folder / FAILED).unlink(missing_ok=True)
     # Read the capacity only once. If the remote scheduler is lost later, each remaining cell then
     # fails with an error, and the matrix's overview is still written.
