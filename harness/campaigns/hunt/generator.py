@@ -92,7 +92,7 @@ SETTING_PERCENT = 7  # a setting gets an alternative value; decided per setting
 MAX_ATTEMPTS = 300  # attempts to generate a spec that the planner accepts
 # The user may fix these spec fields without affecting the guarantees in `HuntScenario.bounds`.
 BOUND_PRESERVING = frozenset({"target", "environment", "bug"})
-# for `assemble` calls that only validate a spec
+# The results folder for `assemble` calls that only validate a spec and write nothing.
 NOWHERE = Path("/nonexistent")
 Fields = dict[str, Any]  # values for the fields of a `Spec`, plus `cycles`
 
@@ -149,7 +149,7 @@ class SpecGenerator:
             try:
                 spec = self._build_spec(self._next_fields(corpus))
                 self._counts.update(self._choices_in_spec(spec))
-                # raises UsageError if the spec is impossible
+                # Assembling the run raises UsageError if the spec is impossible.
                 assemble(spec, NOWHERE)
             except UsageError as e:
                 error = e
@@ -259,7 +259,7 @@ class SpecGenerator:
             merged = _default_timing(nemesis) | merged
         else:
             faults = [self._faults.get(name) for name in nemesis.split(",")]
-            # in a storm the faults overlap, so their number does not affect the length
+            # In a storm the faults overlap, so their number does not affect the run's length.
             if merged.get("storm"):
                 faults, cycles = faults[:1], STORM_CYCLES
             interval_s = merged.setdefault("interval_s", self._pace.interval_s)

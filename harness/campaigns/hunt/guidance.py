@@ -1,4 +1,4 @@
-"""Guides a hunt by the coverage marks that its runs have reached (see `harness.coverage_marks`).
+"""Guides a hunt by the coverage marks that its runs have reached (see `harness.points`).
 
 Faults and settings that reached rare marks are tried again with a workload that has not reached
 those marks yet. This is the corpus of a coverage-guided fuzzer, with pairs of workload and mark in
@@ -48,7 +48,7 @@ class Corpus:
         self._pending: dict[int, _Entry] = {}  # finished runs that are not added yet
         self._next = 0  # the number of the run to add next
         self._hits: Counter[str] = Counter()
-        # pairs of workload and mark
+        # The pairs of workload and coverage mark that some run has reached.
         self._covered: set[tuple[str, str]] = set()
         self._entries: list[_Entry] = []
 
@@ -96,7 +96,7 @@ class Corpus:
         return [
             sum(1 / self._hits[p] for p in entry.points if (workload, p) not in self._covered)
             / (1 + entry.mutations)
-            # keeps the total weight positive, as `rng.choices` requires
+            # A small constant keeps the total weight positive, as `rng.choices` requires.
             + 1e-6
             for workload in self._workloads
         ]
