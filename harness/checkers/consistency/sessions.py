@@ -263,7 +263,7 @@ def _writes_follow_reads(ops: Operations) -> SessionViolation | None:
             ops.add_write_to_past(past, read.writer)
         if i in ops.lists:
             for append in list(ops.lists[i].appends)[-1:]:
-                # the list's other appends already precede its last one
+                # Only the last append is needed, because the list's other appends precede it.
                 ops.add_write_to_past(past, append)
     return _lacks_what_was_read(ops) if ops.lists else None
 
