@@ -186,7 +186,7 @@ class _Confirmations:
         waiting = [effect]
         while waiting:
             each = waiting.pop()
-            # indices arrive in ascending order, so the stored index is earlier
+            # Indices arrive in ascending order, so a stored confirmation is already the earliest.
             if each in self._confirmed_at:
                 continue
             self._confirmed_at[each] = index

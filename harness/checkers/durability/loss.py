@@ -94,7 +94,7 @@ class LossInSeconds:
         )
         if worst.successor == worst.node:
             cause = f"{worst.node} lost them when it restarted"
-            # for example, a user-defined fault restarted the node
+            # The restart may be unknown, for example if a user-defined fault caused it.
             if not terms.was_restarted(worst.node):
                 cause = f"{worst.node} lost them without a known restart"
             why = (
