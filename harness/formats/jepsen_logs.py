@@ -29,8 +29,10 @@ from harness.history import NEMESIS, History
 
 _OPERATION = r"(\S+)\s+:(invoke|ok|fail|info)\s+(:\S+|nil)(?:\s+(.*))?\Z"
 _PRINTED = re.compile(_OPERATION)
-# The log prefixes of different Jepsen versions: `INFO  jepsen.util - 3 …`; `DATE INFO [jepsen
-# worker 3] jepsen.util: 3 …`; `INFO [DATE] jepsen worker 3 - jepsen.util 3 …`
+# Matches an operation after the log prefix of any Jepsen version:
+# - `INFO  jepsen.util - 3 …`
+# - `DATE INFO [jepsen worker 3] jepsen.util: 3 …`
+# - `INFO [DATE] jepsen worker 3 - jepsen.util 3 …`
 _LOGGED = re.compile(r".*?\bjepsen\.[\w.-]+(?::| -)?\s+" + _OPERATION)
 # Matches Porcupine's etcd logs, in which reads return nil as a register's initial value.
 _ETCD = re.compile(r"INFO\s+jepsen\.util - ")
