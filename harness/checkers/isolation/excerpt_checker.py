@@ -2,8 +2,8 @@
 
 The `checker` module handles whole histories, and passes the transactions that violate a level to
 this module. If possible, the explanation is a cycle of dependencies that the history shows (see
-`facts`). Otherwise the violation depends on a version order that no read reveals. Then `search`
-looks for a valid order, and the explanation is that there is none.
+`dependency_facts`). Otherwise the violation depends on a version order that no read reveals. Then
+`search` looks for a valid order, and the explanation is that there is none.
 """
 
 from __future__ import annotations
