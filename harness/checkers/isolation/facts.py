@@ -2,7 +2,7 @@
 
 A *fact* is a dependency edge that a user can verify in the history: one transaction read what
 another wrote, or ended before another began. A cycle of facts is a contradiction, which the
-`sentences` module puts into English.
+`explanations` module puts into English.
 
 The order of two writes to a register is usually not directly visible. But if T1 wrote x=1, T2 wrote
 x=2, and other facts put T1 before T2, then a reader of x=1 precedes T2. Such a derived fact lists

@@ -104,10 +104,10 @@ class Anomaly(NamedTuple):
     """A non-cyclic anomaly, which no order of the transactions can explain.
 
     Attributes:
-        name: Elle's name for it, or `thin-air` for a value that was never written.
-        transactions: The transactions that show it.
+        name: Elle's name for the anomaly, or `thin-air` for a value that was never written.
+        transactions: The transactions that show the anomaly.
         key: The affected key.
-        values: The values involved. The templates in `sentences` define their meaning.
+        values: The values involved. The templates in `explanations` define their meaning.
         of_list: Whether the values are elements of a list.
     """
 
