@@ -63,6 +63,7 @@ __all__ = [
     "if_observed",
 ]
 
+# the limits that can leave a key undecided
 BUDGETS: Final = ("configurations", "memory", "time")
 # At most this many invalid keys are shrunk to counterexamples, unless the caller requests more.
 # Shrinking a key takes longer than deciding it.

@@ -311,8 +311,8 @@ DECIDERS: Final[Sequence[Decider]] = (
     # Objects with independent parts, if no operation covers the whole object. The history is
     # linearizable if each part's is (Herlihy & Wing 1990; for sets, Horn & Kroening 2015).
     Decider(Partitionable, _by_parts),
-    # Sets with unique elements: reads of all members order the changes, and the constructed order
-    # is verified (snapshots.py).
+    # Sets with unique elements: reads of all members determine the order of the additions and
+    # removals, and the constructed order is verified (set_snapshots.py).
     Decider(Set, _by_snapshots, derived=False, work=MAX_SET_WORK),
     # Models that decide some histories directly. Each model's file has the correctness argument.
     Decider(DecidesWithoutSearch, _by_model),
