@@ -105,7 +105,7 @@ def hardness(columns: Columns, rows: Sequence[int], outcome: Outcome) -> dict[st
 
 
 def hardness_text(hard: dict[str, Any]) -> str:
-    """Format the statistics that `difficulty_statistics` returns as part of a sentence."""
+    """Format the statistics that `hardness` returns as part of a sentence."""
     unknown = f", {hard['unknown']} with unknown outcome" if hard["unknown"] else ""
     return (
         f"{hard['operations']} operations, up to {hard['at_once']} concurrent{unknown}; a "

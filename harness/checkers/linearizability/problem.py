@@ -1,9 +1,9 @@
 """The input of a linearizability algorithm: the operations on some keys, a model and a budget.
 
 Python algorithms work on `Entry` objects. The native code works on columns of integers, and decides
-a million operations faster than Python can create that many objects. `Keys` offers both forms and
-converts lazily, so a history that only the native code reads never becomes objects. All conversions
-are in this module.
+a million operations faster than Python can create that many objects. `OperationsByKey` offers both
+forms and converts lazily, so a history that only the native code reads never becomes objects. All
+conversions are in this module.
 """
 
 from __future__ import annotations
