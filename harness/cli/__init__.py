@@ -1,6 +1,6 @@
 """The command line: each command turns options into a spec, calls the pipeline and prints text.
 
-`commands` lists the commands, and `output` has what they print and write.
+The `commands` module lists the commands, and the `output` package formats their output.
 """
 
 from harness.cli.commands import cli, run_command

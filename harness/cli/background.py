@@ -1,6 +1,6 @@
-"""`harness fault` and `harness heal`, and the option that names a background database.
+"""`harness fault` and `harness heal`, and the --name option that selects a background database.
 
-`up` and `down` have their own files, because they are slower to import.
+`harness up` and `harness down` have their own modules, because they are slower to import.
 """
 
 from __future__ import annotations

@@ -214,7 +214,8 @@ def command(
         print_csv(None)
     judging = _BatchChecker(reading, report, explain=explain, several=len(paths) > 1)
     alone, report_path = len(paths) == 1 and form is None, None
-    # All files share one progress line, because a memory limit may leave no room for more threads.
+    # All files share one progress line, because under a memory limit it may be impossible to start
+    # another thread for each file.
     with LiveLine() as live:
         for number, path in enumerate(paths, 1):
             live(f"checking {number} of {len(paths)}: {path}" if paths[1:] else f"checking {path}")
@@ -234,7 +235,7 @@ def command(
             )
         try:
             report_path = judging.write_report(live)
-        finally:  # a page that cannot be written must not hide the verdicts
+        finally:  # print the verdicts even if the HTML report cannot be written
             live("")
             if form is None:
                 print_rows(judging.rows, report_path)
@@ -273,7 +274,11 @@ def _files_to_merge(found: Sequence[Path]) -> list[Path]:
 
 
 def _look_like_per_client_logs(processes: Sequence[frozenset[str]]) -> bool:
-    """Return whether files with these processes look like the logs of different clients."""
+    """Return whether history files look like the per-client logs of one run.
+
+    Args:
+        processes: The client ids that occur in each file.
+    """
     are_disjoint = sum(map(len, processes)) == len(frozenset().union(*processes))
     return len(processes) > 1 and (are_disjoint or all(len(clients) == 1 for clients in processes))
 
@@ -300,8 +305,12 @@ class _BatchChecker:
         self._several = several
 
     def check_and_record(self, path: Path, live: LiveLine, *, alone: bool) -> Row:
-        """Check a history and return its output row. A `UsageError` becomes an error row, so that
-        the other files are still checked; with `alone`, it is raised.
+        """Check one history, print its notes and warnings, and return its output row.
+
+        A `UsageError` becomes an error row, so that the other files are still checked.
+
+        Args:
+            alone: This is the only file, so a `UsageError` is raised instead.
         """
         try:
             row = self._check_path(path, live)
@@ -314,7 +323,7 @@ class _BatchChecker:
         for note in row.notes:
             text = note.removeprefix(f"{path}: ")
             if text not in self._noted or not text.startswith("fields used"):
-                live(f"note: {note}\n")  # files with the same fields share one line
+                live(f"note: {note}\n")  # identical "fields used" notes are printed only once
             self._noted.add(text)
         for warning in row.results.warnings:
             live(f"warning: {warning}\n")
@@ -323,10 +332,9 @@ class _BatchChecker:
         return row
 
     def write_report(self, live: LiveLine) -> Path | None:
-        """Write the HTML report of a check with `--model`. Return the report's path if one
-        exists.
-        """
-        if self._report is None or self._how is None:  # a run's page was written with its check
+        """Write the HTML report for a check with `--model`. Return the report's path, or None."""
+        # Without --model, `_check_path` has already written the run's report.
+        if self._report is None or self._how is None:
             return None if self.rows[0].failed else self._report
         from harness.report.history_page import write_histories
 
@@ -357,7 +365,8 @@ class _BatchChecker:
         name = " + ".join(map(str, (path, *others)))
         if self._report is not None:
             try:
-                _ = found.recorded.pairs  # the check itself may only have scanned the file
+                # force a full parse: the check may only have scanned the file
+                _ = found.recorded.pairs
             except HistoryError as e:
                 raise UsageError(str(e)) from e
             self._add_to_report(name, verdict, found.recorded, orders(found))

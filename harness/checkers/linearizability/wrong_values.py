@@ -1,7 +1,7 @@
-"""Finds the value that is wrong in a read of a counterexample.
+"""Finds the value that makes a read in a counterexample incorrect.
 
-A missing value is either stale or lost. An extra value is a duplicate, or one that no successful
-write produced.
+A missing value is either stale or lost. An extra value is either a duplicate, or a value that no
+successful write produced.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from harness.history import Pair
 from harness.history.columns import OPEN, freeze
 from harness.models.bank import TRANSFERS
 
-MAX_READS_TRIED: Final = 20  # a counterexample can be large if shrinking ran out of budget
+# reads inspected per counterexample, which can be large if shrinking ran out of budget
+MAX_READS_TRIED: Final = 20
 
 
 class MissingValue(NamedTuple):
@@ -27,14 +28,14 @@ class MissingValue(NamedTuple):
 
     Attributes:
         first: The operation that completed before `wrong` was invoked.
-        wrong: The read.
+        wrong: The incorrect read.
         known: The access by `first`, with the value that is missing.
         seen: The access by `wrong`, with the value that it returned instead.
         returned_by: An operation that was invoked after `wrong` and shows the value.
         may_be_lost: No later operation shows the value or might show it.
-        is_lost: In addition, the last reply about the key is a read with the same error, which no
-            other operation explains. For a register, that must be a later read than `wrong`,
-            because the next write hides whether a single read was only stale.
+        is_lost: `may_be_lost` holds, and the last reply about the key is a read with the same
+            error, which no other operation explains. For a register, that must be a later read than
+            `wrong`, because the next write hides whether a single read was only stale.
     """
 
     first: Entry
@@ -49,9 +50,10 @@ class MissingValue(NamedTuple):
 def missing_value(
     history: KeyHistory, core: Sequence[Entry], prefer: Sequence[Any] = ()
 ) -> MissingValue | None:
-    """Return the value that a read in the core is missing, if any.
+    """Return a value that a read in the counterexample `core` is missing, or None.
 
-    If several are missing, choose a (part, value) that is listed in `prefer`.
+    Args:
+        prefer: The (part, value) pairs to choose first if several values are missing.
     """
     done = sorted((e for e in core if end(e) != OPEN), key=start, reverse=True)
     reads = (e for e in done if any(each.read for each in history.accesses(e)))
@@ -95,7 +97,7 @@ def _missing_effect(
 
 
 def _may_undo(history: KeyHistory, e: Entry, found: MissingValue) -> bool:
-    """Return whether an operation may have undone what `first` did to an element."""
+    """Return whether `e` may have undone the insertion or removal that `found.first` made."""
     known = found.known
     if start(e) == start(found.first) or end(e) < start(found.first):
         return False
@@ -123,15 +125,16 @@ def _is_older(
     if known.read:
         newer = [e for e in core if (known.part, freeze(known.value)) in history.writes(e)]
         if all(any(end(e) < start(other) for other in writers) for e in newer):
-            return False  # the earlier read is the one with the older value
+            return False  # the earlier read, not this read, returned the older value
     if all(end(e) < start(first) for e in writers):
         return True
-    # The only write of a value has taken effect once the value was read, even if it is pending.
+    # A value's only write has taken effect once the value is read, even if the write is in flight.
     was_read = any(seen in history.accesses(e) for e in core if end(e) < start(first))
     return was_read and len(writers) == 1 and seen.value is not None
 
 
 def _with_later_replies(history: KeyHistory, found: MissingValue) -> MissingValue:
+    """Use the replies after the incorrect read to decide whether the value is stale or lost."""
     known, wrong = found.known, found.wrong
     # A removal is visible as the absence of the element, so any read may show it.
     candidates = (
@@ -151,7 +154,10 @@ def _with_later_replies(history: KeyHistory, found: MissingValue) -> MissingValu
 
 
 def _reply_shows_effect(history: KeyHistory, e: Entry, known: Access) -> bool | None:
-    """Return whether a reply shows the effect of an access; None if it is not understood."""
+    """Return whether the reply to `e` shows the effect of the access `known`.
+
+    Returns None if the reply is not understood, and so might show the effect.
+    """
     value = shown_value(e)
     found = [each for each in history.accesses(e) if each.part == known.part]
     for each in found:
@@ -186,7 +192,7 @@ def _error_persists(history: KeyHistory, found: MissingValue) -> bool:
 
 
 def _replies_from_the_end(history: KeyHistory, found: MissingValue) -> Iterator[Access]:
-    """Yield the accesses after the wrong read whose replies depend on the state of its object."""
+    """Yield, latest first, the accesses after the incorrect read that reveal the object's state."""
     for entry in reversed(history.entries):
         if entry.call <= found.wrong.call:
             return
@@ -202,7 +208,7 @@ def _result(value: Any) -> Any:
     return value[1] if isinstance(value, list) and len(value) == 2 else None
 
 
-MAX_DUPLICATES_TRIED: Final = 20  # each takes a pass over the history
+MAX_DUPLICATES_TRIED: Final = 20  # each candidate duplicate costs one pass over the history
 
 
 class DuplicateValue(NamedTuple):
@@ -230,7 +236,7 @@ class UnwrittenValue(NamedTuple):
 
 
 def duplicate(history: KeyHistory, core: Sequence[Entry]) -> DuplicateValue | None:
-    """Return an element that a read has several times although it was inserted once."""
+    """Return an element that a read returned several times although it was inserted once."""
     repeated = (
         (wrong, seen.part, value, times)
         for wrong in reversed(core)
@@ -249,14 +255,14 @@ def duplicate(history: KeyHistory, core: Sequence[Entry]) -> DuplicateValue | No
 def find_unwritten_value(
     history: KeyHistory, core: Sequence[Entry], read: Entry
 ) -> UnwrittenValue | None:
-    """Return a value of a read that no write explains, if there is one."""
+    """Return a value that `read` returned and that no write explains, or None."""
     seen = next(history.accesses(read), None)
     if seen is None or read.f not in READS or seen.part is not None or end(read) == OPEN:
         return None
-    if seen.collection and not history.is_text:  # only the elements that remain in the core
+    if seen.collection and not history.is_text:  # consider only the elements that shrinking kept
         in_core = frozenset(read.value if isinstance(read.value, tuple) else ())
         values = [each for each in seen.value if freeze(each) in in_core]
-    else:  # sums and tokens are computed, so they have no write
+    else:  # other models return computed values, such as sums and tokens, which no operation wrote
         values = [seen.value] if history.is_register or history.is_text else []
     explained = {value for e in core for _, value in history.writes(e)}
     values = [v for v in values if freeze(v) not in explained and not _is_initial(history, v)]
@@ -274,6 +280,7 @@ def find_unwritten_value(
         text = as_text(seen.value)
         appends = any(pair.invoke.f in INSERTS for pair in history.attempts())
         count, pieces = _count_concatenations(text, [*_written(history), *tried] if appends else ())
+        # With several ways to split the string, no single write can be blamed.
         if count > 1:
             return None
         values = [each for each in pieces if each != history.initial] if count else [seen.value]
@@ -296,7 +303,7 @@ def _is_initial(history: KeyHistory, value: Any) -> bool:
 
 
 def _elements(history: KeyHistory, value: Any) -> Sequence[Any]:
-    """Return the elements of a list, or the writes that a text consists of unambiguously."""
+    """Return the elements of a list, or the written pieces of a string if they are unambiguous."""
     if not history.is_text:
         return list(value)
     count, pieces = _count_concatenations(value, _written(history))
@@ -308,10 +315,11 @@ def _written(history: KeyHistory) -> list[str]:
 
 
 def _count_concatenations(text: str, strings: Iterable[str]) -> tuple[int, list[str]]:
-    """Return the number of ways to concatenate `strings` to `text`, capped at 2, and one way."""
+    """Count the ways to build `text` from `strings`. Return (count, capped at 2; one such way)."""
     usable = set(strings) - {""}
     lengths = sorted({len(each) for each in usable})
-    ways, last = [1] + [0] * len(text), [0] * (len(text) + 1)  # by the length of a prefix
+    # both indexed by the length of a prefix
+    ways, last = [1] + [0] * len(text), [0] * (len(text) + 1)
     for begin in (i for i in range(len(text)) if ways[i]):
         for stop in (begin + n for n in lengths if begin + n <= len(text)):
             if text[begin:stop] in usable:

@@ -61,9 +61,9 @@ class ReplicasMatchPrimary:
                 "the primary had none of this run's keys at the end, so comparing it with its "
                 "replicas proves nothing"
             )
-            is_application = bool(
-                recorded.events.of(TrafficSeen)
-            )  # an application may delete all its keys
+            # An application may delete all its keys, so an empty primary does not make its run
+            # unknown.
+            is_application = bool(recorded.events.of(TrafficSeen))
             return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
         why = (
             f"{replicas_match(replicas)} the primary on {format_count(held, 'key')}, "
@@ -84,8 +84,8 @@ class ReplicasMatchPrimary:
 class ConsumersMatchPrimary:
     """Measures whether replicas list the same stream consumers as the primary.
 
-    Many versions do not replicate a consumer that has received no entry (Redis issues 7140 and
-    14963). It is recreated by its next read, so this is not data loss.
+    Many Redis versions do not replicate a consumer that has received no entry (Redis issues 7140
+    and 14963). The consumer's next read recreates it, so this is not data loss.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:

@@ -2,12 +2,12 @@
 
 The reads of one replica, across all clients, should return prefixes of one order, and the prefixes
 should grow in real time. The primary's history defines that order. Where a replica disagrees with
-it, values were read and later lost. The checkers take `append` and `read` operations on independent
-keys. A read that was sent to a specific node has `node` set on its invocation.
+that order, values were read and later lost. The checkers take `append` and `read` operations on
+independent keys. A read that was sent to a specific node has `node` set on its invocation.
 
 Lists make this simple: a read shows all earlier versions, so two reads can be compared without
 knowing when a node received each write. A register shows only one value, so a stale value would
-look the same as one that was restored.
+look the same as a value that was restored.
 
 `Staleness` and `LostReads` are measurements, because asynchronous replication bounds neither.
 `Converged` uses only reads after healing, because replicas may lag for as long as a fault lasts.
@@ -55,10 +55,10 @@ class PrefixViolation(NamedTuple):
 
 
 def prefix_violations(reads: Iterable[Read]) -> list[PrefixViolation]:
-    """Return pairs of reads of one node and key where the later one does not extend the earlier.
+    """Find pairs of reads of one node and key in which the later list does not extend the earlier.
 
-    Later means: called after the earlier one returned. Of concurrent reads one must be a prefix of
-    the other.
+    A read is later if it was invoked after the other read returned. Of two concurrent reads, one
+    must be a prefix of the other.
     """
     violations: list[PrefixViolation] = []
     by_node_and_key: dict[tuple[str, Hashable], list[Read]] = {}
@@ -66,8 +66,8 @@ def prefix_violations(reads: Iterable[Read]) -> list[PrefixViolation]:
         by_node_and_key.setdefault((r.node, r.key), []).append(r)
     for (node, key), group in by_node_and_key.items():
         by_return = sorted(group, key=lambda r: r.ret)
-        returned = 0  # reads that had returned when the current one was invoked
-        before: Read | None = None  # the longest of them
+        returned = 0  # number of reads that returned before `r` was invoked
+        before: Read | None = None  # the longest read that has returned
         longest: Read | None = None  # the longest read invoked so far
         for r in sorted(group, key=lambda r: r.call):
             while by_return[returned].ret < r.call:
@@ -94,7 +94,9 @@ def _violation(node: str, key: Hashable, earlier: Read, later: Read) -> PrefixVi
 class GrowingPrefixes:
     """Checks that the reads of each node return growing prefixes of one list.
 
-    `judged` is true if the target guarantees this.
+    Args:
+        judged: Whether the target guarantees this property, so that the check decides the run's
+            verdict.
     """
 
     def __init__(self, *, judged: bool) -> None:
@@ -154,7 +156,7 @@ class NodeReadValues:
             if p.invoke.f == "append":
                 appends[p.invoke.value[0], p.invoke.value[1]] = p
         findings = Findings(recorded)
-        known: dict[Hashable, set[Any]] = {}  # values already verified
+        known: dict[Hashable, set[Any]] = {}  # by key: the values whose append is already verified
         seen = 0
         for r in recorded.node_reads:
             seen += bool(r.value)
@@ -202,7 +204,8 @@ class NodeReadValues:
 
 
 def _order_conflicts(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[Any, Any]]]:
-    """Yield (read, longest read of its key, two values) where their orders disagree.
+    """Yield (read, longest read of its key, two values) where the two reads order the values
+    differently.
 
     The order must agree across failovers too: one primary executes an append, once, after the
     values that it has by then. Other nodes copy that order or lack one of the two values.
@@ -335,8 +338,8 @@ class Converged:
         differing = [k for k in keys if len(lists[k]) > 1]
         missing = [(n, k) for k in keys for n in self._nodes if not answered.get((n, k))]
         took_s = (max((r.time for r in last.values()), default=healed) - healed) / 1e9
-        # Nodes that were read at different times may differ legitimately, so use the earliest
-        # reply.
+        # Nodes that were read at different times may differ legitimately, so the time allowed for
+        # convergence is compared with the earliest final read of a differing key.
         read_after_s = (
             min((r.time for (_, k), r in last.items() if k in differing), default=healed) - healed
         ) / 1e9
@@ -392,8 +395,8 @@ def final_elements(recorded: Recorded) -> dict[Hashable, set[Any]] | None:
 class Staleness:
     """Measures how far replica reads lag behind acknowledged appends, in ms and in versions.
 
-    The staleness of a read is the time from the acknowledgement of the first append that it misses
-    to its own invocation, which is a lower bound. Appends that are absent at the end are lost
+    The staleness of a read runs from the acknowledgement of the first append that the read misses
+    to the read's invocation, which is a lower bound. Appends that are absent at the end are lost
     rather than late, and are ignored.
     """
 

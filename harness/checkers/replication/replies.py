@@ -50,9 +50,9 @@ class WellFormedReplies:
 
 
 class AnsweredByReplica:
-    """Finds operations meant for the primary that a self-reported replica served.
+    """Finds operations that were meant for the primary, but served by a node in the replica role.
 
-    This decides the verdict if the target guarantees that replicas reject such operations.
+    This check decides the verdict if the target guarantees that replicas reject such operations.
     Otherwise it is a measurement, because such replies result from the harness's own routing.
     """
 

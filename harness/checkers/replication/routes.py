@@ -18,7 +18,7 @@ class CorrectTopology:
         seen = recorded.events.of(RoutesSeen)[-1].what
         after = f"{seen.after_ms / 1000:.1f} s after the faults were healed"
         evidence = {"nodes": seen.nodes, "silent": seen.silent, "wrong": seen.wrong}
-        if seen.wrong and seen.unsteady:  # nodes cannot keep up with changing primaries
+        if seen.wrong and seen.unsteady:  # nodes cannot keep up while the primaries keep changing
             why = (
                 f"the primaries were still changing {after}, so the topology that nodes report "
                 "could not be checked: try a longer lease or failover timeout"

@@ -24,7 +24,9 @@ LINEARIZABLE: Final = "linearizable"
 ALL_MODELS: Final = (LINEARIZABLE, *MODELS)  # the strongest first
 # The session guarantees of a node that holds a growing prefix of the log.
 PREFIX_MODELS: Final = ("monotonic-reads", "monotonic-writes", "writes-follow-reads")
-NOUNS: Final = {"linearizable": "linearizability", "causal": "causal consistency"}  # of models
+# How messages name the consistency models whose ids are adjectives.
+NOUNS: Final = {"linearizable": "linearizability", "causal": "causal consistency"}
+# Sources of reads other than a single named node.
 PRIMARY: Final = "primary"
 ANY: Final = "any node"
 WAITED: Final = "any node, after WAIT"
@@ -32,13 +34,13 @@ NOT_NODES: Final = (PRIMARY, ANY, WAITED)
 
 
 class SourceResult(msgspec.Struct, kw_only=True):
-    """The result of checking the reads of one source against each consistency model.
+    """The result of checking the reads from one source against each consistency model.
 
     Attributes:
-        where: The source: a node, or one of `NOT_NODES`.
-        held: The models that held, without those that they imply.
+        where: The source of the reads: a node's name, or one of `AGGREGATE_SOURCES`.
+        held: The strongest models that held. The models that these imply are omitted.
         broke: The models that were violated, each with the reason.
-        unknown: The models that could not be decided; all of them if no read returned a value.
+        unknown: The models that could not be decided. Lists all models if no read returned a value.
     """
 
     where: str
@@ -56,7 +58,11 @@ class ModelsByNode:
     """
 
     def __init__(self, *, prefixes: bool) -> None:
-        """`prefixes`: the target guarantees that each node holds a growing prefix of one log."""
+        """Choose the models that decide the verdict.
+
+        Args:
+            prefixes: The target guarantees that each node holds a growing prefix of one log.
+        """
         self._guaranteed = PREFIX_MODELS if prefixes else ()
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -104,7 +110,10 @@ class ModelsByNode:
 
 
 def _read_sources(recorded: Recorded) -> Iterator[tuple[str, list[Pair]]]:
-    """Yield each source of reads, with all appends and that source's reads."""
+    """Yield (source, operations) for the primary, for each node, and for all nodes together.
+
+    The operations are all appends, plus the reads that the source served.
+    """
     at_primary = recorded.primary_pairs
     yield PRIMARY, at_primary
     appends = [p for p in at_primary if p.invoke.f == "append"]
@@ -125,7 +134,10 @@ def _in_order(pairs: Iterable[Pair]) -> list[Pair]:
 
 
 def _only_if_waited(pair: Pair) -> Pair:
-    """Make an append indeterminate unless all replicas confirmed it, so reads may miss it."""
+    """Give an append an unknown outcome unless WAIT confirmed it on all replicas.
+
+    Reads are then allowed to miss the append.
+    """
     done = pair.done
     if pair.invoke.f != "append" or done is None or done.type != "ok" or done.everywhere:
         return pair
@@ -140,6 +152,7 @@ def _check_models(where: str, pairs: Sequence[Pair]) -> SourceResult:
         return result
     columns = columns_of(pairs, independent=True)
     _, outcomes = decide_columns(columns, ListAppend(), budget_of(len(columns)))
+    # Linearizability implies all the other models, so they need no check.
     if all(outcome.valid for outcome in outcomes):
         result.held.append(LINEARIZABLE)
         return result

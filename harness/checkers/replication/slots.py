@@ -10,7 +10,8 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 
 MAX_REPAIRS_SHOWN = 3
-UNSTABLE_PRIMARY_CHANGES = 3  # this many failovers during the probe make disagreement inconclusive
+# After this many failovers during the probe, disagreement about slot owners is inconclusive.
+UNSTABLE_PRIMARY_CHANGES = 3
 
 
 class SlotOwnership:
