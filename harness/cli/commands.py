@@ -1,4 +1,4 @@
-"""The commands by name; each is imported only when it is called."""
+"""The top-level `harness` command, which imports each subcommand only when it is called."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ from harness.inputs import user_errors as users_code
 from harness.printing import echo
 from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
 
-# Name -> `module[:function]` in this package, and the first line of the command's docstring.
-# A command without a module belongs to a plug-in: see the entry points of `harness.commands`.
+# By command name: (`module[:function]` in this package, the first line of the command's docstring).
+# The line is repeated here so that the help needs no imports. A command without a module comes from
+# a plug-in: see the entry points of `harness.commands`.
 COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "run": ("run", "Run a workload under faults and check the history for violations."),
     "demo": (None, "Show a lost read on Redis, and how MemoryDB prevents it."),
@@ -42,7 +43,7 @@ COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "selftest": ("selftest", "Verify that fuzzing finds the deliberate bugs of a target."),
     "bench": (None, "Benchmark the reference MemoryDB against Redis and Valkey."),
 }
-# The groups of `harness --help`. `harness -h` describes the commands of the first one.
+# The command groups in `harness --help`. `harness -h` describes only the first group's commands.
 GROUPS: Mapping[str, str] = {
     "Common commands": "run demo hunt check list doctor",
     "Background database": "up fault heal down",
@@ -62,7 +63,7 @@ def _import_command(name: str) -> Any:
 
 
 class LazyCommandGroup(GroupedHelp, click.Group):
-    """A group that imports a command to call it, but not to list it."""
+    """A click group that imports a command when it is called, but not when it is listed in help."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
@@ -70,7 +71,8 @@ class LazyCommandGroup(GroupedHelp, click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        # Imports create many objects and no garbage, so collections would only delay the start.
+        # Imports create many objects but no garbage, so garbage collection would only delay
+        # startup.
         gc_was_enabled = gc.isenabled()
         gc.disable()
         try:
@@ -167,6 +169,7 @@ def run_command(args: list[str]) -> int:
 
 
 def _report_error(code: int, message: str) -> int:
-    # The message of an interruption ends with the command to resume, which must stay in one line.
+    # An interruption message ends with the command to resume. It is not wrapped, so that the
+    # command can be copied.
     (echo if code == INTERRUPTED else echo_prose)(f"harness: {message}", err=True)
     return code

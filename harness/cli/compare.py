@@ -1,4 +1,4 @@
-"""`harness compare`: what differs between two runs, or two folders of runs."""
+"""`harness compare`: compares the results of two runs, or of two folders of runs."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def command(before: Path, after: Path) -> int:
     with LiveLine() as line:
         line("reading the results")
         old, new = ({test.name: test for test in _tests(path)} for path in (before, after))
-    if len(old) == len(new) == 1:  # two runs may be of tests with different names
+    if len(old) == len(new) == 1:  # compare two single tests even if their names differ
         old = dict(zip(new, old.values(), strict=True))
     names, worse = sorted(old.keys() | new.keys()), []
     for name in names:

@@ -1,4 +1,7 @@
-"""Completion of names in a shell: `eval "$(_HARNESS_COMPLETE=bash_source harness)"`."""
+"""Shell completion for the names of targets, workloads, faults and other plug-ins.
+
+To enable it in bash: `eval "$(_HARNESS_COMPLETE=bash_source harness)"`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ def name_completer(group: str, *others: str) -> Complete:
 
 
 def name_list_completer(group: str, *others: str) -> Complete:
-    """Return a function that completes the last of several names with commas between them."""
+    """Return a shell completer for the last name in a comma-separated list."""
 
     def complete(context: click.Context, option: click.Parameter, typed: str) -> list[str]:
         before, comma, last = typed.rpartition(",")

@@ -36,7 +36,10 @@ class Finding:
 
 
 def examine_machine() -> Iterator[Finding]:
-    """Yield all findings, the most needed first; absent tools raise nothing."""
+    """Yield one finding per tool or capability, the most important first.
+
+    A missing tool is reported as a finding, not as an exception.
+    """
     yield Finding("python", sys.version_info >= (3, 11), platform.python_version())
     yield Finding("cores and memory", True, f"{os.cpu_count()} cores, {_total_memory()}")
     yield from (Finding(*found) for plugin in plugins() for found in plugin.installed())
@@ -51,6 +54,7 @@ def examine_machine() -> Iterator[Finding]:
 
 
 def _run(command: tuple[str, ...]) -> tuple[bool, str]:
+    """Run a command. Return (whether it succeeded, the first line of its output or error)."""
     if shutil.which(command[0]) is None:
         return False, f"{command[0]} is not on PATH"
     try:
@@ -62,11 +66,13 @@ def _run(command: tuple[str, ...]) -> tuple[bool, str]:
 
 
 def _check_tool(what: str, command: tuple[str, ...]) -> Finding:
+    """Check a tool by running a command, and report the command's first output line."""
     present, output = _run(command)
     return Finding(what, present, output)
 
 
 def _check_command(what: str, command: tuple[str, ...], detail: str) -> Finding:
+    """Check a capability by running a command, and report `detail` if the command succeeds."""
     present, output = _run(command)
     return Finding(what, present, detail if present else output)
 
@@ -99,7 +105,7 @@ def _total_memory() -> str:
 
 
 def environments() -> Iterator[Finding]:
-    """Yield for each environment whether it works here, or what is missing, and the remedy."""
+    """Yield for each environment whether it works on this machine, and if not, how to fix it."""
     yield Finding("--env local", True, "always available")
     for name, check in (("netns", _check_netns), ("docker", _check_docker), ("ssh", _check_ssh)):
         try:
@@ -137,8 +143,9 @@ def _check_ssh() -> str:
 
 
 def clean() -> list[str]:
-    """Clean up after runs that were killed together with their cleanup processes. Return a message
-    for each action or failure.
+    """Remove the leftovers of runs that were killed together with their cleanup processes.
+
+    Returns a message for each action or failure.
     """
     output = clean_leftovers()
     if sys.platform == "linux" and os.geteuid() == 0:

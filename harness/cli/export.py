@@ -98,10 +98,12 @@ def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
 def _read_exportable_history(
     file: Path, options: FieldOptions, *, by_key: bool
 ) -> tuple[History, bool, Layout]:
-    """Return a history, whether its values are [key, value] pairs, and its layout.
+    """Read a history. Return (history, whether its values are [key, value] pairs, its layout).
 
     Operations that replicas served are omitted from a run's history, because they may be stale.
-    `by_key` means that the user passed --keys.
+
+    Args:
+        by_key: The user passed --keys.
     """
     path = file / "history.jsonl" if file.is_dir() else file
     how = ReaderOptions(nil_is_a_value=True, options=options)

@@ -49,5 +49,5 @@ def mapping_options(command: _Command) -> _Command:
 
 
 def field_options(given: dict[str, Any]) -> FieldOptions:
-    """Remove the three options from the arguments of a command, and return them."""
+    """Pop --field, --operation and --outcome from a command's parameters, and return them."""
     return FieldOptions(given.pop("fields"), given.pop("operations"), given.pop("outcomes"))

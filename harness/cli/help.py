@@ -1,7 +1,7 @@
-"""The layout of help: `-h` fits on one screen, and `--help` has every option, in groups.
+"""Formats command help: `-h` fits on one screen, and `--help` lists every option, in groups.
 
-cloup has option groups, too, but no short form of the help. Its groups belong to the declaration
-of an option, whereas commands here share options and group them differently.
+The cloup library has option groups too, but no short form of the help. It also ties a group to the
+declaration of an option, whereas the commands here share options and group them differently.
 """
 
 from __future__ import annotations
@@ -19,14 +19,21 @@ from harness.printing import Styled, echo, format_safe_line
 Row = tuple[str, str]  # a term, such as `--seed N`, and its description
 
 UNGROUPED: Final = "Other options"
-TERM_MAX: Final = 24  # columns; the description of a longer term starts on the next line
+TERM_MAX: Final = 24  # a longer term has its description on the next line
 _REMARK: Final = re.compile(r"\s+(\[(?:default|env var).*\])$")
-# click appends the range of a number as a formula, such as `x>=1`. An error names it when needed.
+# click appends the range of a numeric option as a formula, such as `x>=1`. The help omits the
+# formula, because the error for an invalid value states the range.
 _RANGE: Final = re.compile(r"\s+\[\S*x[<>]=\d+\]$|; \S*x[<>]=\d+(?=\]$)")
 
 
 def wrap_help_text(text: str, width: int, first: str = "", others: str | None = None) -> list[str]:
-    """Return text as lines with these prefixes. Flags and names are never split at a hyphen."""
+    """Wrap help text into lines. Flags and names are never split at a hyphen.
+
+    Args:
+        first: The prefix of the first line.
+        others: The prefix of the remaining lines. Defaults to `first`.
+    """
+    # The NUL character keeps `[default:` on the same line as its value.
     glued = " ".join(text.split()).replace("[default: ", "[default:\0")
     lines = textwrap.wrap(
         glued, width, initial_indent=first, subsequent_indent=first if others is None else others,
@@ -36,7 +43,7 @@ def wrap_help_text(text: str, width: int, first: str = "", others: str | None = 
 
 
 def format_two_columns(rows: Sequence[Row], width: int) -> list[str]:
-    """Return indented terms, each with its description in a second column."""
+    """Format (term, description) rows as two indented columns."""
     term_width = max((len(term) for term, _ in rows if len(term) <= TERM_MAX), default=4)
     indent = " " * (term_width + 4)
     lines = []
@@ -49,6 +56,7 @@ def format_two_columns(rows: Sequence[Row], width: int) -> list[str]:
 
 
 def section(title: str, lines: Iterable[str]) -> list[str]:
+    """Return the lines of a help section: a blank line, a bold title and the content."""
     return ["", format_safe_line(Styled(f"{title}:", bold=True)), *lines]
 
 
@@ -56,7 +64,7 @@ def _print_short_help(ctx: click.Context, option: click.Parameter, wanted: bool)
     if wanted and not ctx.resilient_parsing:
         assert isinstance(ctx.command, GroupedHelp)
         for line in ctx.command.help_lines(ctx, short=True):
-            # `echo` would escape the codes of a bold heading, so the heading is styled again.
+            # `echo` would escape the ANSI codes of a bold heading, so strip and reapply the style.
             plain = click.unstyle(line)
             heading, colon, rest = plain.partition(":")
             echo(*([plain] if plain == line else [Styled(heading + colon, bold=True), rest]))
@@ -73,10 +81,10 @@ class GroupedHelp(click.Command):
     """A command whose help has groups of options and ends with examples.
 
     Attributes:
-        groups: The flags of each group, separated by spaces, by its title. `-h` shows the first
-            group, with the first sentence about each option. Flags that the command lacks are
+        groups: Maps the title of each group to its space-separated flags. `-h` shows only the first
+            group, with the first sentence of each option's help. Flags that the command lacks are
             skipped, so commands can share groups. A command with few options needs no groups.
-        examples: Command lines, by a sentence that says what each does.
+        examples: Maps a description of each example to its command line.
     """
 
     def __init__(
@@ -94,7 +102,7 @@ class GroupedHelp(click.Command):
         return [*super().get_params(ctx), _SHORT_HELP]
 
     def grouped_options(self) -> dict[str, list[click.Option]]:
-        """Return the options by the title of their group; the first group that lists one has it."""
+        """Return the options by group title. An option belongs to the first group that lists it."""
         left = [each for each in self.params if isinstance(each, click.Option) and not each.hidden]
         found = {}
         for title, flags in self.groups.items():
@@ -107,7 +115,7 @@ class GroupedHelp(click.Command):
         formatter.write("\n".join(self.help_lines(ctx, short=False)))
 
     def help_lines(self, ctx: click.Context, *, short: bool) -> list[str]:
-        """Return the text of `-h` if `short`, otherwise that of `--help`."""
+        """Return the lines of `-h` if `short` is set, otherwise the lines of `--help`."""
         width = ctx.make_formatter().width
         usage = " ".join([ctx.command_path, *self.collect_usage_pieces(ctx)])
         lines = [format_safe_line(Styled("Usage:", bold=True), f" {usage}")]
@@ -122,7 +130,7 @@ class GroupedHelp(click.Command):
         return lines + (section("Examples", examples) if examples else [])
 
     def sections(self, ctx: click.Context, *, short: bool) -> dict[str, list[Row]]:
-        """Return the rows between the description and the examples, by their title."""
+        """Return the help sections between the description and the examples, by title."""
         grouped = self.grouped_options() or {"Options": []}
         titles = list(grouped)[:1] if short else list(grouped)
         rows = {

@@ -160,11 +160,14 @@ def _hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
 
 
 def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntOptions:
-    """Return the options of a hunt that come from `harness run`. Raises `UsageError`."""
+    """Build a hunt's options from the flags that it shares with `harness run`.
+
+    Raises `UsageError` for invalid flags.
+    """
     params["repeat_s"] = None
     password = read_login(params)
     if password is not None:
-        os.environ[PASSWORD] = password  # for the processes of the runs
+        os.environ[PASSWORD] = password  # inherited by the worker processes
     read_faults(params)
     read_application(params)
     spec = unresolved_spec(secrets.randbelow(2**31) if seed is None else seed, **params)
@@ -177,7 +180,10 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
 
 
 def _fixed_fields(spec: Spec) -> list[str]:
-    """Return the spec fields that the command line sets, even to their defaults, or implies."""
+    """Return the spec fields that the hunt must not randomize.
+
+    These are the fields that the command line implies or sets, even to their default values.
+    """
     defaults, context = Spec(), click.get_current_context()
     return [
         name
@@ -201,8 +207,10 @@ def _refuse_new_options() -> None:
 
 
 def _without_default(option: click.Parameter) -> click.Parameter:
-    """Return a copy of an option of `harness run` whose help omits the default, since a hunt
-    randomizes the value."""
+    """Return a copy of a `harness run` option whose help omits the default.
+
+    A hunt randomizes the value, so the default of `harness run` does not apply.
+    """
     option = copy.copy(option)
     if isinstance(option, click.Option):
         option.show_default = False

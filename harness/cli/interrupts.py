@@ -1,4 +1,8 @@
-"""Ctrl-C during a run: the first ends the run and leads to a verdict, the second stops at once."""
+"""Handles Ctrl-C during a run.
+
+The first Ctrl-C ends the run early but still produces a verdict. The second stops the harness
+immediately.
+"""
 
 from __future__ import annotations
 
@@ -9,28 +13,35 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any, Final
 
-# `timeout` and `uv run` deliver one interruption twice: to the process and to its group.
+# `timeout` and `uv run` deliver one Ctrl-C twice, to the process and to its process group. Two
+# signals within this time count as one.
 SAME_PRESS_S: Final = 0.1
 
 
 class Interrupts:
-    """Counts SIGINTs. This context manager restores the previous signal handler at its end.
+    """Counts SIGINTs during a run, and restores the previous signal handler on exit.
 
     asyncio and the simulator install their handlers, which cancel the run, only if they find
     Python's default handler. The counting handler must therefore be installed from within the run,
-    in front of theirs: pass `listen` to the run as a listener.
+    in front of their handlers: pass `listen` to the run as a listener.
 
     Attributes:
         count: The number of times that Ctrl-C was pressed.
     """
 
     def __init__(self, on_first: Callable[[], None]) -> None:
-        """`on_first` is called in the signal handler, so it must not print or take a lock."""
+        """Prepare to count SIGINTs.
+
+        Args:
+            on_first: Called at the first Ctrl-C. It runs in the signal handler, so it must not
+                print or take a lock.
+        """
         self.count = 0
         self._on_first = on_first
         self._first_at = 0.0
         self._original = signal.getsignal(signal.SIGINT)
         self._next: Callable[[int, FrameType | None], Any] | None = None
+        # Only the main thread may set signal handlers, and a custom handler is left in place.
         self._enabled = (
             threading.current_thread() is threading.main_thread()
             and self._original is signal.default_int_handler
@@ -45,7 +56,7 @@ class Interrupts:
             signal.signal(signal.SIGINT, self._original)
 
     def listen(self, event: object) -> None:
-        """At the first event of the run, begin to count the signals that cancel it."""
+        """Install the counting SIGINT handler when the run emits its first event."""
         if self._listening:
             self._listening = False
             handler = signal.getsignal(signal.SIGINT)
@@ -54,8 +65,10 @@ class Interrupts:
                 signal.signal(signal.SIGINT, self._handle)
 
     def before_checking(self) -> None:
-        """Let the checks finish despite a first Ctrl-C. Raises `KeyboardInterrupt` if there has
-        been a second one."""
+        """Let the checks run to completion after the first Ctrl-C.
+
+        Raises `KeyboardInterrupt` if Ctrl-C has already been pressed twice.
+        """
         if self._enabled:
             self._next = None
             signal.signal(signal.SIGINT, self._handle)
@@ -63,7 +76,7 @@ class Interrupts:
             raise KeyboardInterrupt
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
-        now = os.times().elapsed  # a simulation replaces the clocks of the module `time`
+        now = os.times().elapsed  # the simulator replaces the clocks of the `time` module
         if self.count == 1 and now - self._first_at < SAME_PRESS_S:
             return
         self.count += 1

@@ -70,8 +70,12 @@ def command(kind: str | None, verbose: bool) -> int:
 
 
 def sections(kind: str, located: Deployments | None) -> Iterator[tuple[str, list[Row]]]:
-    """Yield the titles and entries of one of `KINDS`. With `located`, targets and faults say where
-    they are available."""
+    """Yield (title, rows) for each section that `harness list KIND` prints.
+
+    Args:
+        located: The result of `find_deployments`. If passed, the rows of targets and faults state
+            where each is available.
+    """
     if kind == "targets":
         rows = [(name, plugin_summary(kind, name)) for name in usable_names("harness.targets")]
         if located is not None:
@@ -134,7 +138,10 @@ def _model_sections() -> Iterator[tuple[str, list[Row]]]:
 
 
 def plugin_summary(group: str, name: str) -> str:
-    """Return the first sentence about a registered class."""
+    """Return the first sentence of a plug-in's docstring.
+
+    Workloads and environments are described by their module's docstring, others by their class's.
+    """
     found = load(f"harness.{group}", name)
     of_module = group in ("workloads", "environments")
     return first_sentence(sys.modules[found.__module__].__doc__ if of_module else found.__doc__)
@@ -152,8 +159,9 @@ def first_sentence(text: str | None) -> str:
 
 
 def find_deployments() -> Deployments:
-    """Return the environments that each target can run in, and the reason for each unavailable
-    target. Nothing is started.
+    """Return (the environments that each target can run in, why other targets are unavailable).
+
+    Nothing is started.
     """
     found: dict[str, list[Deployment]] = {}
     missing: dict[str, str] = {}
@@ -171,7 +179,7 @@ def find_deployments() -> Deployments:
 
 
 def _unstarted_target(name: str, env: Environment) -> Database:
-    """Return a target that is never started, with several shards if it can have them."""
+    """Construct a target without starting it, with three shards if the target supports shards."""
     kind = load("harness.targets", name)
     if "shards" in kind.settings and isinstance(env, CanStart):
         instance: Database = kind(env, TargetOptions(options={"shards": "3"}))
@@ -182,7 +190,8 @@ def _unstarted_target(name: str, env: Environment) -> Database:
 
 def _unopened_environment(name: str, folder: Path) -> Environment:
     """Construct an environment from placeholder addresses and example options, without opening it.
-    Raises `UsageError` if those are not enough.
+
+    Raises `UsageError` if the environment needs more than these placeholders.
     """
     kind = load("harness.environments", name)
     refused: UsageError | None = None
@@ -216,7 +225,7 @@ def deployments_supporting(
 
 
 def format_deployments(found: Mapping[str, Sequence[Deployment]]) -> str:
-    """Return targets with their environments: `redis, valkey: local`."""
+    """Format targets with their environments, such as `redis, valkey: local`."""
     by_environments: dict[str, list[str]] = {}
     for name, where in found.items():
         environments = ", ".join(env.name for _, env in where)

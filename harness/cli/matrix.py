@@ -1,4 +1,4 @@
-"""`harness matrix`: a run for each combination of targets, workloads, faults and seeds."""
+"""`harness matrix`: runs every combination of targets, workloads, faults and seeds."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from harness.results import Run, plan_run
 from harness.results.listing import Entry, entries
 from harness.verdicts import worst_code
 
-# Options of `harness run` that belong to the matrix.
+# Options of `harness run` that `harness matrix` sets itself. They are rejected after `--`.
 MATRIX_OPTIONS = frozenset(
     {"target", "workload", "nemesis", "seed", "test_count", "repeat", "results_dir", "form",
      "junit", "summary", "baseline", "allow_unknown", "verbose"}
@@ -154,7 +154,7 @@ def command(
         jobs = jobs or max(1, (os.cpu_count() or 1) // 2)
     with workers(jobs, scheduler) as executor:
         codes = _run_all(state, folder, outputs, executor)
-    # An interrupted run has been repeated in a new folder.
+    # An interrupted run was repeated in a new folder, so ignore its stale `running` entry.
     found = [each for each in entries(folder) if each.verdict != "running"]
     write_overview(folder / "index.html", found, title=f"{len(state.runs)} runs")
     if _uses_terminal_layout(outputs):
@@ -167,7 +167,7 @@ def command(
 def _matrices(
     file: Path | None, axes: Mapping[str, object], options: tuple[str, ...]
 ) -> list[Matrix]:
-    """Return the matrices of a file, or of the command line. Raises `UsageError`."""
+    """Return the matrices that the --file or the command line defines. Raises `UsageError`."""
     if file is not None and axes:
         raise UsageError(
             "--file defines the combinations: remove --target, --workload, --nemesis, --seed and "
@@ -197,7 +197,7 @@ def _validate_run_options(options: Sequence[str]) -> None:
 
 
 def _run_all(state: MatrixState, folder: Path, outputs: Outputs, executor: Executor) -> list[int]:
-    """Run and print the cells that have no verdict yet. Return the exit codes of all cells."""
+    """Run and print the combinations that have no verdict yet. Return the exit codes of all."""
     cells = state.cells
     first = outputs.announce_runs(*(cell.name for cell in cells))
     codes = [
@@ -247,7 +247,7 @@ def _print_for_terminal(found: Sequence[Entry], folder: Path, outputs: Outputs) 
     echo()
     rows = table(found)
     fits, figures = max(map(len, rows)) <= screen.terminal_size().columns, rows[0].index("valid")
-    for row in rows:  # in a narrow terminal, the figures go below the name of their test
+    for row in rows:  # in a narrow terminal, print the counts below the test's name
         for line in [row] if fits else [row[:figures].rstrip(), f"  {row[figures:]}"]:
             echo(line)
     for group in grouped(found):

@@ -20,7 +20,7 @@ from harness.printing import echo
 
 
 class _QuantityType(click.ParamType):  # type: ignore[type-arg]  # before click 8.2 it takes none
-    """Base class of parameter types whose error messages name the option."""
+    """Base class of the option types that parse a quantity, and name the option in errors."""
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
@@ -28,6 +28,7 @@ class _QuantityType(click.ParamType):  # type: ignore[type-arg]  # before click 
         return self.read(value, param.opts[0] if param is not None else "")
 
     def read(self, value: str | float, what: str) -> float:
+        """Parse a value. `what` is the option's flag, for error messages."""
         raise NotImplementedError
 
 
@@ -82,13 +83,13 @@ class Size(_QuantityType):
 SYSTEM_OPTIONS = ("--target", "--binary", "--command", "--nodes", "--application", "--driver")
 
 
-# Groups of options that the commands with a verdict share.
+# Help groups for the options that all commands with a verdict share.
 OUTPUT_GROUPS = {
     "Output": "--verbose --quiet --json --junit --summary --results",
     "Exit code": "--expect --allow-unknown --baseline",
 }
-# Flags with a similar meaning, here or in other tools. Matching by spelling alone would suggest
-# `--fault-command` for `--fault`.
+# Each entry lists flags with a similar meaning, in harness or in other tools, for "did you mean"
+# suggestions. Matching by spelling alone would suggest `--fault-command` for `--fault`.
 SYNONYMS = (
     "--nemesis --nemeses --fault --faults --chaos --inject",
     "--time-limit --for --seconds --budget --duration --time",
@@ -108,11 +109,13 @@ SYNONYMS = (
 
 
 class Command(GroupedHelp):
-    """A command that suggests flags for typos and warns about repeated options, of which click
-    silently uses the last.
+    """A click command that suggests flags for typos and warns about repeated options.
+
+    Without the warning, click would silently use the last value of a repeated option.
 
     Attributes:
-        refused: Options of other commands that users may try here, each with what to do instead.
+        refused: Maps flags of other commands, which users may try here, to advice on what to do
+            instead.
     """
 
     def __init__(self, *args: Any, refused: Mapping[str, str] | None = None, **kwargs: Any) -> None:
@@ -143,8 +146,10 @@ class Command(GroupedHelp):
         return super().parse_args(ctx, args)
 
     def _suggest_flag(self, typed: str) -> str:
-        """Return the flag that an unknown one most likely stands for, or "". Of several synonyms,
-        the one that comes first in the help wins."""
+        """Return the flag that the user most likely meant by an unknown flag, or "".
+
+        Among synonyms, the flag that comes first in the help wins.
+        """
         grouped = self.grouped_options().values()
         flags = [flag for group in grouped for option in group for flag in option.opts]
         flags += [*self.refused, "--help"]
@@ -153,7 +158,7 @@ class Command(GroupedHelp):
             if own := [flag for flag in flags if flag in family]:
                 meanings |= dict.fromkeys(family, own[0])
         meanings |= {flag: flag for flag in flags}
-        # Without the dashes, which would make all short flags look alike.
+        # Compare names without the dashes, which would make all short flags look alike.
         by_name = {word.lstrip("-"): flag for word, flag in meanings.items()}
         name = typed.lstrip("-")
         if name in by_name:

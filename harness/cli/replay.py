@@ -1,4 +1,4 @@
-"""`harness replay`: repeat a simulated run and compare the two."""
+"""`harness replay`: repeats a simulated run and compares the replay with the original."""
 
 from __future__ import annotations
 

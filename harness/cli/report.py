@@ -1,4 +1,4 @@
-"""`harness report`: write the report of a run again."""
+"""`harness report`: regenerates the HTML report of a run."""
 
 from __future__ import annotations
 
