@@ -83,8 +83,10 @@ GROUPS = {
 def require_single_value(
     context: click.Context, option: click.Parameter, given: tuple[str, ...]
 ) -> str:
-    """Return the only value of an option. Raises `UsageError` for several, since all but the last
-    would be ignored."""
+    """Return the single value of an option, and raise `UsageError` if it was passed repeatedly.
+
+    Otherwise all values but the last would be silently ignored.
+    """
     if len(given) > 1:
         name = option.opts[0]
         several = "pass one list, such as partition,kill" if name == "--nemesis" else "pass it once"
@@ -433,7 +435,7 @@ def command(
     interrupted = False
 
     def run_seed(seed: int) -> bool:
-        """Execute and print one run. Return whether it ends a series with --repeat."""
+        """Execute and print one run. Return whether --repeat until-invalid should stop."""
         nonlocal interrupted
         index = outputs.announce_runs(name)
         if interrupted:
@@ -453,8 +455,10 @@ def command(
 
 
 def make_spec(seed: int, *, concurrency: str, **given: Any) -> Spec:
-    """Return the spec for options that `read_login` and `read_faults` have processed. Raises
-    `UsageError`."""
+    """Build the complete spec of one run from the command's parameters.
+
+    `read_login` and `read_faults` must have processed the parameters first. Raises `UsageError`.
+    """
     spec = resolved(unresolved_spec(seed, **given))
     workers = parse_concurrency(concurrency, spec.node_count)
     return msgspec.structs.replace(spec, concurrency=workers)
@@ -468,8 +472,10 @@ def unresolved_spec(
     env_options: tuple[str, ...],
     **given: Any,
 ) -> Spec:
-    """Return the spec before the target and the seed fill in its defaults, and without
-    --concurrency."""
+    """Build a spec from the command's parameters, without filling in any defaults.
+
+    The defaults that depend on the target and the seed are resolved later, as is --concurrency.
+    """
     place = Place(**{name: given.pop(name) for name in Place.__struct_fields__})
     return Spec(
         seed=seed,
@@ -482,8 +488,10 @@ def unresolved_spec(
 
 
 def read_login(given: dict[str, Any]) -> str | None:
-    """Parse `--nodes` into the options that it implies. Return the password, which is never part of
-    a spec. Raises `UsageError`."""
+    """Replace --nodes in the parameters `given` with a node count, or addresses and credentials.
+
+    Returns the password, which is never part of a spec. Raises `UsageError`.
+    """
     texts: tuple[str, ...] = given["nodes"]
     password: str | None = given.pop("password")
     numbers = [place for place, text in enumerate(texts) if text.strip().isdecimal()]
@@ -501,8 +509,11 @@ def read_login(given: dict[str, Any]) -> str | None:
 
 
 def read_application(given: dict[str, Any]) -> None:
-    """Parse the options of an application or a driver, including its time limit. Raises
-    `UsageError`."""
+    """Parse the application and driver options in the parameters `given`, in place.
+
+    This also sets the default workload and an application's default time limit. Raises
+    `UsageError`.
+    """
     variables = given["application_variables"]
     given["application_variables"] = parse_options(variables, "--application-variable")
     given["workload"] = given["workload"] or default_workload(given["application"], given["driver"])
@@ -518,7 +529,10 @@ def read_application(given: dict[str, Any]) -> None:
 
 
 def read_faults(given: dict[str, Any]) -> None:
-    """Parse the custom faults and --require-fault. Raises `UsageError`."""
+    """Parse custom faults and --require-fault in the parameters `given`, in place.
+
+    Raises `UsageError`.
+    """
     commands = read_fault_commands(given["fault_commands"], given.pop("fault_file"))
     required = parse_required_faults(given["require_faults"])
     validate_custom_faults(commands, given["nemesis"], given["plan"])
@@ -528,7 +542,7 @@ def read_faults(given: dict[str, Any]) -> None:
 
 
 def parse_required_faults(texts: tuple[str, ...]) -> dict[str, int]:
-    """Return the numbers in `name=number` texts; raises `UsageError`."""
+    """Parse the `FAULT=N` values of --require-fault into {fault: count}. Raises `UsageError`."""
     required = {}
     for text in texts:
         name, _, number = text.partition("=")
@@ -547,6 +561,7 @@ def read_fault_commands(given: tuple[tuple[str, str], ...], file: Path | None) -
         if not isinstance(table, dict) or not all(isinstance(v, str) for v in table.values()):
             raise UsageError(f"--fault-commands {file}: {name!r} must be a table of strings")
         commands[name] = ";".join(f"{part}={text}" for part, text in table.items())
+        # Parse the joined text again, to catch wrong keys and values that contain a separator.
         if parse_command(name, commands[name]) != {n: t.strip() for n, t in table.items()}:
             raise UsageError(
                 f"--fault-commands {file}: {name!r} must have exactly the keys begin, heal and "
@@ -568,8 +583,10 @@ def validate_custom_faults(commands: dict[str, str], nemesis: str, plan: str | N
 def _run_one(
     spec: Spec, folder: Run, password: str | None, outputs: Outputs, *, trace: bool
 ) -> tuple[Results, bool]:
-    """Return the results of a complete run, and whether Ctrl-C was pressed too late to shorten the
-    run. Raises `Interrupted` for a partial run, and if the checks were skipped."""
+    """Execute one run. Return (its results, whether Ctrl-C came too late to shorten it).
+
+    Raises `Interrupted` if the run was cut short, or if its checks were skipped.
+    """
     try:
         with LiveLine(quiet=outputs.form != "text") as line, Interrupts(line.interrupted) as ctrl_c:
             results = pipeline.run(
@@ -577,7 +594,8 @@ def _run_one(
                 before_checking=ctrl_c.before_checking,
             )  # fmt: skip
     except KeyboardInterrupt as e:
-        # Only a complete run can be valid: Ctrl-C came while its servers were being stopped.
+        # Only a complete run can be valid, so Ctrl-C must have come while its servers were
+        # stopping.
         if folder.report.exists() and (results := folder.read_results()).valid is True:
             return results, True
         raise outputs.interrupted(folder) from e

@@ -1,4 +1,4 @@
-"""`harness selftest`: hunt the deliberate bugs of a target, and print which were found."""
+"""`harness selftest`: fuzzes a target with each deliberate bug, and reports which were found."""
 
 from __future__ import annotations
 
@@ -115,6 +115,7 @@ def command(
         raise Interrupted("interrupted; to continue, repeat the command with --resume") from e
     if on_terminal:
         print_selftest(target, [results[bug] for bug in wanted])
+    # Fail if a deliberate bug was missed, or if the target without a bug had a violation.
     return int(any(results[bug].found is (bug == NO_BUG) for bug in wanted))
 
 
@@ -124,7 +125,7 @@ def _progress(wanted: Sequence[str], done: Container[str]) -> str:
 
 
 def row(result: SearchResult) -> str:
-    """Return a row of the table."""
+    """Format the result of the search for one bug as a row of a Markdown table."""
     found = "yes" if result.found else "no"
     why = ", ".join(result.claims) or " ".join(result.error.split())
     if result.accused:

@@ -1,4 +1,4 @@
-"""`harness serve`: all results in a browser."""
+"""`harness serve`: starts a web server for browsing the results of runs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from harness.errors import UsageError
 from harness.printing import echo
 
 LOOPBACK_NAMES = ("127.0.0.1", "localhost", "[::1]")
-WILDCARD_ADDRESSES = ("0.0.0.0", "::")  # all addresses of the machine
+WILDCARD_ADDRESSES = ("0.0.0.0", "::")  # these listen on every interface
 
 
 @click.command(

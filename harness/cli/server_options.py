@@ -1,4 +1,4 @@
-"""The options of `harness run` and `harness up` that say which servers there are, and where."""
+"""The options that `harness run` and `harness up` share to configure and locate the servers."""
 
 from __future__ import annotations
 
@@ -79,14 +79,15 @@ TLS_CERT = click.option(
 
 
 def deployment_options(help_of: Callable[[Option], str]) -> Callable[[Any], Any]:
-    """Return a decorator that adds the environments' options to a command. Options for which
-    `help_of` returns no text are omitted.
+    """Return a decorator that adds the options of all environments to a command.
+
+    Args:
+        help_of: Returns an option's help text. An option without text is omitted.
     """
 
     def decorated(command: Any) -> Any:
-        for option in reversed(
-            DECLARED_OPTIONS
-        ):  # Reversed, because decorators apply from the bottom up.
+        # Reversed, because decorators apply from the bottom up.
+        for option in reversed(DECLARED_OPTIONS):
             if help_of(option):
                 command = click.option(
                     option.flag,

@@ -131,7 +131,9 @@ def command(
         status = describe(entry)
     except HarnessError:
         if form == "export":
-            echo_data("false")  # else `eval` would succeed, and tests run without a database
+            # Make `eval "$(harness up --export)"` fail, so that tests do not run without a
+            # database.
+            echo_data("false")
         raise
     if form == "json":
         echo_json({"name": entry.name, **status})
@@ -151,7 +153,7 @@ def _start(
     line: LiveLine,
 ) -> None:
     for fault in fault_commands:
-        catalogue.fault(fault, fault_commands)  # raises `UsageError`
+        catalogue.fault(fault, fault_commands)  # raises `UsageError` if the definition is invalid
     options = {name: value for name, value in given.items() if value not in (None, (), False)}
     spec, password = spec_from_options(
         {**options, "workload": APPLICATION, "fault_commands": fault_commands}
@@ -167,6 +169,7 @@ def _print_status(name: str, status: Mapping[str, Any]) -> None:
         echo(f"  {node:{wide}}  {details['address']}  {details['role'] or ''}  {state}".rstrip())
     password = status["variables"].get("REDIS_PASSWORD")
     for variable, value in status["variables"].items():
+        # REDIS_URL is secret only if the database has a password.
         if variable not in SECRET_VARIABLES or (password is None and variable == "REDIS_URL"):
             echo(f"  {variable}={shlex.quote(value)}")
     for fault in status["faults"]:

@@ -22,7 +22,7 @@ from harness.history.sentences import format_count
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
 from harness.verdicts import USAGE, VERDICT_NAMES
 
-NUMERIC_COLUMNS: Final = (2, 4)  # These columns are right-aligned.
+NUMERIC_COLUMNS: Final = (2, 4)  # indices of the right-aligned table columns
 MAX_COLUMN_WIDTH: Final = 60  # A longer file name misaligns only its own row.
 COLUMNS: Final = ("file", "verdict", "operations", "holds", "witness", "why")
 
@@ -92,7 +92,11 @@ def error_row(file: str, why: str) -> Row:
 
 
 def print_rows(rows: Sequence[Row], report: Path | None = None) -> None:
-    """Print the verdicts of one or several histories. `report`: the page that was written."""
+    """Print the verdicts of one or several histories.
+
+    Args:
+        report: The path of the HTML report, if one was written.
+    """
     if len(rows) > 1:
         print_table(rows)
     elif not screen.is_terminal():
@@ -117,7 +121,11 @@ def _is_run(row: Row) -> bool:
 
 
 def _print_details(row: Row, *, whole: bool = False) -> None:
-    """Print the explanation, after the checks if `--verbose` or `whole` asks for them."""
+    """Print a history's explanation, preceded by its individual checks where needed.
+
+    Args:
+        whole: Print the individual checks even without `--verbose`.
+    """
     if screen.is_terminal():
         is_long = len(screen.wrap_text(row.why, screen.INDENT)) > screen.MAX_REASON_ROWS
         if whole or (not row.failed and (screen.is_verbose() or is_long)):
@@ -190,7 +198,7 @@ def _format_optional_number(number: int | None) -> str:
 
 
 def print_json(row: Row) -> None:
-    """Print a line of JSON."""
+    """Print the result for one history as a line of JSON."""
     document = {
         "file": row.file,
         "verdict": row.verdict,

@@ -1,4 +1,4 @@
-"""What `harness hunt` and `harness selftest` print: their progress, findings and verdict."""
+"""Prints the progress, findings and verdict of `harness hunt` and `harness selftest`."""
 
 from __future__ import annotations
 
@@ -37,10 +37,13 @@ class HuntProgress:
             self._line(_totals(state))
 
     def _minimization_progress(self) -> str:
-        """Return the number of each minimization's current trial, which its worker has written."""
+        """Return the current attempt number of each running minimization, for the progress line.
+
+        Each worker writes its progress to a file in the hunt's folder.
+        """
         trials = []
         for path in sorted(self._folder.glob(f"*/{PROGRESS}")):
-            with contextlib.suppress(OSError):  # the worker has just finished
+            with contextlib.suppress(OSError):  # the file is gone if the worker has just finished
                 trials += path.read_text().partition(":")[0].splitlines()[:1]
         return f" ({', '.join(trials)})" if any(trials) else ""
 
@@ -73,7 +76,7 @@ def _totals(state: HuntState) -> str:
 
 
 def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
-    """Print the groups of failures, the totals, and the path of the hunt's page."""
+    """Print a hunt's groups of failures, its totals, and the path of its HTML report."""
     crashes = f"a process exited unexpectedly in {format_count(state.crashed, 'run')}"
     if screen.is_terminal():
         _print_for_terminal(state, folder, crashes, interrupted=interrupted)

@@ -32,9 +32,10 @@ from harness.report.summary import Row, append_summary
 from harness.results import Run, is_replaceable
 from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst
 
-# `brief` is a matrix's form: like `line`, but with progress, and wrapped on a terminal.
+# How each run is printed. `brief`, which `harness matrix` uses, is like `line`, but shows progress
+# and is wrapped on a terminal.
 Form = Literal["text", "brief", "line", "json"]
-MAX_SEEDS = 8  # listed in the closing block of several runs
+MAX_SEEDS = 8  # invalid seeds named in the summary of several runs
 
 OPTIONS = [
     VERBOSE,
@@ -78,6 +79,7 @@ OPTIONS = [
 
 def output_options(command: Callable[..., int]) -> Callable[..., int]:
     """Add the output options to a command, which receives them as one `outputs` argument.
+
     Unfinished runs appear in the JUnit file and the summary even if the command raises.
     """
 
@@ -107,7 +109,7 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
                 else users_code.locate_user_error(e) or users_code.describe_exception(e)
             )
             if isinstance(e, Interrupted) and outputs.explained_interruption:
-                return INTERRUPTED  # an error line would follow the verdict, which must be last
+                return INTERRUPTED  # print no error message, so that the verdict stays last
             raise
         finally:
             outputs.end()
@@ -118,8 +120,9 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def _refuse_unwritable(option: str, path: Path) -> None:
-    """Create the file's folder, and raise `UsageError` if the file is not writable. Failing early
-    avoids losing the results of a long run.
+    """Create an output file's folder, and raise `UsageError` if the file is not writable.
+
+    Failing early avoids losing the results of a long run.
     """
     create_folder_of(option, path)
     if path.is_dir():
@@ -239,8 +242,11 @@ class Outputs:
             echo(f"  not known {outcome.headline}")
 
     def interrupted(self, folder: Run) -> Interrupted:
-        """Print the verdict on the recorded part of an interrupted run, if it has one, and return
-        the error to raise. JSON, JUnit and the summary still report the run as an error."""
+        """Print the verdict of an interrupted run, if it has one, and return the error to raise.
+
+        The verdict covers the recorded part of the run. JSON, JUnit and the summary still report
+        the run as an error.
+        """
         if not folder.report.exists():
             advice = (
                 f" before a verdict; check the history with `harness check {_quoted_path(folder)}`"
@@ -284,7 +290,7 @@ class Outputs:
             self._rows += 1
 
     def summarize(self) -> None:
-        """Print how many runs there were of each verdict."""
+        """Print the number of runs with each verdict."""
         if self.form == "json":
             return
         runs = f"{len(self._checked)} runs"
@@ -297,9 +303,15 @@ class Outputs:
     def close(
         self, runs: str, *, errors: int = 0, with_links: bool = False, interrupted: bool = False
     ) -> None:
-        """Print the closing block of several runs on a terminal, with the first of the worst runs.
-        `errors`: the number of runs that ended without a verdict. An `interrupted` series is at
-        best unknown."""
+        """Print the final verdict of several runs on a terminal, citing the first worst run.
+
+        Args:
+            runs: The text that introduces the totals, such as `5 runs`.
+            errors: The number of runs that ended without a verdict.
+            with_links: Also print the first worst run's report path and the command that repeats
+                it.
+            interrupted: The series was interrupted, so its verdict is at best unknown.
+        """
         valid = worst(results.valid for results, _, _ in self._checked)
         reasons = [f"{format_count(errors, 'run')} ended with an error."] if errors else []
         worst_runs = [run for run in self._checked if run[0].valid == valid and valid is not True]

@@ -13,12 +13,13 @@ import click
 from harness.errors import HarnessError
 from harness.printing import COLOUR, Styled, echo, escape_unprintable
 
-Line = Sequence[str | Styled]  # the arguments of `echo`
+Line = Sequence[str | Styled]  # one output line, as the arguments of `echo`
 
 INDENT: Final = 10  # the column in which the text after a label begins
-MAX_WIDTH: Final = 120  # longer rows of prose are hard to read
+MAX_WIDTH: Final = 120  # columns; longer rows of prose are hard to read
 MIN_TEXT_WIDTH: Final = 20
-MAX_REASON_ROWS: Final = 4  # for each sentence of the closing block, so that it fits on a screen
+# Rows per sentence in the final verdict block, so that the block fits on a screen.
+MAX_REASON_ROWS: Final = 4
 _VERBOSE: Final = "harness.verbose"
 
 VERBOSE = click.option(
@@ -60,8 +61,10 @@ def _int_from_env(variable: str) -> int:
 
 
 def wrap_text(text: str, indent: int = 0, stream: TextIO | None = None) -> list[str]:
-    """Split text into rows at spaces. A word that is longer than a row, such as a path, stays whole
-    so that it can be copied."""
+    """Wrap text at spaces to the terminal's width.
+
+    A word that is longer than a row, such as a path, stays whole so that it can be copied.
+    """
     from rich.console import Console  # imported lazily: piped output does not need it
     from rich.text import Text
 
@@ -71,7 +74,7 @@ def wrap_text(text: str, indent: int = 0, stream: TextIO | None = None) -> list[
 
 
 def paragraph(label: str | Styled, *texts: str | Styled) -> list[Line]:
-    """Return a label and wrapped texts beside it. Each text begins a new row."""
+    """Lay out a label with wrapped texts to its right. Each text begins a new row."""
     rows: list[str | Styled] = []
     for text in texts:
         if isinstance(text, Styled):
@@ -82,8 +85,10 @@ def paragraph(label: str | Styled, *texts: str | Styled) -> list[Line]:
 
 
 def copyable_line(label: str, text: str) -> list[Line]:
-    """Return a label and a path or command in a single line. The terminal may fold the line, but
-    copies it without a line break."""
+    """Lay out a label and a path or command as one unwrapped line.
+
+    The terminal may fold the line, but copies it without a line break.
+    """
     return [(*_label(label), text)]
 
 
@@ -94,7 +99,7 @@ def _label(label: str | Styled) -> Line:
 def closing_block(
     verdict: str, subject: str, *reasons: str, colour: str | None = None
 ) -> list[Line]:
-    """Return the block that ends a command's output: a rule, the verdict, and its reasons."""
+    """Return the block that ends a command's output: a horizontal rule, the verdict and why."""
     colour = colour or COLOUR.get(verdict, "red")
     rows = []
     for text in filter(None, (subject, *reasons)):
@@ -126,9 +131,9 @@ def echo_prose(text: str, *, err: bool = False) -> None:
     if not is_terminal(stream):
         echo(text, err=err)
         return
-    # A command in backticks must stay in one line to be copied, so its spaces are hidden from the
-    # wrapping. `escape_unprintable` leaves the private-use character alone, and it is one cell
-    # wide.
+    # A command in backticks must stay on one line to be copied, so a placeholder hides its spaces
+    # from the wrapping. The placeholder is a private-use character, which is one cell wide and
+    # which `escape_unprintable` leaves unchanged.
     hidden, parts = "\ue000", text.split("`")
     if len(parts) % 2 and hidden not in text:
         parts[1::2] = [part.replace(" ", hidden) for part in parts[1::2]]
@@ -140,8 +145,10 @@ def echo_prose(text: str, *, err: bool = False) -> None:
 
 
 class PipeSafeStdout:
-    """A wrapper of stdout that ignores broken pipes, as after `| head -1`, so that the command
-    still writes its files and returns its exit code. Other write errors raise `HarnessError`.
+    """Wraps stdout and ignores broken pipes, such as after `| head -1`.
+
+    The command can then still write its files and return its exit code. Other write errors raise
+    `HarnessError`.
     """
 
     def __init__(self, stream: Any) -> None:
@@ -167,6 +174,7 @@ class PipeSafeStdout:
         try:
             yield
         except OSError as e:
+            # Redirect to /dev/null, so that later writes and the flush at exit do not fail again.
             os.dup2(os.open(os.devnull, os.O_WRONLY), self._stream.fileno())
             if not isinstance(e, BrokenPipeError):
                 raise HarnessError(f"cannot write to standard output: {e.strerror}") from e
