@@ -37,7 +37,7 @@ class Simple(bytes):
 
 
 class Error(Exception):
-    """An error reply. `code`: the first word of its text, such as `WRONGTYPE` or `ERR`."""
+    """An error reply. Its `code` is the first word of the text, such as `WRONGTYPE` or `ERR`."""
 
     @property
     def code(self) -> str:
@@ -45,7 +45,8 @@ class Error(Exception):
 
 
 class BadSyntax(Error):
-    """The reply to arguments that the command does not understand; a newer server might."""
+    """The error for arguments that the command does not recognize. A newer server may accept
+    them."""
 
     def __init__(self, text: str = "ERR syntax error") -> None:
         super().__init__(text)
@@ -60,11 +61,11 @@ class RefusedInScript(Error):
 
 
 class Double(float):
-    """A double: `,1.5`; a bulk string in RESP2."""
+    """A floating-point reply: a double such as `,1.5` in RESP3, and a bulk string in RESP2."""
 
 
 class Formatted(bytes):
-    """A double that is already formatted as text."""
+    """A floating-point reply that is already formatted as text. It is encoded like `Double`."""
 
 
 class Encoded(bytes):
@@ -88,11 +89,11 @@ class Pairs(list[tuple[Any, Any]]):
 
 
 class ByName(list[tuple[Any, Any]]):
-    """A map; an array of two-element arrays in RESP2."""
+    """A reply of (name, value) pairs: a map in RESP3, an array of two-element arrays in RESP2."""
 
 
 class Members(list[Any]):
-    """A set; an array in RESP2."""
+    """An unordered collection reply: a set in RESP3, and an array in RESP2."""
 
 
 class NilArray:
@@ -100,7 +101,7 @@ class NilArray:
 
 
 class Push(list[Any]):
-    """Out-of-band data; an array in RESP2."""
+    """An out-of-band message, as for pub/sub: a push in RESP3, and an array in RESP2."""
 
 
 OK = Simple(b"OK")
@@ -169,6 +170,7 @@ def _encode_big_number(reply: BigNumber, protocol: int) -> bytes:
 
 
 def _encode_verbatim(reply: Verbatim, protocol: int) -> bytes:
+    # RESP2 has no format prefix, so the first four bytes (`txt:`) are dropped.
     return b"=" + _encode_bulk(reply, 3)[1:] if protocol == 3 else _encode_bulk(reply[4:], 2)
 
 
@@ -239,7 +241,10 @@ def number_text(number: float, *, shortest: bool = False) -> bytes:
 
 
 def _format_shortest_double(number: float) -> bytes:
-    """Format a double as `d2string` of Redis 7.2 does, by fpconv."""
+    """Format a double with the fewest digits that round-trip, like `d2string` in Redis 7.2.
+
+    The choice between plain and scientific notation follows fpconv, the library that Redis uses.
+    """
     if number != number or abs(number) == float("inf"):
         return b"%.17g" % number
     if number == int(number) and abs(number) <= 2**62:
@@ -262,7 +267,8 @@ def _format_shortest_double(number: float) -> bytes:
 def to_resp2(reply: Any, *, shortest: bool = False) -> Any:
     """Convert a reply to its RESP2 form: None, int, bytes, `Simple`, `Error` or lists of these.
 
-    See `number_text` for `shortest`.
+    With `shortest`, doubles are formatted with the fewest digits that round-trip (see
+    `number_text`).
     """
     kind = type(reply)
     if kind is Double:
@@ -279,7 +285,8 @@ def to_resp2(reply: Any, *, shortest: bool = False) -> Any:
         return [[to_resp2(each, shortest=shortest) for each in pair] for pair in reply]
     if kind in (Map, Pairs):
         return [to_resp2(each, shortest=shortest) for pair in reply for each in pair]
-    if kind in (list, Members, Push):  # may have thousands of elements, mostly bytes
+    # A collection may have thousands of elements, mostly bytes, so bytes skip the recursive call.
+    if kind in (list, Members, Push):
         return [
             each if type(each) is bytes else to_resp2(each, shortest=shortest) for each in reply
         ]
@@ -287,6 +294,7 @@ def to_resp2(reply: Any, *, shortest: bool = False) -> Any:
 
 
 def _replace_newlines(text: bytes) -> bytes:
+    """Replace CR and LF with spaces, because they would end a single-line reply early."""
     return text.replace(b"\r", b" ").replace(b"\n", b" ")
 
 
@@ -303,13 +311,14 @@ def decode(data: bytes) -> Any:
 
     Maps are flattened, and errors become `{"error": code}`.
     """
-    if data[0] == 36 and data[1] != 45:  # a bulk string, the most frequent reply
+    # Fast path for the most frequent reply: a bulk string (36 is `$`) that is not null (45 is `-`).
+    if data[0] == 36 and data[1] != 45:
         return data[data.index(b"\r\n") + 2 : -2]
     return _decode_at(data, 0)[0]
 
 
 def _decode_at(data: bytes, start: int) -> tuple[Any, int]:
-    """Return the reply at a position, and the position after it."""
+    """Decode the reply that begins at offset `start`; return it and the offset of its end."""
     end = data.index(b"\r\n", start)
     kind, head, after = data[start], data[start + 1 : end], end + 2
     if kind in b"$=!":
@@ -370,7 +379,8 @@ def read_reply(stream: IO[bytes]) -> bytes:
 LINE_TYPES = b"+-:_#,("
 STRING_TYPES = b"$=!"
 MAP_TYPES = b"%|"
-# A value with its exact wire type: the type byte, and its text, its elements, or None for a null.
+# A parsed RESP value that retains its exact wire type, as (type byte, content). The content is the
+# text, the list of elements, or None for a null.
 Tree = tuple[int, "bytes | list[Tree] | None"]
 
 
@@ -393,6 +403,7 @@ def parse_tree(data: bytes, at: int) -> tuple[Tree, int]:
 
 
 def encode_tree(part: Tree) -> bytes:
+    """Encode a `Tree` as RESP. This is the inverse of `parse_tree`."""
     kind, value = part
     if value is None:
         return b"%c-1\r\n" % kind
@@ -456,8 +467,9 @@ class RequestParser:
         self.buffered = 0
         self._buffer = bytearray()
         self._arguments: list[bytes] = []  # The arguments parsed so far for an incomplete command.
-        self._argument_bytes = 0  # their total size
-        self._argument_count = 0  # from the command's header; 0 between commands
+        self._argument_bytes = 0  # The total size of `_arguments`.
+        # The number of arguments that the current command's header announced; 0 between commands.
+        self._argument_count = 0
         self._length = -1  # length of the current argument; -1 until its header is read
 
     @property
@@ -468,6 +480,7 @@ class RequestParser:
     def feed(self, data: bytes) -> list[Command]:
         """Parse more input; return the commands that it completes."""
         if not self._buffer and not self._argument_count:
+            # The native parser does not enforce the lower limits for unauthenticated clients.
             commands, position = whole_commands(data) if self.trusted else ([], 0)
             if position == len(data):
                 return commands
@@ -477,7 +490,8 @@ class RequestParser:
             self._buffer += data
             if self._length >= 0 and len(self._buffer) < self._length + 2:
                 self.buffered += len(data)
-                return commands  # in the middle of a long argument
+                # A long argument is still incomplete, so there is nothing to parse.
+                return commands
         position = 0
         try:
             while self.error is None:
@@ -498,7 +512,8 @@ class RequestParser:
             end = position + self._length
             if len(self._buffer) < end + 2:
                 return position
-            # Detects a torn file; Redis does not check this.
+            # Redis does not verify the CRLF after a bulk string. This parser does, to detect a
+            # partly written file.
             if self._buffer[end : end + 2] != b"\r\n":
                 raise _NotResp("expected CRLF after a bulk string")
             self._arguments.append(bytes(memoryview(self._buffer)[position:end]))
@@ -521,6 +536,8 @@ class RequestParser:
         return end + 1
 
     def _parse_line(self, line: bytes, commands: list[Command]) -> None:
+        """Parse one line: the header of an argument, the header of a command, or an inline
+        command."""
         if self._argument_count:
             if line[:1] != b"$":
                 got = line[:1].decode("latin-1").replace("\r", " ")
@@ -539,7 +556,13 @@ class RequestParser:
 
 
 def _length(line: bytes, limit: int, what: str) -> int:
-    """Parse the number in a header; a negative number of arguments means 0."""
+    """Parse the length in a `*` or `$` header line. A negative argument count is treated as 0.
+
+    Args:
+        line: The header line, with its CR but without its LF.
+        limit: The largest valid length.
+        header_kind: The name of the header in Redis' error message, such as `bulk` or `multibulk`.
+    """
     digits = line[1:].removesuffix(b"\r")
     number = digits.removeprefix(b"-")
     strict = number.isdigit() and len(number) < 20 and (number[:1] != b"0" or digits == b"0")

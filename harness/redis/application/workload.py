@@ -60,7 +60,10 @@ class Application(Workload):
 
     @staticmethod
     def by_driver(name: str, options: WorkloadOptions) -> Application:
-        """Return the workload of this name for `--driver`. Raises `UsageError`."""
+        """Return the workload `name` for testing a client library with `--driver`.
+
+        Raises `UsageError` if that workload does not support `--driver`.
+        """
         return DriverWorkload(name, options)
 
     @staticmethod
@@ -110,7 +113,7 @@ class Application(Workload):
         }
 
     def claims_of_database(self) -> dict[str, Checker]:
-        """Return the checks of the database's behavior, which share one analysis."""
+        """Return the checks of the database, as opposed to the client. They share one analysis."""
         return {
             "kept-writes": WithConfirmation(AcknowledgedWritesChecker(self.analyzer)),
             "linearizable": WithConfirmation(LinearizableReplies(self.analyzer)),
@@ -149,7 +152,8 @@ class DriverWorkload(Application):
         return recording_phases(run_driver_phase)
 
     def claims(self) -> dict[str, Checker]:
-        # A driver's calls are recorded, so they replace the connection-based heuristics.
+        # The calls to a driver are recorded, so exact checks replace the heuristics `interrupted`
+        # and `sent-again`, which can only observe connections.
         own: dict[str, Checker] = {"driver": AtMostOnceChecker(self.analyzer, REPEATABLE)}
         if self.name == CACHE:
             own = {"fresh-cache": FreshCache()}

@@ -1,8 +1,9 @@
-"""Narrows a blocking command on several keys to the key that served it.
+"""Rewrites a blocking command on several keys as a command on the key that served it.
 
-Such a command takes from the first key that has data. If it had to wait, any key may serve it. It
-can only have waited if that key was written while the command was in flight; otherwise the command
-keeps all its keys, and their order is checked.
+A command such as `BLPOP a b 0` pops from the first of its keys that has data. If all its keys are
+empty, it waits, and any of them may then serve it. The command can only have waited if the serving
+key was written while the command was in flight. Otherwise the command retains all its keys, so the
+checker verifies that the server preferred the first non-empty key.
 """
 
 from __future__ import annotations
@@ -16,8 +17,12 @@ from harness.redis.application.checking.operations import AppOperation
 
 
 def narrow_blocking(operations: Sequence[AppOperation], model: ServerModel) -> None:
-    """Rewrite each command that may have waited as a command on the key that served it.
-    `operations`: those on one database, in order of invocation."""
+    """Rewrite each blocking command that may have waited as a command on the key that served it.
+
+    Args:
+        operations: The operations on one database, in order of invocation. Modified in place.
+        model: The model of the server.
+    """
     narrowed = {
         op.call: args
         for op in operations
@@ -42,11 +47,15 @@ def narrow_blocking(operations: Sequence[AppOperation], model: ServerModel) -> N
 
 
 class _Intervals:
-    """The intervals in which some operations were in flight."""
+    """The intervals in which operations were in flight, indexed for fast overlap queries.
+
+    The operations must be given in order of invocation.
+    """
 
     def __init__(self, operations: Iterable[AppOperation]) -> None:
         intervals = [(op.call, op.ret) for op in operations]
         self._calls = [call for call, _ in intervals]
+        # With the running maximum of the completions, one binary search answers an overlap query.
         self._ends = list(accumulate((ret for _, ret in intervals), max))
 
     def overlap(self, op: AppOperation) -> bool:
@@ -56,5 +65,8 @@ class _Intervals:
 
 
 def _may_unblock(op: AppOperation) -> bool:
-    """Return whether an operation may have added data. A pop that returned nil has not."""
+    """Return whether an operation may have added data that wakes up a blocked command.
+
+    A write that returned nil, such as a pop from an empty list, has added no data.
+    """
     return not op.is_read and not (op.f == "write" and op.known and op.value[1] is None)

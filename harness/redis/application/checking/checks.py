@@ -1,9 +1,9 @@
 """The checks `kept-writes` and `linearizable` of an application's recorded commands.
 
-Both rest on one analysis: a replay of the commands, and a search wherever the replay cannot explain
-a reply. `kept-writes` reports lost acknowledged writes, and `linearizable` the replies that no loss
-explains. If losses violated both checks, a baseline that accepts losses would hide every other
-violation.
+Both checks use one analysis: a replay of the commands, and a search wherever the replay cannot
+explain a reply. `kept-writes` reports lost acknowledged writes, and `linearizable` reports the
+wrong replies that no lost write explains. The two are separate because a baseline may accept data
+loss. If a lost write violated both checks, such a baseline would hide every other violation.
 """
 
 from __future__ import annotations
@@ -74,10 +74,11 @@ class Analysis(msgspec.Struct):
     Attributes:
         found: The violations.
         coverage: Which acknowledged writes were checked.
-        verified: The totals of the operations that were checked while streaming.
+        verified: The totals of the operations that the streaming check verified.
         operations: The number of checked operations.
         observed: Whether some reply depends on an earlier operation.
-        expected: What the model expected of the first wrong replies.
+        expected: The reply that the model expected, for each wrong reply that is reported in
+            detail.
     """
 
     found: SearchViolations
@@ -93,22 +94,25 @@ class Analysis(msgspec.Struct):
 
 
 class Analyzer:
-    """Analyzes each history once, for several checks."""
+    """Replays and searches a history, and caches the result so that several checks can share it."""
 
     def __init__(self, model: ServerModel) -> None:
         self._model = model
         self._cached: tuple[Recorded, Analysis] | None = None
 
     def of(self, recorded: Recorded) -> Analysis:
+        """Return the analysis of a history. The analysis of the most recent history is cached."""
         if self._cached is None or self._cached[0] is not recorded:
             self._cached = recorded, self._analyze(recorded)
         return self._cached[1]
 
     def describe(self, pair: Pair) -> str:
-        """Return the command of an operation in short, with the writes that its scripts made."""
+        """Return a short description of an operation's command, with the writes of its scripts."""
         return describe_command(pair, self._writes_of)
 
     def _writes_of(self, call: Sequence[Any]) -> list[Sequence[Any]]:
+        """Return the commands in a script call's trace that may write, including unknown
+        commands."""
         trace = self._model.trace_of(call) or ()
         uses = (
             self._model.key_access_of([str(word).encode() for word in each[:2]]) for each in trace
@@ -117,6 +121,7 @@ class Analyzer:
 
     def _analyze(self, recorded: Recorded) -> Analysis:
         model = self._model
+        # The model accepts expiry times that are off by up to the run's clock error.
         model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
         traffic = [event.what for event in recorded.events.of(TrafficSeen)]
         model.learn({sha: text for each in traffic for sha, text in each.scripts.items()})
@@ -140,6 +145,8 @@ class Analyzer:
             replay.run(operations)
             search.found.wrong += replay.miscounts
             if (
+                # Servers that were already running may have replicas that the run does not know
+                # about.
                 not has_existing_data
             ):  # existing servers may have replicas that the run does not know
                 search.found.wrong += _impossible_waits(recorded, operations)
@@ -147,7 +154,9 @@ class Analyzer:
                 self._search(search, operations, replay, unknown, failovers)
             if search.found.lost:
                 if sum(e.write.is_undelivered for e in search.found.lost) == search.found.count:
-                    # Such losses are harmless only if no delivered reply depends on the writes.
+                    # The application received no acknowledgement for any of the lost writes. Such
+                    # losses are harmless only if no delivered reply depends on the writes, so check
+                    # again with only the delivered replies.
                     delivered = list(as_delivered(operations))
                     delivered_replay = Replay(model, model.keyspace(unknown))
                     delivered_replay.run(delivered)
@@ -158,6 +167,8 @@ class Analyzer:
             analysis.operations += len(operations)
             analysis.observed = analysis.observed or _any_reply_depends_on_data(operations, model)
         if not search.found.count:
+            # Guesses can improve coverage only if they explain every reply, which is impossible
+            # after a violation.
             prepare = partial(_prepare_databases, recorded, model, traffic)
             size = len(recorded.primary_pairs)
             analysis.coverage = improved_coverage(coverage, model, prepare, windows, size)
@@ -166,7 +177,8 @@ class Analyzer:
     def _add_expected_replies(
         self, analysis: Analysis, operations: list[AppOperation], unknown: set[bytes]
     ) -> None:
-        """Find the expected replies for the violations in a database that a verdict describes."""
+        """Compute the expected replies for the violations in one database that are reported in
+        detail."""
         found = analysis.found
         if wrong := [*found.wrong[:MAX_DETAILED_FINDINGS], *found.stale[:MAX_DETAILED_FINDINGS]]:
             calls = {op.call for op in operations}
@@ -184,9 +196,8 @@ class Analyzer:
         unknown: Collection[bytes],
         failovers: FailoverExplainer,
     ) -> None:
-        """Search for an order, or for lost writes, that explains the replies on which the replay
-        failed.
-        """
+        """Search for an order, or for lost writes, that explains the replies that the replay could
+        not."""
         all_operations = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
         unexplained, previous_count = replay.unexplained, search.found.count
         if unexplained and not self._explained_by_failovers(
@@ -194,6 +205,8 @@ class Analyzer:
         ):
             search.check(all_operations, unexplained, unknown)
         if replay.bound and search.found.count == previous_count:
+            # The replay explained these replies without regard to the order within pipelines, so a
+            # full search must confirm them.
             search.check(all_operations, replay.bound, unknown)
 
     def _explained_by_failovers(
@@ -204,13 +217,16 @@ class Analyzer:
         unknown: Collection[bytes],
         failovers: FailoverExplainer,
     ) -> bool:
-        """Find the writes that failovers lost; return whether that explains the replies."""
+        """Report the writes that failovers lost; return False if the general search must still
+        run."""
         if not failovers.occurred(operations):
             return False
         explained = failovers.explain(operations, unknown)
         if not explained.lost and not explained.stale:
             return not explained.unexplained and len(explained.left) == len(operations)
         found = search.found
+        # An explanation by failovers is not a proof. Losses are reported only if the search shows
+        # that some keys have no valid order without a loss.
         proven = search.refutes(operations, unexplained, unknown)
         if proven:
             found.lost += explained.lost
@@ -224,7 +240,7 @@ class Analyzer:
 def _prepare_databases(
     recorded: Recorded, model: ServerModel, traffic: Sequence[TrafficSeen]
 ) -> list[tuple[list[AppOperation], set[bytes]]]:
-    """Return the operations of each database, and the keys that had unknown values before them."""
+    """Return (operations, keys with an unknown initial value) for each database of a history."""
     databases, unknown = by_database(recorded.primary_pairs, model), {}
     for database, operations in databases.items():
         narrow_blocking(operations, model)
@@ -265,7 +281,7 @@ def _initially_unknown_keys(
 
 
 def _any_reply_depends_on_data(operations: list[AppOperation], model: ServerModel) -> bool:
-    """Return whether some reply differs from that of an empty database."""
+    """Return whether some recorded reply differs from the reply that an empty database gives."""
     begin = model.init()
     return any(
         op.known and model.step(begin, op.f, op.value, True) is INCONSISTENT for op in operations
@@ -315,7 +331,8 @@ class AcknowledgedWritesChecker:
             node = (write.done or write.invoke).node or ""
             revealed_at = (revealing_read.done or revealing_read.invoke).time
             promotion = next_primary(promotions, node, write.invoke.time, revealed_at)
-            # The counterexample of a stale primary's write begins with the promotion.
+            # If a stale primary acknowledged the write, the counterexample begins at the earlier
+            # promotion of its successor.
             start = (
                 promotion[0] if promotion is not None and promotion[0] < write.invoke.time else None
             )
@@ -401,12 +418,15 @@ def _describe_with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: 
 
 
 def _named_keys(keys: Iterable[bytes]) -> list[str]:
-    """Return the keys that a counterexample lists. The history has only each operation's group."""
+    """Return the key names to store in a counterexample, sorted and limited in number.
+
+    The names must be stored because the history labels an operation only with its group of keys.
+    """
     return sorted(map(key_text, keys))[:MAX_KEYS_IN_COUNTEREXAMPLE]
 
 
 def _losses_by_command(lost: Iterable[LostWrite]) -> list[dict[str, Any]]:
-    """Return the number of lost writes of each command, and all their keys."""
+    """Return, for each command name, the number of lost writes and the keys that they affect."""
     writes: dict[str, list[LostWrite]] = {}
     for each in lost:
         writes.setdefault(command_name(each.write.pair), []).append(each)
@@ -421,8 +441,10 @@ def _losses_by_command(lost: Iterable[LostWrite]) -> list[dict[str, Any]]:
 
 
 def _merge_duplicate_losses(lost: Iterable[LostWrite]) -> list[LostWrite]:
-    """Return each lost write once, in order of invocation. A transaction may be found lost on each
-    of its keys."""
+    """Return each lost write once, in order of invocation.
+
+    Keys are checked separately, so a transaction may be found lost once for each of its keys.
+    """
     by_invocation: dict[int, LostWrite] = {}
     for each in lost:
         first = by_invocation.setdefault(each.write.call, each)
@@ -434,7 +456,7 @@ def _merge_duplicate_losses(lost: Iterable[LostWrite]) -> list[LostWrite]:
 
 
 def _why_unknown(analysis: Analysis) -> str | None:
-    """Return why a history without a violation is not known to be correct; None if it is."""
+    """Return why a history without violations still has an unknown verdict; None if it is valid."""
     if undecided := analysis.found.undecided:
         why = (
             "the check is incomplete, so more writes may be lost than it reports"
@@ -454,5 +476,6 @@ def _why_unknown(analysis: Analysis) -> str | None:
 
 
 def keyless_commands(recorded: Recorded) -> Counter[str]:
-    """Return how often each command was sent that did not become an operation."""
+    """Count the commands that were sent but not recorded as operations, such as PUBLISH, by
+    name."""
     return sum((Counter(event.what.asked) for event in recorded.events.of(TrafficSeen)), Counter())

@@ -19,15 +19,19 @@ from harness.redis.application.checking.operations import AppOperation
 
 
 def model_defects(recorded: Recorded) -> list[int]:
-    """Return the indexes of the operations at which a replay showed the model to be wrong."""
+    """Return the history indexes of the operations whose replies the model wrongly rejects.
+
+    A confirmation replay identifies such an operation: a fault-free server returns the same reply.
+    """
     replies = (reply for event in recorded.events.of(Replayed) for reply in event.what.replies)
     return sorted({reply.index for reply in replies if reply.outcome == "model-defect"})
 
 
 def without_model_defects(operations: list[AppOperation], recorded: Recorded) -> list[AppOperation]:
-    """Return the operations, with each model defect replaced by an unknown effect on its keys.
+    """Return the operations, with those that the model gets wrong treated as unmodelled commands.
 
-    Violations on other keys, and on these keys once their values are known again, are still found.
+    Such an operation makes the values of its keys unknown. Violations on other keys are still
+    found, and so are violations on the same keys once their values are known again.
     """
     defects = set(model_defects(recorded))
     if not defects:
@@ -36,12 +40,16 @@ def without_model_defects(operations: list[AppOperation], recorded: Recorded) ->
 
 
 def _unknown_effect(op: AppOperation) -> AppOperation:
+    """Return a copy of an operation as an `other` operation, which makes its keys unknown."""
     keys = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
     return replace(op, f="other", value=(op.value[0], keys, *op.value[2:]))
 
 
 class WithConfirmation:
-    """A check whose verdict includes the result of the replay."""
+    """Wraps a checker, and adds the result of the confirmation replay to its verdict.
+
+    A verdict without a violation becomes unknown if the replay revealed a defect in the model.
+    """
 
     def __init__(self, checker: Checker) -> None:
         self._checker = checker
@@ -68,7 +76,8 @@ class WithConfirmation:
 
 
 def _confirmation(recorded: Recorded) -> tuple[str, str]:
-    """Return the outcome of the last replay, and a clause that describes it."""
+    """Return the outcome of the last confirmation replay, and a clause that describes the
+    outcome."""
     events = recorded.events.of(Replayed)
     last = events[-1].what if events else Replayed(skipped="the history contains no replay")
     outcomes = Counter(reply.outcome for reply in last.replies)

@@ -1,8 +1,8 @@
 """Measures how an application's connections recovered from faults, and which writes were retried.
 
-Neither affects the verdict: a driver that waits too long, or repeats an unanswered write, is not
-the database's fault. A retry is only a suspicion, because an application may send the same write
-again on purpose.
+Neither measurement affects the verdict: a client library that waits too long, or repeats an
+unanswered write, is not the database's fault. A retry can only be suspected, because an application
+may send the same write again on purpose.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ from harness.redis.application.checking.formatting import (
 )
 from harness.violations import TYPES
 
-SLOW_WRITE_NS: Final = 500_000_000  # a write that takes so long counts as an interruption
+# A write that takes at least this long counts as an interruption.
+SLOW_WRITE_NS: Final = 500_000_000
 WRITE_RESENT: Final = TYPES["write-perhaps-resent"]
 
 
@@ -36,6 +37,8 @@ class Interruption(msgspec.Struct, kw_only=True):
     """A period in which a connection could not write.
 
     Attributes:
+        connection: The number of the connection.
+        from_s: The invocation time of the first write that failed, got no reply or was slow.
         until_s: The time of the next successful write; None if the connection never recovered.
         waited_s: The length of the period, or how long the connection kept waiting for replies.
     """
@@ -81,7 +84,7 @@ def _success_times(writes: Mapping[int, Sequence[Pair]]) -> Iterator[float]:
 
 
 def _is_hung(unrecovered: Interruption, success_times: Sequence[float]) -> bool:
-    """Return whether a connection kept waiting long after others received replies again."""
+    """Return whether a connection kept waiting long after writes on other connections succeeded."""
     first = bisect_left(success_times, unrecovered.from_s + SLOW_WRITE_NS / 1e9)
     return (
         first < len(success_times)
@@ -90,8 +93,10 @@ def _is_hung(unrecovered: Interruption, success_times: Sequence[float]) -> bool:
 
 
 class InterruptionChecker:
-    """Measures how long each connection could not write, and which connections never
-    recovered. A driver should replace such a connection instead of waiting on it."""
+    """Measures how long each connection could not write, and which connections never recovered.
+
+    A client library should replace a connection that hangs, instead of waiting on it.
+    """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         writes: dict[int, list[Pair]] = {}
@@ -140,7 +145,10 @@ class InterruptionChecker:
 
 
 def _command_identity(write: Pair) -> Hashable:
-    """Return a write as the application sent it, without the numbers that the recording adds."""
+    """Return a hashable (database, command) that is equal for a write and its retry.
+
+    The call numbers that the recorder adds to some commands are removed.
+    """
     group, (recorded, *_) = write.invoke.value
     database = group[0] if type(group) in (list, tuple) else 0
     args = strip_call_numbers(recorded)
@@ -153,8 +161,10 @@ def _is_unanswered(write: Pair) -> bool:
 
 
 def _once_per_command(writes: Sequence[Pair]) -> Iterator[Pair]:
-    """Yield one operation per command. A command that may use any key is recorded once for each
-    group of keys."""
+    """Yield the writes, without duplicates of commands that were recorded several times.
+
+    A command that may use any key is recorded once for each group of keys.
+    """
     groups: dict[Hashable, Any] = {}
     for p in writes:
         if p.invoke.f == "other":
@@ -167,8 +177,9 @@ def _once_per_command(writes: Sequence[Pair]) -> Iterator[Pair]:
 def retries(writes: Sequence[Pair]) -> Iterator[tuple[Pair, Pair]]:
     """Yield each unanswered write with its retry, given all writes in order of invocation.
 
-    A retry is the next identical write on a connection that had not sent it before the unanswered
-    one. So connections that all keep sending the same write, as to a counter, do not count.
+    A retry is the next identical write on a connection that had not sent this command before the
+    unanswered write. This rule excludes connections that send the same write all the time, such as
+    increments of a shared counter.
     """
     waiting: dict[Hashable, deque[Pair]] = {
         _command_identity(p): deque() for p in writes if _is_unanswered(p)

@@ -17,14 +17,19 @@ from harness.violations.wording import MAX_NAME_CHARS, brief
 
 PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "SUBSCRIBE"})
 MIN_CHECKED_FRACTION: Final = (
-    0.5  # the fraction of all acknowledged writes that a valid verdict needs
+    # A valid verdict requires that at least this fraction of the acknowledged writes was checked or
+    # overwritten.
+    0.5
 )
-MAX_NAMED: Final = 3  # commands, keys or reasons in a sentence
+MAX_NAMED: Final = 3  # The maximum number of commands, keys or reasons that one message lists.
 
 
 class EnoughWritesChecked:
-    """Checks that a lost write would have been noticed: every acknowledged write that a fault put
-    at risk, and most other writes, must have been checked or overwritten."""
+    """Checks that a lost write would have been noticed.
+
+    Every acknowledged write that a fault put at risk, and at least half of all acknowledged writes,
+    must have been checked or overwritten. Otherwise the verdict is unknown.
+    """
 
     def __init__(self, analyzer: Analyzer) -> None:
         self._analyzer = analyzer
@@ -98,7 +103,7 @@ def _format_command_counts(commands: Counter[str]) -> str:
 
 
 def _unchecked_features(recorded: Recorded, coverage: WriteCoverage) -> Iterator[str]:
-    """Yield what the application did that no check covers."""
+    """Yield a description of each feature that the application used but that no check covers."""
     keyless_counts = keyless_commands(recorded)
     if PUBSUB & keyless_counts.keys():
         yield "the delivery of pub/sub messages"

@@ -9,17 +9,18 @@ from typing import Any, Final
 from harness.redis.application.checking.model import Keyspace
 from harness.redis.application.checking.operations import AppOperation
 
-# Every subset of a command's expiring keys is tried as expired, so their number is limited.
+# `try_execute` tries every subset of the keys that may have expired, which takes exponential time.
+# It therefore considers at most this many keys.
 MAX_EXPIRING_KEYS: Final = 3
 
 
 class Savepoint:
-    """A state to which a keyspace can be restored, if each key is saved before it is written.
+    """A state to which a keyspace can be restored, provided that each key is saved before a write.
 
     Attributes:
         saved: The earlier contents of the saved keys.
-        watches: The WATCHes that were in force.
-        broken: The WATCHes of which a key had changed.
+        watches: The WATCHes whose keys were unchanged, each with its keys.
+        broken: The WATCHes with a modified key, whose EXEC must abort.
     """
 
     __slots__ = ("_keyspace", "broken", "saved", "watches")
@@ -37,7 +38,8 @@ class Savepoint:
                 self.saved[key] = self._keyspace.copy(key)
 
     def save_unnamed(self) -> None:
-        """Save the keys that the last operation's scripts used without naming them."""
+        """Save the previous contents of the undeclared keys that the last operation's scripts
+        used."""
         for key, contents in self._keyspace.used.items():
             self.saved.setdefault(key, contents)
 
@@ -47,13 +49,18 @@ class Savepoint:
         self._keyspace.watches, self._keyspace.broken = dict(self.watches), set(self.broken)
 
     def undo_last(self) -> None:
-        """Undo the operation that was just executed, whose named keys were saved."""
+        """Undo the operation that was just executed. Its declared keys must have been saved
+        before."""
         self.save_unnamed()
         self.restore()
 
 
 class UndoSpan(Savepoint):
-    """A savepoint with the operations that were executed since, in `done`."""
+    """A batch of consecutively executed operations that can be undone together.
+
+    Attributes:
+        done: The operations that were executed since the savepoint, in order.
+    """
 
     __slots__ = ("done",)
 
@@ -62,14 +69,16 @@ class UndoSpan(Savepoint):
         self.done: list[AppOperation] = []
 
     def add(self, later: UndoSpan) -> None:
-        """Append the span that follows this span."""
+        """Merge the directly following span into this span, so that `restore` undoes both."""
         self.done += later.done
+        # If both spans saved a key, the older contents are the ones to restore.
         for key, contents in later.saved.items():
             self.saved.setdefault(key, contents)
 
 
 def may_change(keyspace: Keyspace, op: AppOperation) -> bool:
-    """Return whether an operation may change its keys. A read deletes expired keys."""
+    """Return whether an operation may change its keys. Even a read deletes a key that has
+    expired."""
     return not op.is_read or bool(keyspace.maybe_expired_keys(op.keys, 0, op.value[3]))
 
 
@@ -80,10 +89,15 @@ def execute_and_check(keyspace: Keyspace, op: AppOperation) -> bool:
 
 
 def try_execute(keyspace: Keyspace, op: AppOperation) -> bool:
-    """Execute an operation, with or without the keys that may have expired; return whether its
-    reply is correct. If not, the keyspace is unchanged."""
+    """Execute an operation if its reply is correct; otherwise leave the keyspace unchanged.
+
+    A key whose expiry time is close to the operation may or may not have expired, so each
+    combination of such keys is tried. Returns whether some combination gives the recorded reply.
+    """
     if not may_change(keyspace, op):
-        return execute_and_check(keyspace, op)  # avoids copying large values
+        # The operation changes nothing, so skip the savepoint, which copies values that may be
+        # large.
+        return execute_and_check(keyspace, op)
     savepoint = Savepoint(keyspace, op.keys)
     expiring = keyspace.maybe_expired_keys(op.keys, *op.value[2:])[:MAX_EXPIRING_KEYS]
     for count in range(len(expiring) + 1):

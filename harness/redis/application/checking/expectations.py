@@ -1,4 +1,4 @@
-"""Finds the reply that the model expected where the recorded reply is wrong, and the reason."""
+"""Computes the reply that the model expected in place of a wrong reply, for error reports."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from harness.redis.application.checking.replay import Replay
 
 
 class Expectation(NamedTuple):
-    """What the model expected of an operation in one valid order of the earlier operations.
+    """The reply that the model expected, in one valid order of the earlier operations.
 
     Attributes:
-        reply: The expected reply as a text.
+        reply: The expected reply, formatted for a message.
         last_write: The last write to the operation's keys; None if there was none.
         concurrent: The number of writes to these keys that were in flight.
     """
@@ -29,7 +29,11 @@ class Expectation(NamedTuple):
     concurrent: int
 
     def reason(self, describe: Callable[[Pair], str]) -> str:
-        """Return why the reply was expected, as a clause. `describe`: formats a command."""
+        """Return a clause that explains why the reply was expected.
+
+        Args:
+            describe: Formats the command of an operation.
+        """
         reason = "no recorded command had written the key"
         if self.last_write is not None:
             write = self.last_write.pair
@@ -46,14 +50,14 @@ def expectations(
     wrong: Sequence[AppOperation],
     lost: Container[int],
 ) -> dict[AppOperation, Expectation]:
-    """Return what was expected of wrong replies, as far as a replay shows it.
+    """Return the expected reply for each operation with a wrong reply, if a replay can compute it.
 
     Args:
         model: The model of the server.
         operations: The operations on one database, in order of invocation.
-        unknown: The keys that may have had a value before them.
+        unknown: The keys whose initial value is unknown.
         wrong: The operations whose replies are wrong.
-        lost: The calls of lost writes, which are left out.
+        lost: The invocation indexes of the lost writes, which the replay skips.
     """
     end = max((op.ret for op in wrong), default=0)
     replay = _ExpectedReplyReplay(model, model.keyspace(unknown), wrong)
@@ -62,7 +66,7 @@ def expectations(
 
 
 class _ExpectedReplyReplay(Replay):
-    """A replay that notes the model's reply to some operations."""
+    """A replay that records the model's reply to each operation whose recorded reply is wrong."""
 
     def __init__(
         self, model: ServerModel, keyspace: Keyspace, wrong: Sequence[AppOperation]
@@ -85,7 +89,8 @@ class _ExpectedReplyReplay(Replay):
             self._last_write.update(dict.fromkeys(self._last_write if op.whole else op.keys, op))
 
     def _expected(self, op: AppOperation) -> str | None:
-        """Execute an operation and undo it. Return the model's reply, if it differs."""
+        """Execute an operation and undo it; return the model's reply if the recorded reply
+        differs."""
         keyspace, (args, reply) = self._state.keyspace, op.value[:2]
         savepoint = Savepoint(keyspace, op.keys)
         keyspace.expected = None
